@@ -96,17 +96,17 @@ impl LogCollector {
     }
 
     /// Every compaction that a member began by itself, in order.
-    pub fn auto_compactions(&self) -> Vec<MemberCompaction> {
+    pub(crate) fn auto_compactions(&self) -> Vec<MemberCompaction> {
         lock(&self.state).auto_compactions.clone()
     }
 
     /// Every decision of a leader about the cluster's version, in order.
-    pub fn decisions(&self) -> Vec<Decision> {
+    pub(crate) fn decisions(&self) -> Vec<Decision> {
         lock(&self.state).decisions.clone()
     }
 
     /// For each removed member that had the URL `peer_url`, the time at which its removal was first applied.
-    pub fn removals(&self, peer_url: &str) -> Vec<SimTime> {
+    pub(crate) fn removals(&self, peer_url: &str) -> Vec<SimTime> {
         times_of(&lock(&self.state).removals, peer_url)
     }
 

@@ -52,7 +52,7 @@ impl Setup {
     }
 
     /// Starts the founders outside of a run, so that no checker judges them.
-    pub fn start_alone(&self, world: &Arc<World>) -> Arc<Stage> {
+    pub(crate) fn start_alone(&self, world: &Arc<World>) -> Arc<Stage> {
         thresholds::switch_to(&self.thresholds);
         let cluster = Cluster::new(world, self.members, self.spares, &self.limits);
         cluster.machines.iter().for_each(|machine| _ = cluster.start(machine));

@@ -105,7 +105,7 @@ impl DoctoredHistory {
     }
 
     /// Puts two keys in one transaction. Their values are `mark` followed by `/0` and `/1`.
-    pub fn put_both(&mut self, left: &str, right: &str, mark: &str) -> &mut Self {
+    pub(crate) fn put_both(&mut self, left: &str, right: &str, mark: &str) -> &mut Self {
         let success = vec![put_op(left, &format!("{mark}/0")), put_op(right, &format!("{mark}/1"))];
         self.call(KvRequest::Txn(pb::TxnRequest { success, ..Default::default() }))
     }
@@ -118,7 +118,7 @@ impl DoctoredHistory {
         self.call(KvRequest::Range(everything()))
     }
 
-    pub fn wait_ms(&mut self, ms: u64) -> &mut Self {
+    pub(crate) fn wait_ms(&mut self, ms: u64) -> &mut Self {
         self.now_ms += ms;
         self
     }
@@ -142,7 +142,7 @@ impl DoctoredHistory {
         self
     }
 
-    pub fn keep_alive(&mut self, id: i64, ttl: i64) -> &mut Self {
+    pub(crate) fn keep_alive(&mut self, id: i64, ttl: i64) -> &mut Self {
         let answer = pb::LeaseKeepAliveResponse { header: self.header(), id, ttl };
         let request = LeaseRequest::KeepAlive(pb::LeaseKeepAliveRequest { id });
         let call = self.call_of(request, LeaseAnswer::KeepAlive(answer));
@@ -150,7 +150,7 @@ impl DoctoredHistory {
         self
     }
 
-    pub fn time_to_live(&mut self, id: i64, ttl: i64, granted_ttl: i64, keys: &[&'static str]) -> &mut Self {
+    pub(crate) fn time_to_live(&mut self, id: i64, ttl: i64, granted_ttl: i64, keys: &[&'static str]) -> &mut Self {
         let keys = keys.iter().map(|&key| key.into()).collect();
         let answer = pb::LeaseTimeToLiveResponse { header: self.header(), id, ttl, granted_ttl, keys };
         let request = LeaseRequest::TimeToLive(pb::LeaseTimeToLiveRequest { id, keys: true });
@@ -159,7 +159,7 @@ impl DoctoredHistory {
         self
     }
 
-    pub fn list_leases(&mut self, ids: &[i64]) -> &mut Self {
+    pub(crate) fn list_leases(&mut self, ids: &[i64]) -> &mut Self {
         let leases = ids.iter().map(|&id| pb::LeaseStatus { id }).collect();
         let answer = pb::LeaseLeasesResponse { header: self.header(), leases };
         let call = self.call_of(LeaseRequest::Leases(pb::LeaseLeasesRequest {}), LeaseAnswer::Leases(answer));
@@ -176,12 +176,12 @@ impl DoctoredHistory {
         self
     }
 
-    pub fn put_with_lease(&mut self, key: &'static str, lease: i64) -> &mut Self {
+    pub(crate) fn put_with_lease(&mut self, key: &'static str, lease: i64) -> &mut Self {
         self.call(KvRequest::Put(pb::PutRequest { key: key.into(), lease, ..Default::default() }))
     }
 
     /// Ends a lease: deletes all its keys in one revision.
-    pub fn end_lease(&mut self, lease: i64) -> &mut Self {
+    pub(crate) fn end_lease(&mut self, lease: i64) -> &mut Self {
         let keys = self.model.keys_of_lease(lease, self.model.revision());
         self.happens(keys.into_iter().map(|key| (key, None)).collect())
     }
@@ -214,7 +214,7 @@ impl DoctoredHistory {
         self
     }
 
-    pub fn unlock(&mut self, name: &str, lease: i64) -> &mut Self {
+    pub(crate) fn unlock(&mut self, name: &str, lease: i64) -> &mut Self {
         let key: Bytes = format!("{name}/{lease:x}").into();
         self.happens(RevisionDiff::from([(key.clone(), None)]));
         let answer = LockAnswer::Unlock(v3lockpb::UnlockResponse { header: self.header() });
@@ -252,7 +252,7 @@ impl DoctoredHistory {
         self.elections.iter().rev().find_map(leader).expect("it has campaigned")
     }
 
-    pub fn proclaim(&mut self, lease: i64, value: &str) -> &mut Self {
+    pub(crate) fn proclaim(&mut self, lease: i64, value: &str) -> &mut Self {
         let (leader, value) = (self.leader_key(lease), Bytes::from(value.to_owned()));
         self.write(&queue::replace(&leader.key, Some(leader.rev), &value, lease));
         let answer = v3electionpb::ProclaimResponse { header: self.header() };
@@ -262,7 +262,7 @@ impl DoctoredHistory {
         self
     }
 
-    pub fn resign(&mut self, lease: i64) -> &mut Self {
+    pub(crate) fn resign(&mut self, lease: i64) -> &mut Self {
         let leader = self.leader_key(lease);
         self.write(&queue::leave(&leader.key));
         let answer = v3electionpb::ResignResponse { header: self.header() };
@@ -293,7 +293,7 @@ impl DoctoredHistory {
     }
 
     /// Begins to observe an election.
-    pub fn observe(&mut self, name: &str) -> &mut Self {
+    pub(crate) fn observe(&mut self, name: &str) -> &mut Self {
         let (name, start) = (name.to_owned().into(), at_ms(self.now_ms));
         self.observations.push(Observation { client: CLIENT, name, start, told: Vec::new() });
         self
@@ -320,7 +320,7 @@ impl DoctoredHistory {
     }
 
     /// Makes the call `request` as `user`, who has just logged in, and gives it the true answer.
-    pub fn call_as(&mut self, user: &str, request: KvRequest) -> &mut Self {
+    pub(crate) fn call_as(&mut self, user: &str, request: KvRequest) -> &mut Self {
         let since = at_ms(self.now_ms);
         let needs = request.needs();
         let is_local = request.is_serializable();
@@ -334,7 +334,7 @@ impl DoctoredHistory {
     }
 
     /// Makes the call `request` as `user`, and refuses it. Nothing is changed.
-    pub fn refuse_as(&mut self, user: &str, request: KvRequest, error: Error) -> &mut Self {
+    pub(crate) fn refuse_as(&mut self, user: &str, request: KvRequest, error: Error) -> &mut Self {
         let before = self.model.clone();
         self.call_as(user, request);
         self.model = before;
@@ -354,18 +354,18 @@ impl DoctoredHistory {
         self.operations.last_mut().expect("something was called")
     }
 
-    pub fn last_answer(&mut self) -> KvAnswer {
+    pub(crate) fn last_answer(&mut self) -> KvAnswer {
         self.last().answer().expect("it was answered").clone()
     }
 
     /// Changes the last answer.
-    pub fn doctor_last(&mut self, falsify: impl FnOnce(&mut KvAnswer)) {
+    pub(crate) fn doctor_last(&mut self, falsify: impl FnOnce(&mut KvAnswer)) {
         let Outcome::Answered(answer) = &mut self.last().outcome else { panic!("the last call was not answered") };
         falsify(answer);
     }
 
     /// Makes the outcome of the last call unknown. Its changes are known from the store.
-    pub fn forget_last(&mut self) -> &mut Self {
+    pub(crate) fn forget_last(&mut self) -> &mut Self {
         let request = self.last().request.clone();
         self.last().outcome = Outcome::Unknown;
         let mut before = Model::new();
@@ -395,12 +395,12 @@ impl DoctoredHistory {
     }
 
     /// Deactivates the NOSPACE alarm of a member.
-    pub fn take_back(&mut self, accused: u64) -> &mut Self {
+    pub(crate) fn take_back(&mut self, accused: u64) -> &mut Self {
         self.alarm(AlarmAction::Deactivate, accused, &[accused])
     }
 
     /// Lists the alarms, with an answer that names these members.
-    pub fn list_alarms(&mut self, accused: &[u64]) -> &mut Self {
+    pub(crate) fn list_alarms(&mut self, accused: &[u64]) -> &mut Self {
         self.alarm(AlarmAction::Get, 0, accused)
     }
 

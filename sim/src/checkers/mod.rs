@@ -77,7 +77,7 @@ pub const EXPECT: &str = "expect";
 pub const NO_PANIC: &str = "no_panic";
 
 /// The checker name of the violation that is reported if the simulated time stands still.
-pub const PROGRESS: &str = "progress";
+pub(crate) const PROGRESS: &str = "progress";
 
 /// The checker name of the violation that is reported if an exam fails.
 pub const EXAM: &str = "exam";

@@ -37,17 +37,17 @@ impl Drop for Turn<'_> {
 
 impl Budget {
     /// `None` while another operator has the turn.
-    pub fn take_turn(&self) -> Option<Turn<'_>> {
+    pub(crate) fn take_turn(&self) -> Option<Turn<'_>> {
         (!self.is_turn_taken.swap(true, Ordering::Relaxed)).then(|| Turn(self))
     }
 
     /// The machines of the sound members, and those of the other members.
-    pub fn divide(&self, cluster: &Cluster) -> (Vec<MachineId>, Vec<MachineId>) {
+    pub(crate) fn divide(&self, cluster: &Cluster) -> (Vec<MachineId>, Vec<MachineId>) {
         let machines = cluster.members().into_iter().map(|machine| machine.machine);
         machines.partition(|machine| self.is_sound(cluster, cluster.machine(*machine)))
     }
 
-    pub fn is_sound(&self, cluster: &Cluster, machine: &MemberMachine) -> bool {
+    pub(crate) fn is_sound(&self, cluster: &Cluster, machine: &MemberMachine) -> bool {
         let now = (machine.last_member(), machine.mishaps().len());
         if cluster.is_sound(machine) && !machine.may_hide_rot() {
             machine.note_sound();
@@ -58,12 +58,12 @@ impl Budget {
     }
 
     /// True if the member has met a mishap, and is not known to have overcome it.
-    pub fn is_damaged(&self, cluster: &Cluster, machine: &MemberMachine) -> bool {
+    pub(crate) fn is_damaged(&self, cluster: &Cluster, machine: &MemberMachine) -> bool {
         !machine.mishaps().is_empty() && !self.is_sound(cluster, machine)
     }
 
     /// True if most members would be sound without the one on `machine`.
-    pub fn can_spare(&self, cluster: &Cluster, machine: MachineId) -> bool {
+    pub(crate) fn can_spare(&self, cluster: &Cluster, machine: MachineId) -> bool {
         let (sound, others) = self.divide(cluster);
         let spent = usize::from(sound.contains(&machine));
         let is_coming = |(of, until): (_, SimTime)| cluster.machine(of).is_spare() && clock::now() < until;
@@ -72,7 +72,7 @@ impl Budget {
 
     /// True if a voter may be added on `machine`, which is then counted. The cluster cannot know of every damage, and
     /// without a sound majority it could neither repair a member nor admit the new one.
-    pub fn affords_voter(&self, cluster: &Cluster, machine: &MemberMachine) -> bool {
+    pub(crate) fn affords_voter(&self, cluster: &Cluster, machine: &MemberMachine) -> bool {
         let (sound, others) = self.divide(cluster);
         let may =
             sound.len() > others.len() + 1 || !others.iter().any(|of| self.is_damaged(cluster, cluster.machine(*of)));
@@ -83,19 +83,19 @@ impl Budget {
     }
 
     /// Notes that a call to remove the member on `machine` begins, or that this call can have no further effect.
-    pub fn set_leaving(&self, machine: MachineId, is_leaving: bool) {
+    pub(crate) fn set_leaving(&self, machine: MachineId, is_leaving: bool) {
         match is_leaving {
             true => lock(&self.leaving).insert(machine, clock::now()),
             false => lock(&self.leaving).remove(&machine),
         };
     }
 
-    pub fn is_leaving(&self, machine: MachineId) -> bool {
+    pub(crate) fn is_leaving(&self, machine: MachineId) -> bool {
         lock(&self.leaving).contains_key(&machine)
     }
 
     /// Forgets the calls to remove a member for which `is_over` holds. It gets the machine and the time of the call.
-    pub fn forget_removals(&self, is_over: impl Fn(MachineId, SimTime) -> bool) {
+    pub(crate) fn forget_removals(&self, is_over: impl Fn(MachineId, SimTime) -> bool) {
         lock(&self.leaving).retain(|machine, at| !is_over(*machine, *at));
     }
 }

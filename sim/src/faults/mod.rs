@@ -8,20 +8,20 @@
 
 mod budget;
 mod clocks;
-pub mod crash_in_call;
+pub(crate) mod crash_in_call;
 mod disk_errors;
-pub mod full_disk;
+pub(crate) mod full_disk;
 mod kill;
-pub mod lost_data;
+pub(crate) mod lost_data;
 mod marks;
-pub mod membership;
+pub(crate) mod membership;
 mod network;
 mod partition;
 mod pause;
-pub mod quorum_lost;
+pub(crate) mod quorum_lost;
 mod slow_disk;
 pub mod tools;
-pub mod versions;
+pub(crate) mod versions;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -175,7 +175,7 @@ impl Stage {
     }
 
     /// How often each fault has struck.
-    pub fn strike_counts(&self) -> BTreeMap<&'static str, u64> {
+    pub(crate) fn strike_counts(&self) -> BTreeMap<&'static str, u64> {
         let mut counts = BTreeMap::new();
         for (_, fault) in lock(&self.strikes).iter() {
             *counts.entry(*fault).or_default() += 1;
@@ -184,7 +184,7 @@ impl Stage {
     }
 
     /// True if `fault` has struck at least once.
-    pub fn has_struck(&self, fault: &str) -> bool {
+    pub(crate) fn has_struck(&self, fault: &str) -> bool {
         lock(&self.strikes).iter().any(|(_, struck)| *struck == fault)
     }
 
@@ -235,7 +235,7 @@ pub fn named(name: &str) -> Option<&'static str> {
 
 /// The names under which the faults of [`ALL`] count their strikes. Most use the fault's own name; `membership` and
 /// `versions` have a name for each kind of change.
-pub fn strikes() -> impl Iterator<Item = &'static str> {
+pub(crate) fn strikes() -> impl Iterator<Item = &'static str> {
     let of = |(name, _): &'static (&'static str, Make)| match *name {
         membership::NAME => membership::STRIKES.to_vec(),
         versions::NAME => versions::STRIKES.to_vec(),

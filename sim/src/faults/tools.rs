@@ -16,7 +16,7 @@ use crate::world::dice::Dice;
 use crate::world::tools::{Chore, Layout, Vintage};
 
 /// The name of this fault.
-pub const NAME: &str = "tools";
+pub(crate) const NAME: &str = "tools";
 
 /// More than the disk calls of the longest chore.
 const CALLS_MAX: u64 = 300;

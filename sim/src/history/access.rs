@@ -16,7 +16,7 @@ use super::operator::OperatorRequest;
 use crate::world::clock::SimTime;
 
 /// The name of the user who may do everything, and of the role that grants this.
-pub const ROOT: &str = "root";
+pub(crate) const ROOT: &str = "root";
 
 /// The user as whom a client calls.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,7 +97,7 @@ pub const REFUSALS: &[Error] =
 
 /// True if `message` is the text of one of [`REFUSALS`]. Only the end of `message` is compared, because the refusal of
 /// a watch puts the gRPC code before the text.
-pub fn is_about_rights(message: &str) -> bool {
+pub(crate) fn is_about_rights(message: &str) -> bool {
     REFUSALS.iter().any(|error| message.ends_with(error.message()))
 }
 
@@ -108,7 +108,7 @@ impl KeyRange {
     }
 
     /// The range that contains only `key`.
-    pub fn single(key: &Bytes) -> Self {
+    pub(crate) fn single(key: &Bytes) -> Self {
         Self::new(key, &Bytes::new())
     }
 }
@@ -190,12 +190,12 @@ impl AuthRequest {
 }
 
 /// The rights that a request about alarms needs.
-pub fn needs_of_alarm(request: &pb::AlarmRequest) -> Vec<Need> {
+pub(crate) fn needs_of_alarm(request: &pb::AlarmRequest) -> Vec<Need> {
     vec![if request.action() == AlarmAction::Get { Need::User } else { Need::Root }]
 }
 
 /// The rights that a request of an operator needs.
-pub fn needs_of_operator(request: &OperatorRequest) -> Vec<Need> {
+pub(crate) fn needs_of_operator(request: &OperatorRequest) -> Vec<Need> {
     match request {
         OperatorRequest::List(_) | OperatorRequest::Status => vec![Need::User],
         _ => vec![Need::Root],

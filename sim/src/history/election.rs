@@ -34,9 +34,9 @@ pub enum ElectionAnswer {
 }
 
 /// etcd's error for a Leader request if the election has no leader. It promises that nothing was changed.
-pub const NO_LEADER: &str = "election: no leader";
+pub(crate) const NO_LEADER: &str = "election: no leader";
 /// etcd's error for a Proclaim whose key is gone. It promises that nothing was changed.
-pub const NOT_LEADER: &str = "election: not leader";
+pub(crate) const NOT_LEADER: &str = "election: not leader";
 
 /// A call of the election service with its outcome.
 pub type ElectionCall = Operation<ElectionRequest, ElectionAnswer>;

@@ -41,7 +41,7 @@ pub enum LeaseAnswer {
 
 impl LeaseAnswer {
     /// The names of keys in the answer. A member shows them only to users who may read the keys.
-    pub fn shown_keys(&self) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn shown_keys(&self) -> impl Iterator<Item = &Bytes> {
         let keys = match self {
             LeaseAnswer::TimeToLive(answer) => answer.keys.as_slice(),
             _ => &[],
@@ -68,7 +68,7 @@ impl LeaseCall {
 
     /// Returns this call as the checkers must see it after a declared loss (see `DeclaredLoss`): its outcome becomes
     /// unknown, but the id of a granted lease stays known.
-    pub fn perhaps_lost(mut self) -> Self {
+    pub(crate) fn perhaps_lost(mut self) -> Self {
         let lease = self.lease();
         match &mut self.request {
             LeaseRequest::Grant(grant) => grant.id = lease.unwrap_or(grant.id),
@@ -82,23 +82,23 @@ impl LeaseCall {
     }
 
     /// True for a grant that may have happened.
-    pub fn may_have_granted(&self) -> bool {
+    pub(crate) fn may_have_granted(&self) -> bool {
         matches!(self.request, LeaseRequest::Grant(_)) && !matches!(self.outcome, Outcome::Refused { .. })
     }
 }
 
 /// The ids of all leases that may have been granted, once for each grant.
-pub fn grants(calls: &[LeaseCall]) -> impl Iterator<Item = i64> {
+pub(crate) fn grants(calls: &[LeaseCall]) -> impl Iterator<Item = i64> {
     calls.iter().filter(|call| call.may_have_granted()).filter_map(LeaseCall::lease)
 }
 
 /// The ids of all leases that may have been granted.
-pub fn granted(calls: &[LeaseCall]) -> BTreeSet<i64> {
+pub(crate) fn granted(calls: &[LeaseCall]) -> BTreeSet<i64> {
     grants(calls).collect()
 }
 
 /// The leases to which a KV request may attach keys, in either branch of a transaction.
-pub fn attached_to(request: &KvRequest) -> BTreeSet<i64> {
+pub(crate) fn attached_to(request: &KvRequest) -> BTreeSet<i64> {
     let lease = |op: KvOp| match op {
         KvOp::Put(put) if put.lease != 0 => Some(put.lease),
         _ => None,

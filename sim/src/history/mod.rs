@@ -9,15 +9,15 @@
 pub mod access;
 pub mod alarm;
 pub mod auth;
-pub mod compaction;
+pub(crate) mod compaction;
 pub mod election;
 pub mod lease;
 pub mod lock;
 pub mod operator;
 mod ops;
-pub mod queue;
+pub(crate) mod queue;
 pub mod shown;
-pub mod v2;
+pub(crate) mod v2;
 pub mod watch;
 
 use std::collections::BTreeMap;
@@ -83,7 +83,7 @@ impl KvAnswer {
     }
 
     /// Mutable access to the header. Tests falsify answers with it.
-    pub fn header_mut(&mut self) -> &mut Option<pb::ResponseHeader> {
+    pub(crate) fn header_mut(&mut self) -> &mut Option<pb::ResponseHeader> {
         match self {
             KvAnswer::Range(answer) => &mut answer.header,
             KvAnswer::Put(answer) => &mut answer.header,
@@ -162,7 +162,7 @@ impl<Q: Debug, A: Debug> Operation<Q, A> {
     }
 
     /// The last moment at which the call may have taken effect.
-    pub fn effective_end(&self) -> SimTime {
+    pub(crate) fn effective_end(&self) -> SimTime {
         if matches!(self.outcome, Outcome::Unknown) { SimTime::NEVER } else { self.end }
     }
 
@@ -374,12 +374,12 @@ impl Recorder {
     }
 
     /// Records the user of a watch stream. The stream keeps the token with which it was opened.
-    pub fn watches_as(&self, stream: u64, caller: access::Caller) {
+    pub(crate) fn watches_as(&self, stream: u64, caller: access::Caller) {
         lock(&self.state).watchers.insert(stream, caller);
     }
 
     /// Records that a client asks for a watch.
-    pub fn begin_watch(&self, client: u64, stream: u64, request: pb::WatchCreateRequest) -> WatchTicket {
+    pub(crate) fn begin_watch(&self, client: u64, stream: u64, request: pb::WatchCreateRequest) -> WatchTicket {
         let (start, end) = (clock::now(), SimTime::NEVER);
         let mut state = lock(&self.state);
         let (responses, cancel_asked) = (Vec::new(), None);
@@ -395,18 +395,18 @@ impl Recorder {
     }
 
     /// Records that the client asks for the end of its watch.
-    pub fn cancel_watch(&self, ticket: WatchTicket) {
+    pub(crate) fn cancel_watch(&self, ticket: WatchTicket) {
         lock(&self.state).watches[ticket.0].cancel_asked.get_or_insert(clock::now());
     }
 
     /// Records that the client does not listen to the watch any more.
-    pub fn end_watch(&self, ticket: WatchTicket) {
+    pub(crate) fn end_watch(&self, ticket: WatchTicket) {
         let watch = &mut lock(&self.state).watches[ticket.0];
         watch.end = watch.end.min(clock::now());
     }
 
     /// Records that a client begins to observe an election.
-    pub fn begin_observation(&self, client: u64, name: Bytes) -> ObservationTicket {
+    pub(crate) fn begin_observation(&self, client: u64, name: Bytes) -> ObservationTicket {
         let mut state = lock(&self.state);
         state.observations.push(election::Observation { client, name, start: clock::now(), told: Vec::new() });
         ObservationTicket(state.observations.len() - 1)
@@ -422,7 +422,7 @@ impl Recorder {
     /// Declares that a majority of the members is gone, and with it all revisions that the survivor lacks. The record
     /// then leaves out answers that contain such a revision, and all earlier watches, because their events may be lost,
     /// too.
-    pub fn declare_lost(&self, loss: DeclaredLoss) {
+    pub(crate) fn declare_lost(&self, loss: DeclaredLoss) {
         let mut state = lock(&self.state);
         state.taps.retain(|&revision, _| revision <= loss.revision);
         state.newest_revision = loss.raised_to.unwrap_or(state.newest_revision.min(loss.revision));
@@ -454,14 +454,14 @@ impl Recorder {
     }
 
     /// Notes that a client was told of this revision.
-    pub fn saw_revision(&self, revision: i64) {
+    pub(crate) fn saw_revision(&self, revision: i64) {
         let mut state = lock(&self.state);
         state.newest_revision = state.newest_revision.max(revision);
     }
 
     /// The highest revision that a client was told of and that is not lost. After a loss it may be too high, if an
     /// answer from before the loss arrives late.
-    pub fn newest_revision(&self) -> i64 {
+    pub(crate) fn newest_revision(&self) -> i64 {
         lock(&self.state).newest_revision
     }
 
@@ -496,7 +496,7 @@ impl Recorder {
 
     /// The revisions in `from..=to` that no answered write claims and whose changes were not read yet. After a raise they
     /// are too many to be listed.
-    pub fn unexplained(&self, from: i64, to: i64) -> impl DoubleEndedIterator<Item = i64> + use<> {
+    pub(crate) fn unexplained(&self, from: i64, to: i64) -> impl DoubleEndedIterator<Item = i64> + use<> {
         let state = lock(&self.state);
         let kept = state.operations.iter().filter(|operation| !state.may_be_lost(operation));
         let claimed = kept.filter_map(Operation::written_revision);
@@ -550,7 +550,7 @@ impl Recorder {
 
     /// All calls of operators, in the order in which they began. A forced start replaces the membership, so the outcome of
     /// every earlier call is unknown.
-    pub fn operators(&self) -> Vec<operator::OperatorCall> {
+    pub(crate) fn operators(&self) -> Vec<operator::OperatorCall> {
         let state = lock(&self.state);
         RecordedHistory { losses: state.losses.clone(), ..RecordedHistory::default() }.uncertain(&state.operators)
     }

@@ -83,7 +83,7 @@ impl V2Answer {
 
 impl V2Request {
     /// True if the answer must show everything that was acknowledged before the call.
-    pub fn is_linearizable(&self) -> bool {
+    pub(crate) fn is_linearizable(&self) -> bool {
         matches!(self, Self::Do { .. })
     }
 }

@@ -53,12 +53,12 @@ impl WatchHistory {
     }
 
     /// True if the watch covers the key `name`. As in etcd, an empty key in the request means the smallest key.
-    pub fn covers(&self, name: &[u8]) -> bool {
+    pub(crate) fn covers(&self, name: &[u8]) -> bool {
         contains(self.first_key(), &self.request.range_end, name)
     }
 
     /// True if the watched range can contain no key. etcd refuses such a watch.
-    pub fn is_of_nothing(&self) -> bool {
+    pub(crate) fn is_of_nothing(&self) -> bool {
         let end = &self.request.range_end[..];
         !end.is_empty() && end != ZERO && self.first_key() >= end
     }
@@ -86,11 +86,11 @@ impl WatchHistory {
 }
 
 /// The revision of an event, or `None` if its row does not decode.
-pub fn event_revision(event: &Event) -> Option<i64> {
+pub(crate) fn event_revision(event: &Event) -> Option<i64> {
     Some(KeyValue::decode(event.kv.clone()).ok()?.mod_revision)
 }
 
 /// True if the response only tells the progress of a watch.
-pub fn is_progress(response: &pb::WatchResponse) -> bool {
+pub(crate) fn is_progress(response: &pb::WatchResponse) -> bool {
     !response.created && !response.canceled && response.events.is_empty() && !response.fragment
 }

@@ -10,7 +10,7 @@ mod range;
 mod shape;
 #[cfg(test)]
 mod tests;
-pub mod v2;
+pub(crate) mod v2;
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ use quorate_types::Error;
 use crate::history::{KvAnswer, KvRequest, RevisionDiff, contains};
 
 pub(crate) use range::shows_all;
-pub use shape::{MAX_TXN_OPS, check_shape};
+pub(crate) use shape::{MAX_TXN_OPS, check_shape};
 
 /// The history of all keys.
 #[derive(Clone, Default)]
@@ -62,7 +62,7 @@ impl Model {
     }
 
     /// An empty store in which keys can be attached to these leases at any time.
-    pub fn with_leases(leases: BTreeSet<i64>) -> Self {
+    pub(crate) fn with_leases(leases: BTreeSet<i64>) -> Self {
         Self { revision: 1, keys: BTreeMap::new(), leases, compacted: None }
     }
 
@@ -77,7 +77,7 @@ impl Model {
     }
 
     /// Executes a request as the next one, and also returns its changes.
-    pub fn execute_and_tell(&mut self, request: &KvRequest) -> (Result<KvAnswer, Error>, KeyChanges) {
+    pub(crate) fn execute_and_tell(&mut self, request: &KvRequest) -> (Result<KvAnswer, Error>, KeyChanges) {
         let (answer, changes) = self.try_at(request, self.revision);
         self.commit(&changes);
         (answer, changes)
@@ -94,7 +94,7 @@ impl Model {
     }
 
     /// Makes `revision` the newest one, without a change.
-    pub fn skip_to(&mut self, revision: i64) {
+    pub(crate) fn skip_to(&mut self, revision: i64) {
         self.revision = revision;
     }
 
@@ -122,7 +122,7 @@ impl Model {
     }
 
     /// The answer and the changes that a request would have right after `revision`.
-    pub fn try_at(&self, request: &KvRequest, revision: i64) -> (Result<KvAnswer, Error>, KeyChanges) {
+    pub(crate) fn try_at(&self, request: &KvRequest, revision: i64) -> (Result<KvAnswer, Error>, KeyChanges) {
         let mut execution = Execution { model: self, before: revision, changes: Vec::new() };
         let answer = execution.run(request);
         if answer.is_err() {
@@ -134,7 +134,7 @@ impl Model {
 
 impl Model {
     /// Adds the next revision from its known changes, whatever request made them.
-    pub fn apply_diff(&mut self, diff: &RevisionDiff) -> Result<(), prost::DecodeError> {
+    pub(crate) fn apply_diff(&mut self, diff: &RevisionDiff) -> Result<(), prost::DecodeError> {
         self.revision += 1;
         for (key, row) in diff {
             let alive = row.as_ref().map(|row| KeyValue::decode(row.clone())).transpose()?;
@@ -159,13 +159,13 @@ impl Model {
     }
 
     /// The keys that are attached to a lease at `revision`.
-    pub fn keys_of_lease(&self, lease: i64, revision: i64) -> BTreeSet<Bytes> {
+    pub(crate) fn keys_of_lease(&self, lease: i64, revision: i64) -> BTreeSet<Bytes> {
         let attached = |key: &&Bytes| self.at(key, revision).is_some_and(|row| row.lease == lease);
         self.keys.keys().filter(attached).cloned().collect()
     }
 
     /// Every key that begins with `prefix` and exists at `revision`, as it was then.
-    pub fn rows_with_prefix(&self, prefix: &[u8], revision: i64) -> Vec<KeyValue> {
+    pub(crate) fn rows_with_prefix(&self, prefix: &[u8], revision: i64) -> Vec<KeyValue> {
         let names = self.keys.keys().filter(|key| key.starts_with(prefix));
         names.filter_map(|key| self.at(key, revision)).collect()
     }

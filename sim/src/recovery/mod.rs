@@ -22,7 +22,7 @@ use crate::world::World;
 use crate::world::clock::{self, by};
 
 /// The name under which a recovery run reports a violation.
-pub const RECOVERY: &str = "recovery";
+pub(crate) const RECOVERY: &str = "recovery";
 
 /// No right run comes near this.
 const LIMIT: Duration = Duration::from_secs(1800);

@@ -96,7 +96,7 @@ impl Scene {
         self.propose(request).await
     }
 
-    pub async fn present(&self, keys: &KeyRange) -> Verdict<BTreeMap<Bytes, KeyValue>> {
+    pub(crate) async fn present(&self, keys: &KeyRange) -> Verdict<BTreeMap<Bytes, KeyValue>> {
         let everything = RangeRequest { key: keys.key.clone(), range_end: keys.end.clone(), ..Default::default() };
         let pairs = self.live.range(everything).await.map_err(text)?.kvs.into_iter();
         pairs.map(|pair| KeyValue::decode(pair).map(|pair| (pair.key.clone(), pair)).map_err(text)).collect()

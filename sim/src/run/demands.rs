@@ -11,7 +11,7 @@ use crate::faults::versions;
 use crate::world::cluster::Depth;
 
 /// The name of every [`mark!`](quorate_runtime::mark!) in the product. A test compares this list with the sources.
-pub const MARKS: &[&str] = &[
+pub(crate) const MARKS: &[&str] = &[
     "alarm_of_a_dead_member_taken_back",
     "alarm_of_a_removed_member_taken_back",
     "answer_read_after_its_entry",

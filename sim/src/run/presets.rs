@@ -53,7 +53,7 @@ pub mod outages {
     use crate::run::{Options, OtherWorld};
 
     /// The names under which these runs report violations.
-    pub const CHECKS: [&str; 3] = [failover::OUTAGE, failover::ELECTIONS, failover::APPLIED_ONCE];
+    pub(crate) const CHECKS: [&str; 3] = [failover::OUTAGE, failover::ELECTIONS, failover::APPLIED_ONCE];
 
     /// A world in which each seed plays its trouble, and passes the outcome to `take`.
     pub fn world(fast_failover: bool, take: impl Fn(&Outcome) + Clone + Send + Sync + 'static) -> OtherWorld {

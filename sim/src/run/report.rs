@@ -90,7 +90,7 @@ impl Report {
     }
 
     /// The number of recoveries that cut a torn tail off the log.
-    pub fn cut_tails(&self) -> u64 {
+    pub(crate) fn cut_tails(&self) -> u64 {
         self.marks.get(CUT_TAIL).copied().unwrap_or(0)
     }
 

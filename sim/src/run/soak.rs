@@ -91,17 +91,17 @@ impl Tally {
     }
 
     /// The percentage of crashes that lost or tore unsynced bytes.
-    pub fn lossy_percent(&self) -> f64 {
+    pub(crate) fn lossy_percent(&self) -> f64 {
         100.0 * self.disk.crashes_with_loss as f64 / self.disk.crashes.max(1) as f64
     }
 
     /// The mean number of kinds of faults in a run.
-    pub fn kinds_mean(&self) -> f64 {
+    pub(crate) fn kinds_mean(&self) -> f64 {
         self.kinds as f64 / self.runs.max(1) as f64
     }
 
     /// The possible pairs of a fault and a workload that occurred in no run.
-    pub fn missing_pairs(&self) -> impl Iterator<Item = FaultAndWorkload> {
+    pub(crate) fn missing_pairs(&self) -> impl Iterator<Item = FaultAndWorkload> {
         coverage::missing(&self.pairs).into_iter().filter(|(fault, _)| !self.ruled_out.contains(fault))
     }
 

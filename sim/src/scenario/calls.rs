@@ -87,7 +87,7 @@ impl TimelineCaller {
     }
 
     /// Makes a caller on a new machine, which can call while this one does.
-    pub fn helper(&mut self) -> Result<Self, String> {
+    pub(crate) fn helper(&mut self) -> Result<Self, String> {
         let too_many = || format!("a run has at most {} lines with `meanwhile`", HELPERS.count());
         let number = self.helpers.next().ok_or_else(too_many)?;
         let rt = self.processes.client_runtime(number);
@@ -104,12 +104,12 @@ impl TimelineCaller {
     }
 
     /// The last backup that the timeline has made.
-    pub fn last_backup(&self) -> Option<KeptBackup> {
+    pub(crate) fn last_backup(&self) -> Option<KeptBackup> {
         self.last_backup.clone()
     }
 
     /// Makes a call as `user`, or as `root`. See [`TimelineCaller::call`].
-    pub async fn call_as(
+    pub(crate) async fn call_as(
         &mut self,
         user: Option<&str>,
         call: &TimelineCall,
@@ -138,7 +138,7 @@ impl TimelineCaller {
     }
 
     /// True if the member on `machine` accepts the last token of `user`. The user must have logged in before.
-    pub async fn is_token_valid(&mut self, user: &str, machine: MachineId) -> Result<bool, String> {
+    pub(crate) async fn is_token_valid(&mut self, user: &str, machine: MachineId) -> Result<bool, String> {
         let login = self.users.get(user).filter(|login| login.token().is_some());
         let login = login.ok_or_else(|| format!("{user} has not logged in"))?.clone();
         let root = self.client.act_as(login);

@@ -94,12 +94,12 @@ impl Meter {
     }
 
     /// Notes that `term` has a leader. The timeline tells it too, because it may end a leader before the meter looks.
-    pub fn saw_leader(&self, term: u64) {
+    pub(crate) fn saw_leader(&self, term: u64) {
         lock(&self.seen).terms.entry(term).or_insert_with(clock::now);
     }
 
     /// Notes that the leader of `term` has handed over because the timeline asked for it.
-    pub fn handed_over(&self, term: u64) {
+    pub(crate) fn handed_over(&self, term: u64) {
         lock(&self.seen).planned.insert(term + 1);
     }
 
@@ -184,7 +184,7 @@ impl Meter {
 }
 
 /// True if a call was refused because it lacks a valid token.
-pub fn needs_login(status: &Status) -> bool {
+pub(crate) fn needs_login(status: &Status) -> bool {
     let mut login = UserLogin::shared(ROOT);
     login.heard(status.message());
     login.must_renew()

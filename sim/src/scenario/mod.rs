@@ -140,7 +140,7 @@ impl Default for Load {
 }
 
 /// The placeholder in a `load` for an absent client, so that the other clients keep their numbers.
-pub const NOBODY: &str = "nobody";
+pub(crate) const NOBODY: &str = "nobody";
 
 /// A seeded bug, and the checker or line that must notice it in this scenario.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -152,7 +152,7 @@ pub struct SeededBug {
 }
 
 /// The features that a line may name as needed.
-pub const NEEDS: &[&str] = &["auth", "v2"];
+pub(crate) const NEEDS: &[&str] = &["auth", "v2"];
 
 impl Scenario {
     /// All lines of the timeline in the order of the file, also those inside blocks.

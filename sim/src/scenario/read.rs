@@ -113,7 +113,7 @@ impl LineWords {
     }
 
     /// True if the next word is in quotes.
-    pub fn is_quoted(&self) -> bool {
+    pub(crate) fn is_quoted(&self) -> bool {
         self.words.get(self.next).is_some_and(|word| word.is_quoted)
     }
 
@@ -188,7 +188,7 @@ impl LineWords {
     }
 
     /// Takes the next word, which must be one of `known`.
-    pub fn one_of<'a>(
+    pub(crate) fn one_of<'a>(
         &mut self,
         what: &str,
         known: impl IntoIterator<Item = &'a str> + Clone,

@@ -19,7 +19,7 @@ const END_BYTES: usize = 1024;
 const HEAD_BYTES: usize = 128;
 
 /// Flips a bit in the log of `machine`. No process may run on the machine. Returns a sentence for the story.
-pub fn flip_a_bit(machine: &Arc<MemberMachine>, dice: &mut Dice) -> io::Result<String> {
+pub(crate) fn flip_a_bit(machine: &Arc<MemberMachine>, dice: &mut Dice) -> io::Result<String> {
     let chosen = choose_a_bit(&machine.disk.begin_process(), &machine.wal_path(), dice);
     machine.disk.end_process(Death::Exit, clock::now());
     let (path, offset, bit) = chosen?;

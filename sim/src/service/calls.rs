@@ -71,7 +71,7 @@ impl RecordedRenewals {
         Ok(Self { stream, recorder: recorder.clone(), open: VecDeque::new() })
     }
 
-    pub fn renew(&mut self, id: i64) {
+    pub(crate) fn renew(&mut self, id: i64) {
         let request = LeaseRequest::KeepAlive(pb::LeaseKeepAliveRequest { id });
         self.open.push_back(self.recorder.begin(preset::CLIENT, request));
         self.stream.renew(id);

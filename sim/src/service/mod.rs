@@ -35,25 +35,25 @@ use crate::world::cluster::Cluster;
 use crate::world::{World, clock};
 
 /// A small call at a healthy member is answered in bounded time.
-pub const BYSTANDER: &str = "bystander";
+pub(crate) const BYSTANDER: &str = "bystander";
 /// A lease that is renewed lives, and one that is not ends in bounded time.
-pub const LEASE_TIMES: &str = "lease_times";
+pub(crate) const LEASE_TIMES: &str = "lease_times";
 /// Leadership does not change again and again.
-pub const HAND_OVERS: &str = "hand_overs";
+pub(crate) const HAND_OVERS: &str = "hand_overs";
 /// What a member has committed and not applied is bounded.
-pub const MEMORY: &str = "memory";
+pub(crate) const MEMORY: &str = "memory";
 /// A full member can be emptied, and occupies no more than the manual says.
-pub const SPACE: &str = "space";
+pub(crate) const SPACE: &str = "space";
 /// No file has a value that its member has erased.
-pub const ERASED: &str = "erased";
+pub(crate) const ERASED: &str = "erased";
 
 /// An open stream gets each commit in bounded time, or ends.
-pub const STREAMS: &str = "streams";
+pub(crate) const STREAMS: &str = "streams";
 /// An overloaded cluster answers at least half as many calls as it can, serves a quiet client, and keeps its leader.
-pub const OVERLOAD: &str = "overload";
+pub(crate) const OVERLOAD: &str = "overload";
 
 /// The names under which a service run reports violations.
-pub const CHECKS: [&str; 8] = [BYSTANDER, LEASE_TIMES, HAND_OVERS, MEMORY, SPACE, ERASED, STREAMS, OVERLOAD];
+pub(crate) const CHECKS: [&str; 8] = [BYSTANDER, LEASE_TIMES, HAND_OVERS, MEMORY, SPACE, ERASED, STREAMS, OVERLOAD];
 
 /// Plays the service run of the world's seed, without logins and the checkers of a run. Returns its cluster, in which no
 /// member runs any more.

@@ -162,12 +162,12 @@ impl Scene {
         }
     }
 
-    pub fn voters(&self) -> impl Iterator<Item = MachineId> + use<> {
+    pub(crate) fn voters(&self) -> impl Iterator<Item = MachineId> + use<> {
         1..=self.plan.voters
     }
 
     /// Sets the time of a read of a file on each machine.
-    pub fn set_reads(&self, time: impl Fn(MachineId) -> Duration) {
+    pub(crate) fn set_reads(&self, time: impl Fn(MachineId) -> Duration) {
         self.cluster.machines.iter().for_each(|of| of.disk.tune(|knobs| knobs.read = steady(time(of.machine))));
     }
 
@@ -178,7 +178,7 @@ impl Scene {
     }
 
     /// A voter that is healthy now.
-    pub fn healthy(&self, dice: &mut Dice) -> MachineId {
+    pub(crate) fn healthy(&self, dice: &mut Dice) -> MachineId {
         let now = clock::now();
         let healthy: Vec<_> = self.voters().filter(|machine| !self.was_sick(*machine, now, now)).collect();
         *dice.pick(&healthy)
@@ -207,17 +207,17 @@ impl Scene {
     }
 
     /// Excuses the member from now on, for `time`.
-    pub fn make_sick(&self, machine: MachineId, time: Duration) {
+    pub(crate) fn make_sick(&self, machine: MachineId, time: Duration) {
         self.sick.borrow_mut().push((machine, clock::now(), clock::now().plus(time)));
     }
 
     /// True if the member was sick at some moment of this time.
-    pub fn was_sick(&self, machine: MachineId, from: SimTime, to: SimTime) -> bool {
+    pub(crate) fn was_sick(&self, machine: MachineId, from: SimTime, to: SimTime) -> bool {
         self.sick.borrow().iter().any(|(sick, begin, end)| *sick == machine && *begin <= to && from <= *end)
     }
 
     /// The last moment up to now at which a member led while it was sick.
-    pub fn last_sick_lead(&self) -> Option<SimTime> {
+    pub(crate) fn last_sick_lead(&self) -> Option<SimTime> {
         let leaders = self.leaders.borrow();
         let ends = leaders.iter().skip(1).map(|(_, at)| *at).chain([clock::now()]);
         let leads = leaders.iter().zip(ends).filter(|((leader, from), to)| self.was_sick(*leader, *from, *to));
@@ -225,13 +225,13 @@ impl Scene {
     }
 
     /// The longest sync since `from`.
-    pub fn sync_since(&self, from: SimTime) -> Duration {
+    pub(crate) fn sync_since(&self, from: SimTime) -> Duration {
         let (slow, until) = self.slow_syncs.get();
         if from <= until { slow } else { SYNC }
     }
 
     /// Records a violation, unless this check has found one before.
-    pub fn violate(&self, checker: &'static str, what: String) {
+    pub(crate) fn violate(&self, checker: &'static str, what: String) {
         if self.violations.borrow().iter().all(|found| found.checker != checker) {
             self.world.tell(format!("VIOLATION: {what}"));
             self.violations.borrow_mut().push(Violation { checker, what: format!("at {}, {what}", clock::now()) });
@@ -243,7 +243,7 @@ impl Scene {
     }
 
     /// Completes some time after the first violation, so that its consequences are reported too.
-    pub async fn until_violated(&self) {
+    pub(crate) async fn until_violated(&self) {
         while self.is_good() {
             wait(1000).await;
         }

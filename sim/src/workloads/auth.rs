@@ -34,11 +34,11 @@ use crate::world::clock;
 use crate::world::dice::Dice;
 
 /// The name of the workload in [`super::ALL`].
-pub const NAME: &str = "auth";
+pub(crate) const NAME: &str = "auth";
 
 /// The passwords of all users that the workload makes begin with this text, which occurs nowhere else. So `run` can
 /// search the members' disks for it.
-pub const PASSWORD: &str = "password";
+pub(crate) const PASSWORD: &str = "password";
 
 /// The pause before a failed request of `found` is sent again.
 const AGAIN: Duration = Duration::from_millis(200);

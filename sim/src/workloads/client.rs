@@ -158,13 +158,13 @@ impl SimClient {
 
     /// From now on the client calls the member at `address`. If that member cannot be reached, it may be gone for good,
     /// and the client chooses another one.
-    pub fn prefer(&mut self, address: Address) {
+    pub(crate) fn prefer(&mut self, address: Address) {
         self.pin(Some(address));
         self.is_free_to_go = true;
     }
 
     /// From now on the client calls as this user. Returns the client's previous user.
-    pub fn act_as(&mut self, login: UserLogin) -> UserLogin {
+    pub(crate) fn act_as(&mut self, login: UserLogin) -> UserLogin {
         self.token.set(login.token());
         std::mem::replace(&mut self.login, login)
     }
@@ -180,14 +180,14 @@ impl SimClient {
     }
 
     /// True if the client can call as its user. Logs in first if it must.
-    pub async fn has_logged_in(&mut self) -> bool {
+    pub(crate) async fn has_logged_in(&mut self) -> bool {
         let needs_none = self.login.is_renewed && !self.login.must_renew();
         needs_none || self.login.token().is_some() || self.log_in().await
     }
 
     /// Asks a member for a token for the client's user, and records the call. False if the login failed: the password
     /// is wrong, or no answer came.
-    pub async fn log_in(&mut self) -> bool {
+    pub(crate) async fn log_in(&mut self) -> bool {
         let link = self.reach().await;
         self.log_in_over(link).await
     }
@@ -227,7 +227,7 @@ impl SimClient {
     }
 
     /// Pauses for a random time around `options.think`, or until the stage is over.
-    pub async fn think(&mut self) {
+    pub(crate) async fn think(&mut self) {
         let mean_ns = self.options.think.as_nanos() as u64;
         let pause = Duration::from_nanos(self.dice.between(mean_ns / 4, mean_ns * 7 / 4));
         self.stage.pause(pause).await;
@@ -275,7 +275,7 @@ impl SimClient {
     }
 
     /// Makes a unique element of a list: the mark of the operation and the number of the part, without padding.
-    pub fn element(&mut self, mark: &str, part: u64) -> Bytes {
+    pub(crate) fn element(&mut self, mark: &str, part: u64) -> Bytes {
         self.count(format!("{mark}/{part}/").into_bytes())
     }
 
@@ -291,7 +291,7 @@ impl SimClient {
     }
 
     /// The highest revision that any client has seen.
-    pub fn newest_revision(&self) -> i64 {
+    pub(crate) fn newest_revision(&self) -> i64 {
         self.recorder.newest_revision()
     }
 
@@ -364,7 +364,7 @@ impl SimClient {
     }
 
     /// Opens a watch stream to a member. `None` if the member does not answer in time.
-    pub async fn watch_stream(&mut self, require_leader: bool) -> Option<WatchStream> {
+    pub(crate) async fn watch_stream(&mut self, require_leader: bool) -> Option<WatchStream> {
         let link = self.connect().await;
         let opening = async {
             let connection = link.connection(&self.rt).await?;
@@ -384,7 +384,7 @@ impl SimClient {
     }
 
     /// Opens a watch stream that requires a leader, and creates a watch on it. True if the watch was created.
-    pub async fn watches_with_leader(&mut self) -> bool {
+    pub(crate) async fn watches_with_leader(&mut self) -> bool {
         let Some(mut stream) = self.watch_stream(true).await else { return false };
         stream.create(pb::WatchCreateRequest { key: self.key(), ..Default::default() });
         let Some(Ok(Some(response))) = within(self.options.timeout, stream.next()).await else { return false };
@@ -420,7 +420,7 @@ impl SimClient {
     }
 
     /// Calls the election service, waits at most for `patience`, and records the request and its outcome.
-    pub async fn elect(&mut self, request: ElectionRequest, patience: Duration) -> Outcome<ElectionAnswer> {
+    pub(crate) async fn elect(&mut self, request: ElectionRequest, patience: Duration) -> Outcome<ElectionAnswer> {
         let mut link = self.connect().await;
         let ticket = self.recorder.begin(self.number, request.clone());
         let result = within(patience, link.elect(request)).await;
@@ -504,12 +504,12 @@ impl SimClient {
 
     /// How long a proposal with unknown outcome may still be on its way to the log. The member that received it may
     /// hold it for one request timeout, and so may a leader to which it is forwarded.
-    pub fn proposals_live(&self) -> Duration {
+    pub(crate) fn proposals_live(&self) -> Duration {
         3 * self.stage.cluster.machines[0].request_timeout()
     }
 
     /// Opens a keep-alive stream to a member. `None` if the member does not answer in time.
-    pub async fn keep_alive_stream(&mut self) -> Option<KeepAliveStream> {
+    pub(crate) async fn keep_alive_stream(&mut self) -> Option<KeepAliveStream> {
         let link = self.connect().await;
         let opening = async {
             let connection = link.connection(&self.rt).await?;
@@ -523,7 +523,7 @@ impl SimClient {
     }
 
     /// Sends a renewal of lease `id` on a stream, and records its beginning.
-    pub fn begin_keep_alive(&mut self, stream: &KeepAliveStream, id: i64) -> Ticket<LeaseRequest> {
+    pub(crate) fn begin_keep_alive(&mut self, stream: &KeepAliveStream, id: i64) -> Ticket<LeaseRequest> {
         let request = pb::LeaseKeepAliveRequest { id };
         fields::note_streamed("LeaseKeepAliveRequest", &request);
         let ticket = self.recorder.begin(self.number, LeaseRequest::KeepAlive(request));
@@ -534,7 +534,7 @@ impl SimClient {
     /// Waits for the next answer on the stream, and records it as the outcome of `ticket`. Answers come in the order of
     /// the renewals, so `ticket` must be the earliest renewal without an answer. With `is_broken` no answer will come,
     /// and the outcome is unknown.
-    pub async fn end_keep_alive(
+    pub(crate) async fn end_keep_alive(
         &mut self,
         stream: &mut KeepAliveStream,
         ticket: Ticket<LeaseRequest>,

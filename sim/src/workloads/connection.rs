@@ -43,7 +43,7 @@ impl Connection {
     }
 
     /// Returns the inner connection with the current token, for opening streams.
-    pub fn signed(&self) -> quorate_client::Connection {
+    pub(crate) fn signed(&self) -> quorate_client::Connection {
         let connection = self.connection.clone();
         match self.token.get() {
             Some(token) => connection.with_token(&token).expect("members make tokens that fit into a header"),

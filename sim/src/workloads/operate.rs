@@ -84,7 +84,7 @@ fn moved(asked_in: u64) -> OperatorAnswer {
 }
 
 /// A request that validates, starts or cancels a downgrade of the cluster to `version`.
-pub fn downgrade(
+pub(crate) fn downgrade(
     action: quorate_proto::etcdserverpb::downgrade_request::DowngradeAction,
     version: &str,
 ) -> OperatorRequest {

@@ -26,7 +26,7 @@ const READING_LIMIT: Duration = Duration::from_secs(15);
 ///
 /// Revisions that a member has compacted by itself are left out, and so are those for which there was no time. The
 /// checkers know them from the committed entries.
-pub async fn explain(client: &mut SimClient, to: i64) -> bool {
+pub(crate) async fn explain(client: &mut SimClient, to: i64) -> bool {
     if !client.taps() {
         return true;
     }

@@ -66,12 +66,12 @@ impl UserLogin {
     }
 
     /// True if the client must log in before its next call.
-    pub fn must_renew(&self) -> bool {
+    pub(crate) fn must_renew(&self) -> bool {
         self.is_renewed && self.needs_token
     }
 
     /// Notes the error with which a member has refused a call or a watch.
-    pub fn heard(&mut self, message: &str) {
+    pub(crate) fn heard(&mut self, message: &str) {
         if NEEDS_A_TOKEN.iter().any(|error| message.ends_with(error.message())) {
             (self.token, self.needs_token) = (None, true);
         }
@@ -97,7 +97,7 @@ impl UserLogin {
 }
 
 /// The changes that make the shared users and then enable authentication. Each may be repeated.
-pub fn founding() -> Vec<AuthRequest> {
+pub(crate) fn founding() -> Vec<AuthRequest> {
     let everything = KeyRange { key: "\0".into(), range_end: "\0".into() };
     vec![
         add_user(ROOT, ROOT),
@@ -111,50 +111,50 @@ pub fn founding() -> Vec<AuthRequest> {
 }
 
 /// Adds a user.
-pub fn add_user(name: &str, password: &str) -> AuthRequest {
+pub(crate) fn add_user(name: &str, password: &str) -> AuthRequest {
     let (name, password) = (name.to_owned(), password.to_owned());
     AuthRequest::UserAdd(pb::AuthUserAddRequest { name, password, ..Default::default() })
 }
 
 /// Deletes a user.
-pub fn delete_user(name: &str) -> AuthRequest {
+pub(crate) fn delete_user(name: &str) -> AuthRequest {
     AuthRequest::UserDelete(pb::AuthUserDeleteRequest { name: name.to_owned() })
 }
 
 /// Changes the password of a user.
-pub fn change_password(name: &str, password: &str) -> AuthRequest {
+pub(crate) fn change_password(name: &str, password: &str) -> AuthRequest {
     let (name, password) = (name.to_owned(), password.to_owned());
     AuthRequest::ChangePassword(pb::AuthUserChangePasswordRequest { name, password, ..Default::default() })
 }
 
 /// Grants a role to a user.
-pub fn grant_role(user: &str, role: &str) -> AuthRequest {
+pub(crate) fn grant_role(user: &str, role: &str) -> AuthRequest {
     AuthRequest::GrantRole(pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() })
 }
 
 /// Revokes a role from a user.
-pub fn revoke_role(user: &str, role: &str) -> AuthRequest {
+pub(crate) fn revoke_role(user: &str, role: &str) -> AuthRequest {
     AuthRequest::RevokeRole(pb::AuthUserRevokeRoleRequest { name: user.to_owned(), role: role.to_owned() })
 }
 
 /// Adds a role.
-pub fn add_role(name: &str) -> AuthRequest {
+pub(crate) fn add_role(name: &str) -> AuthRequest {
     AuthRequest::RoleAdd(pb::AuthRoleAddRequest { name: name.to_owned() })
 }
 
 /// Deletes a role.
-pub fn delete_role(name: &str) -> AuthRequest {
+pub(crate) fn delete_role(name: &str) -> AuthRequest {
     AuthRequest::RoleDelete(pb::AuthRoleDeleteRequest { role: name.to_owned() })
 }
 
 /// Grants a permission to a role.
-pub fn grant_permission(role: &str, kind: PermissionType, keys: KeyRange) -> AuthRequest {
+pub(crate) fn grant_permission(role: &str, kind: PermissionType, keys: KeyRange) -> AuthRequest {
     let perm = authpb::Permission { perm_type: kind.into(), key: keys.key, range_end: keys.range_end };
     AuthRequest::GrantPermission(pb::AuthRoleGrantPermissionRequest { name: role.to_owned(), perm: Some(perm) })
 }
 
 /// Revokes the permission of a role for exactly this range.
-pub fn revoke_permission(role: &str, keys: KeyRange) -> AuthRequest {
+pub(crate) fn revoke_permission(role: &str, keys: KeyRange) -> AuthRequest {
     let KeyRange { key, range_end } = keys;
     AuthRequest::RevokePermission(pb::AuthRoleRevokePermissionRequest { role: role.to_owned(), key, range_end })
 }

@@ -47,7 +47,7 @@ impl KeptBackup {
     }
 
     /// This backup in the form of a file of `quoratectl snapshot save`, which ends with its hash.
-    pub fn as_snapshot(&self, restore: SnapshotRestore) -> Self {
+    pub(crate) fn as_snapshot(&self, restore: SnapshotRestore) -> Self {
         let mut snapshot = [&self.snapshot[..], &Sha256::digest(&self.snapshot)].concat();
         if restore.is_cut_short {
             snapshot.truncate(snapshot.len() - 4096);

@@ -46,7 +46,7 @@ pub(crate) struct StoreCopy {
 }
 
 impl StoreCopy {
-    pub fn lacks_an_object_of(&self, series: &str) -> bool {
+    pub(crate) fn lacks_an_object_of(&self, series: &str) -> bool {
         self.lacking.iter().any(|path| path.contains(series))
     }
 }
@@ -124,7 +124,7 @@ impl SimBucket {
     }
 
     /// The store as one process reaches it.
-    pub fn for_process(self: &Arc<Self>, process: ProcessId) -> Arc<dyn ObjectStore> {
+    pub(crate) fn for_process(self: &Arc<Self>, process: ProcessId) -> Arc<dyn ObjectStore> {
         Arc::new(BucketClient { bucket: Arc::clone(self), process })
     }
 
@@ -136,17 +136,17 @@ impl SimBucket {
     }
 
     /// The time since the store last lost or held back an object.
-    pub fn faithful_for(&self) -> Duration {
+    pub(crate) fn faithful_for(&self) -> Duration {
         lock(&self.state).harmed_at.map_or(Duration::MAX, |at| clock::now().since(at))
     }
 
     /// True if the store has lost an object of this series.
-    pub fn has_harmed(&self, series: &str) -> bool {
+    pub(crate) fn has_harmed(&self, series: &str) -> bool {
         lock(&self.state).harmed.contains(series)
     }
 
     /// True if the store has lost the object that announces this series.
-    pub fn has_harmed_name(&self, series: &str) -> bool {
+    pub(crate) fn has_harmed_name(&self, series: &str) -> bool {
         let prefix = format!("{}/{series}-", names::SERIES);
         lock(&self.state).harmed.iter().any(|path| path.starts_with(&prefix))
     }
@@ -186,17 +186,17 @@ impl SimBucket {
     }
 
     /// All objects, by their paths.
-    pub fn objects(&self) -> BTreeMap<String, Bytes> {
+    pub(crate) fn objects(&self) -> BTreeMap<String, Bytes> {
         lock(&self.state).objects.clone()
     }
 
     /// The names of series that members have given up without need. The store may have them, with no object.
-    pub fn abandoned(&self) -> Vec<String> {
+    pub(crate) fn abandoned(&self) -> Vec<String> {
         lock(&self.state).abandoned.clone()
     }
 
     /// The series to which `process` has written pieces.
-    pub fn series_of(&self, process: ProcessId) -> Vec<String> {
+    pub(crate) fn series_of(&self, process: ProcessId) -> Vec<String> {
         lock(&self.state)
             .writers
             .keys()

@@ -25,7 +25,7 @@ pub struct SimTime(u64);
 
 impl SimTime {
     /// Later than any event.
-    pub const NEVER: SimTime = SimTime(u64::MAX);
+    pub(crate) const NEVER: SimTime = SimTime(u64::MAX);
 
     /// The point `nanos` nanoseconds into the run.
     pub const fn from_nanos(nanos: u64) -> Self {
@@ -73,7 +73,7 @@ pub fn follow(rt: &Rt) {
 }
 
 /// True if this thread works with real processes: see [`follow`].
-pub fn is_followed() -> bool {
+pub(crate) fn is_followed() -> bool {
     FOLLOWED.with(|followed| followed.get().is_some())
 }
 
@@ -107,7 +107,7 @@ pub fn now() -> SimTime {
 
 /// Wakes `waker` when the true time is `at`, or at once if that has passed. This cannot be cancelled, so `waker` must
 /// tolerate a wake-up that is no longer needed.
-pub fn wake_at(at: SimTime, waker: &Waker) {
+pub(crate) fn wake_at(at: SimTime, waker: &Waker) {
     let Some(time) = TimeHandle::try_current() else { return wake_by_followed(at, waker.clone()) };
     let deadline = time.now_instant() + at.since(now());
     // madsim makes a new sleep at least a millisecond long. `reset` sets the exact deadline.
@@ -176,7 +176,7 @@ pub struct Sleep {
 
 impl Sleep {
     /// A sleep that ends when `clock` shows `deadline` or later.
-    pub fn by_machine(clock: Arc<MachineClock>, deadline: MonoTime) -> Self {
+    pub(crate) fn by_machine(clock: Arc<MachineClock>, deadline: MonoTime) -> Self {
         Self { due: SleepEnd::Machine(clock, deadline), timer: None }
     }
 }
@@ -304,7 +304,7 @@ impl MachineClock {
     }
 
     /// The time that the monotonic clock shows.
-    pub fn mono_now(&self) -> MonoTime {
+    pub(crate) fn mono_now(&self) -> MonoTime {
         self.mono_at(now())
     }
 
@@ -321,7 +321,7 @@ impl MachineClock {
     }
 
     /// Makes both clocks run `rate_ppm` parts per million too fast, or too slow if it is negative. The limit is 20 %.
-    pub fn set_rate(&self, rate_ppm: i64) {
+    pub(crate) fn set_rate(&self, rate_ppm: i64) {
         assert!(rate_ppm.abs() <= 200_000, "a clock's rate may be wrong by 20 % at most");
         let mut state = lock(&self.state);
         let at = now();
@@ -351,7 +351,7 @@ impl MachineClock {
     }
 
     /// Moves the wall clock forwards or backwards.
-    pub fn jump_wall(&self, by_ns: i64) {
+    pub(crate) fn jump_wall(&self, by_ns: i64) {
         lock(&self.state).wall_minus_mono_ns += by_ns;
     }
 

@@ -19,7 +19,8 @@ mod mishaps;
 mod process;
 mod supervisor;
 
-pub use machines::{client_machine, client_runtime, machine_name, machine_number, member_ip};
+pub(crate) use machines::client_machine;
+pub use machines::{client_runtime, machine_name, machine_number, member_ip};
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -265,7 +266,7 @@ pub const FORCE_NEW_CLUSTER: &str = "force-new-cluster";
 pub(crate) const REMOVED: &str = "stopped: it was removed from the cluster";
 
 /// The port at which members serve clients.
-pub const CLIENT_PORT: u16 = 2379;
+pub(crate) const CLIENT_PORT: u16 = 2379;
 pub(crate) const PEER_PORT: u16 = 2380;
 /// No process listens at this port.
 const OTHER_PEER_PORT: u16 = 2381;
@@ -373,7 +374,7 @@ impl Cluster {
     }
 
     /// Makes founders begin with data that was restored from a backup. Must be called before they are started.
-    pub fn restore_founders(&self) {
+    pub(crate) fn restore_founders(&self) {
         self.machines.iter().for_each(|machine| lock(&machine.state).is_restored = true);
     }
 
@@ -402,7 +403,7 @@ impl Cluster {
     }
 
     /// The peer URLs of each member, as the member with the highest applied index knows them. `None` if none runs.
-    pub fn newest_membership(&self) -> Option<Vec<Vec<String>>> {
+    pub(crate) fn newest_membership(&self) -> Option<Vec<Vec<String>>> {
         Some(self.newest_view()?.members().iter().map(|member| member.peer_urls.clone()).collect())
     }
 
@@ -417,7 +418,7 @@ impl Cluster {
     ///
     /// The newest view may lag behind, too, and still name an earlier member of the machine. So neither its last member
     /// counts, nor one that has published its name.
-    pub fn awaited(&self) -> Vec<(Arc<MemberMachine>, Vec<Vec<String>>)> {
+    pub(crate) fn awaited(&self) -> Vec<(Arc<MemberMachine>, Vec<Vec<String>>)> {
         let Some(view) = self.newest_view() else { return Vec::new() };
         let members: Vec<_> = view.members().iter().map(|member| member.peer_urls.clone()).collect();
         let is_awaited = |machine: &&Arc<MemberMachine>| {
@@ -431,7 +432,7 @@ impl Cluster {
 
     /// Starts a member that was added on `machine`, with an empty disk. `members` has the peer URLs of each member,
     /// including the new one.
-    pub fn enlist(self: &Arc<Self>, machine: &Arc<MemberMachine>, members: Vec<Vec<String>>) {
+    pub(crate) fn enlist(self: &Arc<Self>, machine: &Arc<MemberMachine>, members: Vec<Vec<String>>) {
         self.assign(machine, members);
         self.start(machine);
     }
@@ -470,7 +471,7 @@ impl Cluster {
 
     /// Makes `machine` spare, because its member was removed. A process that still runs there is not told, and must
     /// learn of the removal by itself.
-    pub fn retire(&self, machine: &MemberMachine) {
+    pub(crate) fn retire(&self, machine: &MemberMachine) {
         lock(&machine.state).role = MachineRole::Spare;
         lock(&self.installed).push(Installed { at: clock::now(), machine: machine.machine, release: None });
         self.world.tell(format!("{} is no member any more", machine.name));
@@ -551,7 +552,7 @@ impl Cluster {
     }
 
     /// True if a process was started with `--force-new-cluster`.
-    pub fn was_forced(&self) -> bool {
+    pub(crate) fn was_forced(&self) -> bool {
         self.forced_starts() > 0
     }
 
@@ -561,7 +562,7 @@ impl Cluster {
     }
 
     /// Returns every recorded change of a machine's release, with its time.
-    pub fn installed(&self) -> Vec<Installed> {
+    pub(crate) fn installed(&self) -> Vec<Installed> {
         lock(&self.installed).clone()
     }
 

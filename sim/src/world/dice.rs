@@ -29,17 +29,17 @@ impl Dice {
     }
 
     /// A new stream that depends on this one and on a name.
-    pub fn fork(&mut self, stream: &str) -> Dice {
+    pub(crate) fn fork(&mut self, stream: &str) -> Dice {
         Dice::new(self.bits(), stream)
     }
 
     /// 64 random bits.
-    pub fn bits(&mut self) -> u64 {
+    pub(crate) fn bits(&mut self) -> u64 {
         self.generator.next_u64()
     }
 
     /// Fills `buffer`.
-    pub fn fill(&mut self, buffer: &mut [u8]) {
+    pub(crate) fn fill(&mut self, buffer: &mut [u8]) {
         self.generator.fill_bytes(buffer);
     }
 

@@ -23,7 +23,7 @@ impl DeclaredLoss {
     }
 
     /// True if a member may have told a client of `revision` at the time `at`, and that revision is now lost.
-    pub fn may_have_lost(&self, at: SimTime, revision: i64) -> bool {
+    pub(crate) fn may_have_lost(&self, at: SimTime, revision: i64) -> bool {
         at < self.at && revision > self.revision
     }
 }

@@ -49,7 +49,7 @@ impl Mishap {
     }
 
     /// True if the member may have to come back with another id.
-    pub fn costs_the_log(self) -> bool {
+    pub(crate) fn costs_the_log(self) -> bool {
         matches!(self, Self::LogRots | Self::VolumeIsLost | Self::ImageIsPutBack)
     }
 }

@@ -10,7 +10,7 @@
 
 pub mod backup;
 mod bolt_file;
-pub mod bucket;
+pub(crate) mod bucket;
 pub mod clock;
 pub mod cluster;
 pub mod dice;
@@ -20,18 +20,18 @@ mod locking;
 pub mod loss;
 pub mod mishap;
 pub mod net;
-pub mod reactors;
-pub mod release;
+pub(crate) mod reactors;
+pub(crate) mod release;
 pub mod restored;
-pub mod runtime;
+pub(crate) mod runtime;
 pub mod service;
 pub mod settings;
-pub mod tls;
+pub(crate) mod tls;
 pub mod tools;
-pub mod trace;
+pub(crate) mod trace;
 pub mod units;
-pub mod wakes;
-pub mod whose;
+pub(crate) mod wakes;
+pub(crate) mod whose;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -83,7 +83,7 @@ impl World {
     }
 
     /// Makes all connections to members use TLS. Call it before there are machines.
-    pub fn use_tls(&self) {
+    pub(crate) fn use_tls(&self) {
         tls::begin(self.dice("tls"));
         self.has_tls.store(true, Ordering::Relaxed);
     }

@@ -21,7 +21,7 @@ impl Minor {
     }
 
     /// The release in `ALL` that has this minor version, if there is one.
-    pub fn release(self) -> Option<&'static str> {
+    pub(crate) fn release(self) -> Option<&'static str> {
         ALL.iter().copied().find(|release| Self::of(release) == Some(self))
     }
 

@@ -21,7 +21,7 @@ use quorate_types::{LogIndex, MemberId};
 use crate::world::bolt_file::{self, Bucket};
 
 /// Everything up to this revision is compacted.
-pub const COMPACTED: i64 = 1;
+pub(crate) const COMPACTED: i64 = 1;
 
 /// The key of the row at revision 1.
 const MADE_UP: &[u8] = b"\0\0\0\0\0\0\0\x01_\0\0\0\0\0\0\0\0";

@@ -12,7 +12,7 @@ use crate::world::release;
 use crate::world::units::Span;
 
 /// The name of the setting that decides which release a member claims to be.
-pub const SERVER_VERSION: &str = "server-version";
+pub(crate) const SERVER_VERSION: &str = "server-version";
 
 /// The name of a setting whose value is a whole flag of a real program.
 const VERBATIM: &str = "verbatim";
@@ -276,7 +276,7 @@ impl Setting {
 }
 
 /// The settings of an archive. Each process gets the simulated store as its location.
-pub fn archive(snapshot_interval: Duration, retention: Duration, backlog_bytes: usize) -> ArchiveSettings {
+pub(crate) fn archive(snapshot_interval: Duration, retention: Duration, backlog_bytes: usize) -> ArchiveSettings {
     ArchiveSettings {
         snapshot_interval,
         retention,
@@ -299,7 +299,7 @@ pub fn defaults() -> MemberConfig {
 }
 
 /// The credential with which simulated members heal each other while authentication is on.
-pub fn peer_secret() -> Option<PeerSecret> {
+pub(crate) fn peer_secret() -> Option<PeerSecret> {
     Some(PeerSecret("the secret of all members".to_owned()))
 }
 

@@ -70,7 +70,7 @@ impl Trace {
     }
 
     /// Keeps a line for each event from now on.
-    pub fn keep_lines(&self) {
+    pub(crate) fn keep_lines(&self) {
         lock(&self.0).lines = Some(Vec::new());
     }
 
@@ -85,7 +85,7 @@ impl Trace {
     }
 
     /// The time of the last event. Threads outside the world may ask for it.
-    pub fn last_at(&self) -> SimTime {
+    pub(crate) fn last_at(&self) -> SimTime {
         lock(&self.0).last_at
     }
 

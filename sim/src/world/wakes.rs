@@ -145,12 +145,12 @@ impl WakeOrder {
     }
 
     /// From now on processors are busy for `percent` of the time.
-    pub fn be_busy(&self, dice: Dice, percent: u64) {
+    pub(crate) fn be_busy(&self, dice: Dice, percent: u64) {
         lock(&self.state).busy = Some(StallOdds { dice, per_million: percent * STALLS_PER_MILLION });
     }
 
     /// From now on processors have no other work.
-    pub fn be_idle(&self) {
+    pub(crate) fn be_idle(&self) {
         lock(&self.state).busy = None;
     }
 

@@ -39,4 +39,5 @@ mod writer;
 pub use cursor::Entries;
 pub use error::{ReadError, WriteError};
 pub use reader::{Bucket, Reader};
-pub use writer::{CHUNK_BYTES, FilePlan, PAGE_BYTES, Planner, Writer};
+pub(crate) use writer::CHUNK_BYTES;
+pub use writer::{FilePlan, PAGE_BYTES, Planner, Writer};

@@ -53,7 +53,7 @@ impl ArchiveFeed {
     }
 
     /// Tells that a snapshot of the leader has brought the state to the entry `index`.
-    pub fn skipped_to(&self, index: LogIndex) {
+    pub(crate) fn skipped_to(&self, index: LogIndex) {
         self.backlog.skip_to(index.0, self.rt.mono_now());
         if !(bug!("archive-awaits-a-client") || bug!("archive-awaits-overtaken-entries")) {
             self.snapshots.send_replace(());

@@ -343,7 +343,7 @@ impl MemberConfig {
     }
 
     /// How long another member's peer port may take to answer (etcd `server/config/config.go`, `PeerDialTimeout`).
-    pub fn peer_dial_timeout(&self) -> Duration {
+    pub(crate) fn peer_dial_timeout(&self) -> Duration {
         Duration::from_secs(1) + self.election_timeout()
     }
 
@@ -405,7 +405,7 @@ impl MemberConfig {
     }
 
     /// The most entries that may be committed and not applied yet when `request` is proposed.
-    pub fn apply_gap_max(&self, request: &InternalRaftRequest) -> u64 {
+    pub(crate) fn apply_gap_max(&self, request: &InternalRaftRequest) -> u64 {
         let gap_max = tunable!("apply-gap", APPLY_GAP_MAX);
         match self.revocations_go_first && request.lease_revoke.is_some() && !bug!("revocations-share-the-limit") {
             true => 2 * gap_max,

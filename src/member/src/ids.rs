@@ -25,7 +25,7 @@ pub fn founding_member_id(peer_urls: &[String], token: &str) -> MemberId {
 
 /// The id of a member that is added at `now`. It is derived like [`founding_member_id`], with the Unix time in seconds
 /// instead of the token.
-pub fn added_member_id(peer_urls: &[String], now: WallTime) -> MemberId {
+pub(crate) fn added_member_id(peer_urls: &[String], now: WallTime) -> MemberId {
     founding_member_id(peer_urls, &(now.unix_millis() / 1000).to_string())
 }
 

@@ -230,7 +230,7 @@ impl Metrics {
     }
 
     /// Adds the metrics of `transport`'s peers.
-    pub fn watch_peers(&self, own: MemberId, transport: Weak<Transport>) {
+    pub(crate) fn watch_peers(&self, own: MemberId, transport: Weak<Transport>) {
         self.registry.register(Box::new(PeerTraffic::new(own, transport))).expect("names used once");
     }
 
@@ -241,7 +241,7 @@ impl Metrics {
     }
 
     /// Counts the watches of one reactor: `before` are its last counts, and `now` the new ones.
-    pub fn count_watches(&self, before: WatchCounts, now: WatchCounts) {
+    pub(crate) fn count_watches(&self, before: WatchCounts, now: WatchCounts) {
         for (gauge, before, now) in [
             (&self.watch_streams, before.streams, now.streams),
             (&self.watchers, before.watchers, now.watchers),
@@ -255,17 +255,17 @@ impl Metrics {
     }
 
     /// Counts a probe of `peer`. Its round trip takes `smoothed` on average.
-    pub fn observe_round_trip(&self, peer: MemberId, smoothed: Duration) {
+    pub(crate) fn observe_round_trip(&self, peer: MemberId, smoothed: Duration) {
         self.round_trip_seconds.with_label_values(&[&peer.to_string()]).observe(smoothed.as_secs_f64());
     }
 
     /// Shows whether `peer` is a member of the cluster.
-    pub fn set_known(&self, own: MemberId, peer: MemberId, is_known: bool) {
+    pub(crate) fn set_known(&self, own: MemberId, peer: MemberId, is_known: bool) {
         self.known_peers.with_label_values(&[&own.to_string(), &peer.to_string()]).set(i64::from(is_known));
     }
 
     /// Adds constant series that have this member's id and version as labels.
-    pub fn set_identity(&self, member_id: &str, server_version: &str) {
+    pub(crate) fn set_identity(&self, member_id: &str, server_version: &str) {
         for (name, help, label, value) in [
             ("etcd_server_id", "The member's id.", "server_id", member_id),
             ("etcd_server_version", "The version that is claimed.", "server_version", server_version),

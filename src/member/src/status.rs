@@ -138,7 +138,7 @@ impl PublishedStatus {
     }
 
     /// Wakes the tasks that decide on the cluster's version (`cluster_version`), and tell the time of v2 keys.
-    pub fn tell_version_news(&self) {
+    pub(crate) fn tell_version_news(&self) {
         self.version_news.send_modify(|count| *count += 1);
     }
 
@@ -165,7 +165,7 @@ impl PublishedStatus {
     }
 
     /// The status for clients. A term, and its leader, count only once the term is on the disk.
-    pub fn durable_raft(&self) -> RaftStatus {
+    pub(crate) fn durable_raft(&self) -> RaftStatus {
         let raft = self.raft();
         if bug!("term-told-before-it-is-durable") {
             return raft;

@@ -463,7 +463,7 @@ impl Node {
 
     /// On the leader: the [`Node::successor`], if it was heard from lately and has the whole log on its disk. `None`
     /// while leadership is being transferred.
-    pub fn complete_successor(&self) -> Option<MemberId> {
+    pub(crate) fn complete_successor(&self) -> Option<MemberId> {
         let last = LogIndex(self.raw.raft.raft_log.last_index());
         self.raw.raft.lead_transferee.is_none().then(|| self.successor()).flatten().filter(|successor| {
             let progress = self.progress();

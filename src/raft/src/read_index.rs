@@ -90,7 +90,7 @@ impl<W> ReadQueue<W> {
     }
 
     /// When to repeat the question that is under way; `None` if there is none.
-    pub fn retry_at(&self) -> Option<MonoTime> {
+    pub(crate) fn retry_at(&self) -> Option<MonoTime> {
         self.asked.back().map(|asked| asked.at + RETRY_AFTER)
     }
 

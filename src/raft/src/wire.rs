@@ -55,7 +55,10 @@ pub enum WireError {
 }
 
 /// Translates an entry from etcd's type to raft-rs's. `is_learner` tells whether a member is a learner now.
-pub fn entry_to_raft(entry: raftpb::Entry, is_learner: impl Fn(u64) -> bool) -> Result<eraftpb::Entry, WireError> {
+pub(crate) fn entry_to_raft(
+    entry: raftpb::Entry,
+    is_learner: impl Fn(u64) -> bool,
+) -> Result<eraftpb::Entry, WireError> {
     let mut out = eraftpb::Entry::default();
     out.set_term(entry.term.unwrap_or(0));
     out.set_index(entry.index.unwrap_or(0));
@@ -78,7 +81,7 @@ pub fn entry_to_raft(entry: raftpb::Entry, is_learner: impl Fn(u64) -> bool) -> 
 }
 
 /// Translates an entry from raft-rs's type to etcd's. Normal entries get no type, as in etcd 3.7.
-pub fn entry_from_raft(entry: &eraftpb::Entry) -> raftpb::Entry {
+pub(crate) fn entry_from_raft(entry: &eraftpb::Entry) -> raftpb::Entry {
     let (entry_type, data) = match entry.get_entry_type() {
         // raft-rs puts an empty normal entry in the place of a change that it refuses, and at the beginning of a term.
         eraftpb::EntryType::EntryNormal => (None, entry.data.clone()),
@@ -198,7 +201,7 @@ fn type_to_raft(message_type: raftpb::MessageType) -> Option<eraftpb::MessageTyp
 }
 
 /// Translates a snapshot's index, term and configuration to raft-rs's type.
-pub fn snapshot_to_raft(metadata: &raftpb::SnapshotMetadata) -> eraftpb::Snapshot {
+pub(crate) fn snapshot_to_raft(metadata: &raftpb::SnapshotMetadata) -> eraftpb::Snapshot {
     let mut out = eraftpb::Snapshot::default();
     let inside = out.mut_metadata();
     inside.set_index(metadata.index.unwrap_or(0));
@@ -208,7 +211,7 @@ pub fn snapshot_to_raft(metadata: &raftpb::SnapshotMetadata) -> eraftpb::Snapsho
 }
 
 /// Translates a snapshot's index, term and configuration to etcd's type.
-pub fn snapshot_from_raft(metadata: &eraftpb::SnapshotMetadata) -> raftpb::SnapshotMetadata {
+pub(crate) fn snapshot_from_raft(metadata: &eraftpb::SnapshotMetadata) -> raftpb::SnapshotMetadata {
     raftpb::SnapshotMetadata {
         conf_state: Some(conf_state_from_raft(metadata.get_conf_state())),
         index: Some(metadata.index),
@@ -217,7 +220,10 @@ pub fn snapshot_from_raft(metadata: &eraftpb::SnapshotMetadata) -> raftpb::Snaps
 }
 
 /// Translates a configuration change to raft-rs's type. `is_learner` tells whether a member is a learner now.
-pub fn conf_change_to_raft(change: &raftpb::ConfChange, is_learner: impl Fn(u64) -> bool) -> eraftpb::ConfChange {
+pub(crate) fn conf_change_to_raft(
+    change: &raftpb::ConfChange,
+    is_learner: impl Fn(u64) -> bool,
+) -> eraftpb::ConfChange {
     let node_id = change.node_id.unwrap_or(0);
     let mut out = eraftpb::ConfChange::default();
     out.set_node_id(node_id);
@@ -232,7 +238,7 @@ pub fn conf_change_to_raft(change: &raftpb::ConfChange, is_learner: impl Fn(u64)
 }
 
 /// Translates a configuration to etcd's type.
-pub fn conf_state_from_raft(state: &eraftpb::ConfState) -> raftpb::ConfState {
+pub(crate) fn conf_state_from_raft(state: &eraftpb::ConfState) -> raftpb::ConfState {
     raftpb::ConfState {
         voters: state.get_voters().to_vec(),
         learners: state.get_learners().to_vec(),
@@ -243,7 +249,7 @@ pub fn conf_state_from_raft(state: &eraftpb::ConfState) -> raftpb::ConfState {
 }
 
 /// Translates a configuration to raft-rs's type.
-pub fn conf_state_to_raft(state: &raftpb::ConfState) -> eraftpb::ConfState {
+pub(crate) fn conf_state_to_raft(state: &raftpb::ConfState) -> eraftpb::ConfState {
     let mut out = eraftpb::ConfState::default();
     out.set_voters(state.voters.clone());
     out.set_learners(state.learners.clone());
@@ -254,12 +260,12 @@ pub fn conf_state_to_raft(state: &raftpb::ConfState) -> eraftpb::ConfState {
 }
 
 /// Translates a hard state to etcd's type.
-pub fn hard_state_from_raft(state: &eraftpb::HardState) -> raftpb::HardState {
+pub(crate) fn hard_state_from_raft(state: &eraftpb::HardState) -> raftpb::HardState {
     raftpb::HardState { term: Some(state.term), vote: Some(state.vote), commit: Some(state.commit) }
 }
 
 /// Translates a hard state to raft-rs's type.
-pub fn hard_state_to_raft(state: &raftpb::HardState) -> eraftpb::HardState {
+pub(crate) fn hard_state_to_raft(state: &raftpb::HardState) -> eraftpb::HardState {
     let mut out = eraftpb::HardState::default();
     out.set_term(state.term.unwrap_or(0));
     out.set_vote(state.vote.unwrap_or(0));

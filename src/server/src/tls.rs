@@ -105,19 +105,19 @@ impl ListenerTls {
     /// Requires the certificates of peers to be valid for `domain`, unless the operator has set
     /// `--peer-trusted-ca-file`. The reason: DNS could be forged, and a forged host may have a valid certificate for
     /// its own name.
-    pub fn expect_peers_of(&self, domain: &str) {
+    pub(crate) fn expect_peers_of(&self, domain: &str) {
         if self.peers.trusted_ca_file.is_empty() {
             self.dialer.expect_host(domain.to_owned());
         }
     }
 
     /// Begins to watch when the certificates end. Returns the metrics about that.
-    pub fn watch_certificates(&self) -> prometheus::Registry {
+    pub(crate) fn watch_certificates(&self) -> prometheus::Registry {
         certificate_ends::watch(&self.rt, &self.worker, &self.clients, &self.peers)
     }
 
     /// Logs the settings for clients.
-    pub fn log_clients(&self) {
+    pub(crate) fn log_clients(&self) {
         self.log("starting with client TLS", &self.clients);
     }
 

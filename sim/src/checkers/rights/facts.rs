@@ -27,7 +27,7 @@ pub struct Fact<'a> {
 
 impl Fact<'_> {
     /// True if the fact may have been true at some moment between `from` and `to`.
-    pub fn may_hold(&self, from: SimTime, to: SimTime) -> bool {
+    pub(crate) fn may_hold(&self, from: SimTime, to: SimTime) -> bool {
         let is_over = |made: &AuthCall| {
             self.ended.iter().any(|end| end.answer().is_some() && end.start >= made.effective_end() && end.end <= from)
         };
@@ -35,7 +35,7 @@ impl Fact<'_> {
     }
 
     /// True if the fact must have been true all the time between `from` and `to`.
-    pub fn must_hold(&self, from: SimTime, to: SimTime) -> bool {
+    pub(crate) fn must_hold(&self, from: SimTime, to: SimTime) -> bool {
         let may_be_over = |made: &AuthCall| {
             self.ended.iter().chain(&self.doubted).any(|end| end.start < to && end.effective_end() > made.start)
         };
@@ -144,12 +144,12 @@ impl<'a> Rights<'a> {
     }
 
     /// True if the user has the role `root`. `holds` decides which facts count.
-    pub fn is_root(&self, user: &str, holds: impl Fn(&Fact) -> bool) -> bool {
+    pub(crate) fn is_root(&self, user: &str, holds: impl Fn(&Fact) -> bool) -> bool {
         self.granted.get(&(user, ROOT)).is_some_and(holds)
     }
 
     /// True if the user may read all `keys`, or write them if `writes`. `holds` decides which facts count.
-    pub fn covers(&self, user: &str, writes: bool, keys: &KeyRange, holds: impl Fn(&Fact) -> bool) -> bool {
+    pub(crate) fn covers(&self, user: &str, writes: bool, keys: &KeyRange, holds: impl Fn(&Fact) -> bool) -> bool {
         if self.is_root(user, &holds) {
             return true;
         }

@@ -50,7 +50,7 @@ impl Shown {
     }
 
     /// The answer to a write with `noValueOnSuccess`.
-    pub fn action_of(change: &Change) -> Self {
+    pub(crate) fn action_of(change: &Change) -> Self {
         Self { text: format!("{{\"action\":\"{}\"}}\n", action(change.action)), ..Self::default() }
     }
 

@@ -68,7 +68,7 @@ fn end_of(key: &Bytes, range_end: &Bytes) -> Option<Bytes> {
 
 impl Accounts {
     /// The caller who shows `token`. Each use renews a simple token.
-    pub fn identify(&mut self, token: Option<&str>) -> Result<Identity, Error> {
+    pub(crate) fn identify(&mut self, token: Option<&str>) -> Result<Identity, Error> {
         let Some(text) = token.filter(|_| self.is_enabled) else { return Ok(Identity::default()) };
         let token = self.tokens.iter_mut().find(|token| token.text == text && token.ends > clock::now());
         let token = token.ok_or(Error::InvalidAuthToken)?;
@@ -87,24 +87,24 @@ impl Accounts {
     }
 
     /// A token of `user` with which calls are served, if there is one.
-    pub fn good_token(&self, user: &str) -> Option<String> {
+    pub(crate) fn good_token(&self, user: &str) -> Option<String> {
         let is_new = |token: &Token| !self.are_signed || token.who.revision == self.revision;
         let is_good = |token: &&Token| !token.is_withdrawn && token.ends > clock::now() && is_new(token);
         self.tokens.iter().filter(is_good).find(|token| token.who.name == user).map(|token| token.text.clone())
     }
 
-    pub fn check_login(&self, who: &Identity) -> Result<(), Error> {
+    pub(crate) fn check_login(&self, who: &Identity) -> Result<(), Error> {
         refuse_if(self.is_enabled && who.name.is_empty(), Error::UserEmpty)
     }
 
-    pub fn check_root(&self, who: &Identity) -> Result<(), Error> {
+    pub(crate) fn check_root(&self, who: &Identity) -> Result<(), Error> {
         self.check_login(who)?;
         let is_root = self.users.get(&who.name).is_some_and(|user| user.roles.contains(ROOT));
         refuse_if(self.is_enabled && !is_root, Error::PermissionDenied)
     }
 
     /// Checks the right to read all `keys`, or to write them.
-    pub fn check_keys(&self, who: &Identity, writes: bool, keys: &KeyRange) -> Result<(), Error> {
+    pub(crate) fn check_keys(&self, who: &Identity, writes: bool, keys: &KeyRange) -> Result<(), Error> {
         if !self.is_enabled {
             return Ok(());
         }
@@ -125,7 +125,7 @@ impl Accounts {
         refuse_if(!is_covered && self.check_root(who).is_err(), Error::PermissionDenied)
     }
 
-    pub fn check_password(&self, user: &str, password: &str) -> Result<(), Error> {
+    pub(crate) fn check_password(&self, user: &str, password: &str) -> Result<(), Error> {
         refuse_if(!self.is_enabled, Error::AuthNotEnabled)?;
         let known = self.users.get(user).ok_or(Error::AuthFailed)?.password.as_ref().ok_or(Error::NoPasswordUser)?;
         refuse_if(known != password, Error::AuthFailed)

@@ -25,14 +25,14 @@ pub struct Histories {
 
 impl Histories {
     /// Judges the reports so far, before a mishap that may begin another history.
-    pub fn may_fork(&mut self) {
+    pub(crate) fn may_fork(&mut self) {
         if !std::mem::replace(&mut self.may_differ, true) {
             self.found.extend(checkers::judge_reports());
         }
     }
 
     /// From now on members must agree again.
-    pub fn are_one(&mut self) {
+    pub(crate) fn are_one(&mut self) {
         if std::mem::take(&mut self.may_differ) {
             witness::take();
             self.nearby.iter().copied().for_each(witness::set_apart);
@@ -40,12 +40,12 @@ impl Histories {
     }
 
     /// Notes the ids of a cluster nearby. Clones count, too.
-    pub fn set_nearby(&mut self, ids: impl IntoIterator<Item = u64>) {
+    pub(crate) fn set_nearby(&mut self, ids: impl IntoIterator<Item = u64>) {
         self.nearby.extend(ids.into_iter().inspect(|id| witness::set_apart(*id)));
     }
 
     /// Notes that the cluster nearby has stopped, so that its ids count again.
-    pub fn end_nearby(&mut self) {
+    pub(crate) fn end_nearby(&mut self) {
         if !std::mem::take(&mut self.nearby).is_empty() {
             self.may_fork();
         }
@@ -61,12 +61,12 @@ impl Histories {
     }
 
     /// The revision of the last answer.
-    pub fn last_revision(&self) -> i64 {
+    pub(crate) fn last_revision(&self) -> i64 {
         self.served.last().map_or(1, |(_, revision)| *revision)
     }
 
     /// Tells the run's checkers of the writes in the history that is left. Returns the violations so far.
-    pub fn hand_over(self, recorder: &Recorder) -> Vec<Violation> {
+    pub(crate) fn hand_over(self, recorder: &Recorder) -> Vec<Violation> {
         let mut before = 1;
         for (write, revision) in self.served {
             if revision > before + 1 {

@@ -53,7 +53,7 @@ impl Ledger {
     }
 
     /// Demands that each write that a volume has held is still in the live files of some volume.
-    pub fn check_volumes(&mut self, found: [Writes; 4]) -> Verdict {
+    pub(crate) fn check_volumes(&mut self, found: [Writes; 4]) -> Verdict {
         let lost = Writes::from_iter(
             self.held.iter().flatten().copied().filter(|write| found.iter().all(|of| !of.contains(write))),
         );
@@ -63,7 +63,7 @@ impl Ledger {
     }
 
     /// Demands that the archive still has each write that it ever had. No client deletes a key.
-    pub fn check_archive(&mut self, objects: &BTreeMap<String, bytes::Bytes>) -> Verdict {
+    pub(crate) fn check_archive(&mut self, objects: &BTreeMap<String, bytes::Bytes>) -> Verdict {
         let within = |folder| {
             objects.iter().filter(move |(path, _)| path.contains(folder)).flat_map(|(_, object)| writes_in(object))
         };

@@ -48,12 +48,12 @@ impl Ask {
     }
 
     /// Logs in with a name and a password.
-    pub fn basic(self, user: &str, password: &str) -> Self {
+    pub(crate) fn basic(self, user: &str, password: &str) -> Self {
         self.with("authorization", &format!("Basic {}", base64(format!("{user}:{password}"))))
     }
 
     /// Asks for a WebSocket, with the key of the example in RFC 6455.
-    pub fn websocket(self) -> Self {
+    pub(crate) fn websocket(self) -> Self {
         let upgrade = self.with("connection", "keep-alive, Upgrade").with("upgrade", "websocket");
         upgrade.with("sec-websocket-version", "13").with("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==")
     }
@@ -63,7 +63,7 @@ impl Ask {
     }
 
     /// The request on the wire.
-    pub fn to_bytes(&self) -> Vec<u8> {
+    pub(crate) fn to_bytes(&self) -> Vec<u8> {
         let headers: String = self.headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
         format!("{} HTTP/1.1\r\n{headers}\r\n{}", self.line, self.body).into()
     }
@@ -132,12 +132,12 @@ impl Http {
     }
 
     /// Closes the sending side.
-    pub async fn half_close(&mut self) -> Verdict {
+    pub(crate) async fn half_close(&mut self) -> Verdict {
         self.stream.shutdown().await.map_err(|error| error.to_string())
     }
 
     /// Reads more bytes. Fails if the connection has ended.
-    pub async fn fill(&mut self) -> Verdict {
+    pub(crate) async fn fill(&mut self) -> Verdict {
         self.buffer.reserve(16 << 10);
         match patiently(self.stream.read_buf(&mut self.buffer)).await? {
             Ok(1..) => Ok(()),
@@ -214,12 +214,12 @@ impl Http {
     }
 
     /// Sends a message on a WebSocket.
-    pub async fn write_text(&mut self, text: &[u8]) -> Verdict {
+    pub(crate) async fn write_text(&mut self, text: &[u8]) -> Verdict {
         self.write_frame(TEXT, text).await
     }
 
     /// Sends a frame on a WebSocket. Its mask is zero.
-    pub async fn write_frame(&mut self, kind: u8, content: &[u8]) -> Verdict {
+    pub(crate) async fn write_frame(&mut self, kind: u8, content: &[u8]) -> Verdict {
         let length = match content.len() {
             length @ ..126 => vec![0x80 | length as u8],
             length @ ..65_536 => [&[0xfe][..], &(length as u16).to_be_bytes()].concat(),
@@ -229,7 +229,7 @@ impl Http {
     }
 
     /// The next message on a WebSocket, or the code with which the server has closed it.
-    pub async fn read_text(&mut self) -> Verdict<Result<Bytes, u16>> {
+    pub(crate) async fn read_text(&mut self) -> Verdict<Result<Bytes, u16>> {
         let (mut text, mut wanted) = (Vec::new(), TEXT);
         loop {
             let (first_byte, mut content) = self.read_frame().await?;

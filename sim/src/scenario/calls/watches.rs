@@ -50,7 +50,7 @@ impl TimelineCaller {
     }
 
     /// Opens a watch that stays open, and reads its first responses. `stream` must be unique in the timeline.
-    pub async fn open_watch(
+    pub(crate) async fn open_watch(
         &mut self,
         stream: u64,
         key: Option<&str>,

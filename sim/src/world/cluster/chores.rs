@@ -19,7 +19,7 @@ impl Cluster {
     }
 
     /// True if a member's directory was converted, which leaves its history behind.
-    pub fn has_converted(&self) -> bool {
+    pub(crate) fn has_converted(&self) -> bool {
         lock(&self.comparisons).iter().any(|done| done.chore.starts_with("convert"))
     }
 
@@ -67,7 +67,7 @@ impl MemberMachine {
     }
 
     /// Removes the data directory of the serving member, which may then stop without a complaint.
-    pub fn erase_files(&self) -> Result<(), String> {
+    pub(crate) fn erase_files(&self) -> Result<(), String> {
         let server = self.server().ok_or_else(|| format!("{} does not serve", self.name))?;
         lock(&self.state).process.iter_mut().for_each(|process| process.may_refuse = true);
         remove_all(&*server.rt, &self.limits.settings.data_dir).map_err(|error| error.to_string())

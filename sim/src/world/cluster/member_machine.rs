@@ -52,27 +52,27 @@ impl MemberMachine {
     }
 
     /// A peer URL of this machine at which no process listens.
-    pub fn other_peer_url(&self) -> String {
+    pub(crate) fn other_peer_url(&self) -> String {
         format!("{}://{}:{OTHER_PEER_PORT}", self.limits.scheme(), self.address.ip())
     }
 
     /// The release of the next process.
-    pub fn release(&self) -> &'static str {
+    pub(crate) fn release(&self) -> &'static str {
         lock(&self.state).release
     }
 
     /// Installs a release: each process that starts from now on uses it.
-    pub fn install(&self, release: &'static str) {
+    pub(crate) fn install(&self, release: &'static str) {
         lock(&self.state).release = release;
     }
 
     /// True once the member that is meant to run here has been started successfully, so that other members know it.
-    pub fn has_run(&self) -> bool {
+    pub(crate) fn has_run(&self) -> bool {
         lock(&self.state).has_run
     }
 
     /// True if one of `members` has this machine's peer URL. `members` has the peer URLs of each member.
-    pub fn is_among(&self, members: &[Vec<String>]) -> bool {
+    pub(crate) fn is_among(&self, members: &[Vec<String>]) -> bool {
         members.iter().any(|urls| urls.contains(&self.peer_url))
     }
 
@@ -82,7 +82,7 @@ impl MemberMachine {
     }
 
     /// True if there is a process. It may still be starting, or be paused.
-    pub fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         lock(&self.state).process.is_some()
     }
 
@@ -92,7 +92,7 @@ impl MemberMachine {
 
     /// True if the simulator has injected a disk error into the running process or cut its power by a fuse. Then the
     /// process may refuse to start, or stop.
-    pub fn is_excused(&self) -> bool {
+    pub(crate) fn is_excused(&self) -> bool {
         let errors = self.disk.counters().errors;
         let failed = lock(&self.state).process.as_ref().is_some_and(|process| errors > process.errors_before);
         failed || self.disk.is_fuse_blown()
@@ -126,7 +126,7 @@ impl MemberMachine {
     }
 
     /// How long the member waits for a proposed request to be applied, by its own clock.
-    pub fn request_timeout(&self) -> Duration {
+    pub(crate) fn request_timeout(&self) -> Duration {
         self.limits.settings.request_timeout()
     }
 
@@ -136,7 +136,7 @@ impl MemberMachine {
     }
 
     /// The folder in which the member keeps its log.
-    pub fn wal_path(&self) -> std::path::PathBuf {
+    pub(crate) fn wal_path(&self) -> std::path::PathBuf {
         self.limits.settings.wal_path()
     }
 
@@ -146,12 +146,12 @@ impl MemberMachine {
     }
 
     /// The token from which a founder on this machine derives its ids, unless a flag gives another one.
-    pub fn cluster_token(&self) -> &str {
+    pub(crate) fn cluster_token(&self) -> &str {
         &self.limits.settings.initial_cluster_token
     }
 
     /// Returns the ID of the last member that was started here.
-    pub fn last_member(&self) -> Option<MemberId> {
+    pub(crate) fn last_member(&self) -> Option<MemberId> {
         lock(&self.state).started_as.last().copied()
     }
 

@@ -20,7 +20,7 @@ use crate::world::{World, lock};
 
 impl Cluster {
     /// False if the machine has no such files, or no image.
-    pub fn strike_files(&self, machine: &MemberMachine, mishap: Mishap) -> bool {
+    pub(crate) fn strike_files(&self, machine: &MemberMachine, mishap: Mishap) -> bool {
         let disk = &machine.disk;
         let has_struck = match mishap {
             Mishap::DatabaseRots => disk.rot_anywhere(&machine.database_path()).is_some(),
@@ -68,7 +68,7 @@ impl Cluster {
 
     /// True if the member on `machine` serves, has read all its files since their last mishap, and is a voter for every
     /// member that serves.
-    pub fn is_sound(&self, machine: &MemberMachine) -> bool {
+    pub(crate) fn is_sound(&self, machine: &MemberMachine) -> bool {
         let Some(member) = machine.member().filter(|member| machine.server().is_some() && !member.is_stopping()) else {
             return false;
         };
@@ -92,7 +92,7 @@ impl Cluster {
     }
 
     /// The machines whose volume has gone back, each with the time.
-    pub fn rollbacks(&self) -> Vec<(MachineId, SimTime)> {
+    pub(crate) fn rollbacks(&self) -> Vec<(MachineId, SimTime)> {
         let mishaps = |machine: &MemberMachine| lock(&machine.state).mishaps.clone();
         let all = self
             .machines
@@ -159,7 +159,7 @@ impl MemberMachine {
 
     /// True until the database is written after it has rotted. No scrub reads redb's own tables: a commit either writes
     /// them anew from the cache, or fails.
-    pub fn may_hide_rot(&self) -> bool {
+    pub(crate) fn may_hide_rot(&self) -> bool {
         let mishaps = lock(&self.state).mishaps.clone();
         let rot = mishaps.iter().rfind(|struck| struck.mishap == Mishap::DatabaseRots);
         // The commit that was under way may have come first.
@@ -186,7 +186,7 @@ impl MemberMachine {
     }
 
     /// The mishaps of this machine so far.
-    pub fn mishaps(&self) -> Vec<Mishap> {
+    pub(crate) fn mishaps(&self) -> Vec<Mishap> {
         lock(&self.state).mishaps.iter().map(|struck| struck.mishap).collect()
     }
 }

@@ -142,7 +142,7 @@ impl Cluster {
     }
 
     /// Stops the member on `machine` as SIGTERM does, or kills it after `limit` without recording a complaint.
-    pub async fn stop_within(&self, machine: &MemberMachine, limit: Duration) -> StopOutcome {
+    pub(crate) async fn stop_within(&self, machine: &MemberMachine, limit: Duration) -> StopOutcome {
         let (number, signal, end) = match &mut lock(&machine.state).process {
             Some(process) => (process.number, process.signal.take(), process.end.clone()),
             None => return StopOutcome::Other,

@@ -54,7 +54,7 @@ pub struct CachedFile {
 
 impl CachedFile {
     /// The contents that readers see.
-    pub fn cache(&self) -> &FileImage {
+    pub(crate) fn cache(&self) -> &FileImage {
         &self.cache
     }
 
@@ -69,13 +69,13 @@ impl CachedFile {
     }
 
     /// Shortens the calls that are under way, because the disk's slowness has dropped from `from` to `to` percent.
-    pub fn speed_up(&mut self, now: SimTime, from: u64, to: u64) {
+    pub(crate) fn speed_up(&mut self, now: SimTime, from: u64, to: u64) {
         pending::speed_up(&mut self.pending, now, from, to);
     }
 
     /// Lets a sync that begins at `start` fail. Each change that no earlier sync covers may be lost for good, although
     /// readers still see it in the cache.
-    pub fn fail_sync(&mut self, start: SimTime, dice: &mut Dice) {
+    pub(crate) fn fail_sync(&mut self, start: SimTime, dice: &mut Dice) {
         self.cache_lies = true;
         let mut safe = durable_by(&self.pending, start, |change| matches!(change, FileChange::Sync)).into_iter();
         self.pending.retain(|_| safe.next() == Some(true) || dice.percent(50));
@@ -95,7 +95,7 @@ impl CachedFile {
 
     /// Handles the death of the process at `at`, on a machine that goes on. Changes that had begun stay in the cache;
     /// the others never happened.
-    pub fn process_died(&mut self, at: SimTime) {
+    pub(crate) fn process_died(&mut self, at: SimTime) {
         self.settle(at);
         let planned = self.pending.len();
         self.pending.retain(|item| item.start <= at && !matches!(item.change, FileChange::Sync));
@@ -108,7 +108,7 @@ impl CachedFile {
     }
 
     /// Makes all that readers see durable. No process may have calls under way.
-    pub fn write_back(&mut self) {
+    pub(crate) fn write_back(&mut self) {
         if !self.pending.is_empty() || self.cache_lies {
             (self.durable, self.cache_lies) = (self.cache.clone(), false);
             self.pending.clear();
@@ -117,7 +117,7 @@ impl CachedFile {
 
     /// Handles a power failure at `at`. Synced changes survive. Of the sectors with unsynced changes, any subset
     /// survives.
-    pub fn power_failed(&mut self, at: SimTime, dice: &mut Dice) -> CrashLoss {
+    pub(crate) fn power_failed(&mut self, at: SimTime, dice: &mut Dice) -> CrashLoss {
         self.settle(at);
         if self.pending.is_empty() && !self.cache_lies {
             return CrashLoss::default();

@@ -31,17 +31,17 @@ pub struct FileImage {
 
 impl FileImage {
     /// Length in bytes.
-    pub fn len_bytes(&self) -> u64 {
+    pub(crate) fn len_bytes(&self) -> u64 {
         self.len_bytes
     }
 
     /// The space that the file takes on the disk.
-    pub fn occupied_bytes(&self) -> u64 {
+    pub(crate) fn occupied_bytes(&self) -> u64 {
         self.occupied_pages * PAGE_BYTES as u64
     }
 
     /// The additional space that the file takes after a write of `len` bytes at `offset`.
-    pub fn grows_by(&self, offset: u64, len: usize) -> u64 {
+    pub(crate) fn grows_by(&self, offset: u64, len: usize) -> u64 {
         let is_hole = |page: usize| matches!(self.pages.get(page), None | Some(ImagePage::Hole));
         pieces(offset, len).filter(|(page, ..)| is_hole(*page)).count() as u64 * PAGE_BYTES as u64
     }
@@ -83,7 +83,7 @@ impl FileImage {
     }
 
     /// Turns whole pages into holes.
-    pub fn make_hole(&mut self, offset: u64, len: usize) {
+    pub(crate) fn make_hole(&mut self, offset: u64, len: usize) {
         for (page, _, range) in pieces(offset, len) {
             assert_eq!(range.len(), PAGE_BYTES, "the product makes only holes of whole pages");
             if let Some(slot) = self.pages.get_mut(page)
@@ -95,7 +95,7 @@ impl FileImage {
     }
 
     /// Cuts the file, or extends it with zeros.
-    pub fn set_len(&mut self, len_bytes: u64) {
+    pub(crate) fn set_len(&mut self, len_bytes: u64) {
         if len_bytes < self.len_bytes {
             let (page, in_page) = position(len_bytes);
             let kept = if in_page == 0 { page } else { page + 1 };
@@ -118,7 +118,7 @@ impl FileImage {
     }
 
     /// The contents of a sector. Beyond the end of the file it has zeros.
-    pub fn sector(&self, sector: u64) -> [u8; SECTOR_BYTES as usize] {
+    pub(crate) fn sector(&self, sector: u64) -> [u8; SECTOR_BYTES as usize] {
         let mut bytes = [0; SECTOR_BYTES as usize];
         self.read(&mut bytes, sector * SECTOR_BYTES);
         bytes

@@ -21,7 +21,7 @@
 //! and the power fails inside one of them. This also reaches calls that take no time.
 
 pub mod file;
-pub mod image;
+pub(crate) mod image;
 pub mod names;
 mod pending;
 mod process;
@@ -264,7 +264,7 @@ impl SimDisk {
     }
 
     /// Gives the disk to a new process. No other process may use it.
-    pub fn begin_process(self: &Arc<Self>) -> ProcessDisk {
+    pub(crate) fn begin_process(self: &Arc<Self>) -> ProcessDisk {
         let mut state = self.state();
         assert_eq!(state.process, 0, "a disk serves one process at a time");
         state.last_process += 1;
@@ -276,7 +276,7 @@ impl SimDisk {
 
     /// Ends the process that uses the disk, which died at `at` (not later than now). From here on its calls fail and
     /// its locks are free. The disk keeps what survives such a death.
-    pub fn end_process(&self, death: Death, at: SimTime) {
+    pub(crate) fn end_process(&self, death: Death, at: SimTime) {
         let mut guard = self.state();
         let state = &mut *guard;
         state.process = 0;
@@ -310,7 +310,7 @@ impl SimDisk {
     }
 
     /// Makes durable what a killed process has left in the cache, as the kernel does after some seconds.
-    pub fn write_back(&self) {
+    pub(crate) fn write_back(&self) {
         for node in self.state().nodes.values_mut() {
             match node {
                 Inode::File(file) => file.write_back(),
@@ -341,7 +341,7 @@ impl SimDisk {
     }
 
     /// Removes a fuse that has not cut the power yet.
-    pub fn remove_fuse(&self) {
+    pub(crate) fn remove_fuse(&self) {
         let mut state = self.state();
         if matches!(state.fuse, Some(Fuse::Burning(_))) {
             state.fuse = None;
@@ -349,7 +349,7 @@ impl SimDisk {
     }
 
     /// Waits until a fuse cuts the power. Returns the time of the power failure, which is now or later.
-    pub async fn fuse_blown(&self) -> SimTime {
+    pub(crate) async fn fuse_blown(&self) -> SimTime {
         loop {
             let rung = self.fuse_blown.notified();
             if let Some(Fuse::Blown(at)) = self.state().fuse {
@@ -365,7 +365,7 @@ impl SimDisk {
     }
 
     /// True if a sync has failed since the machine last lost power.
-    pub fn has_failed_to_sync(&self) -> bool {
+    pub(crate) fn has_failed_to_sync(&self) -> bool {
         self.state().sync_failed
     }
 
@@ -404,22 +404,22 @@ impl SimDisk {
     }
 
     /// The counters of this disk so far.
-    pub fn counters(&self) -> DiskCounters {
+    pub(crate) fn counters(&self) -> DiskCounters {
         self.state().counters
     }
 
     /// The bytes that files and directories occupy now, without those of a log that has a volume of its own.
-    pub fn used_bytes(&self) -> u64 {
+    pub(crate) fn used_bytes(&self) -> u64 {
         self.state().used_bytes(false)
     }
 
     /// The bytes that the log occupies on a volume of its own.
-    pub fn log_bytes(&self) -> u64 {
+    pub(crate) fn log_bytes(&self) -> u64 {
         self.state().used_bytes(true)
     }
 
     /// The bytes that a file occupies now.
-    pub fn occupied_bytes(&self, path: &Path) -> io::Result<u64> {
+    pub(crate) fn occupied_bytes(&self, path: &Path) -> io::Result<u64> {
         let mut state = self.state();
         let node = state.resolve(path)?;
         Ok(state.file(node)?.cache().occupied_bytes())
@@ -431,7 +431,7 @@ impl SimDisk {
     }
 
     /// True if a file that has a name contains `text`.
-    pub fn has_file_with(&self, text: &[u8]) -> bool {
+    pub(crate) fn has_file_with(&self, text: &[u8]) -> bool {
         let state = self.state();
         let directories = state.nodes.values().filter_map(|node| match node {
             Inode::Directory(directory) => Some(directory.names().values()),

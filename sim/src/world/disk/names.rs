@@ -55,7 +55,7 @@ impl CachedDirectory {
     }
 
     /// Every file or directory that a name may point at after some crash.
-    pub fn reachable(&self) -> impl Iterator<Item = InodeId> {
+    pub(crate) fn reachable(&self) -> impl Iterator<Item = InodeId> {
         let pending = self.pending.iter().flat_map(|item| match &item.change {
             NameChange::Link(_, node) | NameChange::Rename { node, .. } => vec![*node],
             NameChange::Exchange([(_, one), (_, other)]) => vec![*one, *other],
@@ -65,7 +65,7 @@ impl CachedDirectory {
     }
 
     /// The directories into which files have moved from here since the last sync.
-    pub fn moved_to(&self) -> BTreeSet<InodeId> {
+    pub(crate) fn moved_to(&self) -> BTreeSet<InodeId> {
         let target = |change: &NameChange| if let NameChange::MoveAway { to, .. } = change { Some(*to) } else { None };
         self.pending.iter().filter_map(|item| target(&item.change)).collect()
     }
@@ -80,12 +80,12 @@ impl CachedDirectory {
     }
 
     /// Shortens the calls that are under way, because the disk's slowness has dropped from `from` to `to` percent.
-    pub fn speed_up(&mut self, now: SimTime, from: u64, to: u64) {
+    pub(crate) fn speed_up(&mut self, now: SimTime, from: u64, to: u64) {
         pending::speed_up(&mut self.pending, now, from, to);
     }
 
     /// Handles the death of the process at `at`, on a machine that goes on.
-    pub fn process_died(&mut self, at: SimTime) {
+    pub(crate) fn process_died(&mut self, at: SimTime) {
         self.settle(at);
         self.pending.retain(|item| item.start <= at && !matches!(item.change, NameChange::Sync));
         self.names = self.durable.clone();
@@ -95,13 +95,13 @@ impl CachedDirectory {
     }
 
     /// Makes all that readers see durable. No process may have calls under way.
-    pub fn write_back(&mut self) {
+    pub(crate) fn write_back(&mut self) {
         self.durable = self.names.clone();
         self.pending.clear();
     }
 
     /// Handles a power failure at `at`. Any subset of the unsynced changes survives. Returns how many were lost.
-    pub fn power_failed(&mut self, at: SimTime, dice: &mut Dice) -> u64 {
+    pub(crate) fn power_failed(&mut self, at: SimTime, dice: &mut Dice) -> u64 {
         self.settle(at);
         let mut lost = 0;
         if !self.pending.is_empty() {

@@ -31,12 +31,12 @@ impl ProcessDisk {
     }
 
     /// Returns the disk as a tool sees it: with `layout`, and with a tiny volume so that log segments are small.
-    pub fn for_tools(&self, layout: Layout) -> Self {
+    pub(crate) fn for_tools(&self, layout: Layout) -> Self {
         Self { for_tools: Some(layout), ..self.clone() }
     }
 
     /// The machine's disk.
-    pub fn machine_disk(&self) -> &Arc<SimDisk> {
+    pub(crate) fn machine_disk(&self) -> &Arc<SimDisk> {
         &self.disk
     }
 
@@ -56,7 +56,7 @@ impl ProcessDisk {
     }
 
     /// Opens a file, which holds `descriptor` until it is closed.
-    pub fn open_with(&self, path: &Path, mode: OpenMode, descriptor: Descriptor) -> io::Result<Box<dyn File>> {
+    pub(crate) fn open_with(&self, path: &Path, mode: OpenMode, descriptor: Descriptor) -> io::Result<Box<dyn File>> {
         let mut state = self.enter()?;
         let (directory, name) = state.resolve_parent(path)?;
         let existing = state.directory(directory)?.names().get(&name).copied();

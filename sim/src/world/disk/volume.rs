@@ -26,7 +26,7 @@ impl SimDisk {
     }
 
     /// Replaces all files by those of `image`. No process may use the disk.
-    pub fn put_back(&self, image: VolumeImage) {
+    pub(crate) fn put_back(&self, image: VolumeImage) {
         let mut state = self.state();
         assert_eq!(state.process, 0, "a process still uses the disk");
         (state.nodes, state.of_log) = (image.nodes, image.of_log);
@@ -35,7 +35,7 @@ impl SimDisk {
     }
 
     /// The names in a directory. Unlike a call of a process, this never fails by chance.
-    pub fn names_in(&self, dir: &Path) -> io::Result<Vec<String>> {
+    pub(crate) fn names_in(&self, dir: &Path) -> io::Result<Vec<String>> {
         let mut state = self.state();
         let node = state.resolve(dir)?;
         Ok(state.directory(node)?.names().keys().cloned().collect())
@@ -57,7 +57,7 @@ impl SimDisk {
     }
 
     /// Flips a bit of a byte that is not zero. Returns its offset.
-    pub fn rot_anywhere(&self, path: &Path) -> Option<u64> {
+    pub(crate) fn rot_anywhere(&self, path: &Path) -> Option<u64> {
         let mut state = self.state();
         let (node, mut dice) = (state.resolve(path).ok()?, state.dice.fork("rot"));
         let file = state.file(node).ok()?;

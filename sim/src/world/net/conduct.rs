@@ -53,7 +53,7 @@ pub struct LongTurn {
 impl SimNet {
     /// Must be called when the clock of `machine` leaps. The time limit of a handshake that is under way may then have
     /// passed, and the machine may end that connection.
-    pub fn clock_leapt(&self, machine: MachineId) {
+    pub(crate) fn clock_leapt(&self, machine: MachineId) {
         let mut state = self.state();
         let accepted =
             state.connections.values_mut().filter(|connection| connection.machine_of(End::Accepter) == machine);
@@ -68,12 +68,12 @@ impl SimNet {
     }
 
     /// Tells whether the member on `machine` is starting. While it mends itself then, it sends clients away.
-    pub fn set_starting(&self, machine: MachineId, is_starting: bool) {
+    pub(crate) fn set_starting(&self, machine: MachineId, is_starting: bool) {
         self.state().starting.insert(machine, is_starting);
     }
 
     /// Tells that the member on `machine` has waited to join. It ends the connections of that time a moment later.
-    pub fn lobby_closed(&self, machine: MachineId) {
+    pub(crate) fn lobby_closed(&self, machine: MachineId) {
         let mut state = self.state();
         let accepted = state.connections.values_mut().filter(|open| open.machine_of(End::Accepter) == machine);
         accepted.for_each(|connection| connection.met_the_lobby = true);
@@ -88,7 +88,7 @@ impl SimNet {
     }
 
     /// The cases so far in which servers mistreated connections.
-    pub fn conduct(&self) -> Conduct {
+    pub(crate) fn conduct(&self) -> Conduct {
         self.state().conduct.clone()
     }
 }

@@ -18,17 +18,17 @@ pub(super) struct Descriptors {
 
 impl SimNet {
     /// Lets `machine` have at most `limit` open descriptors, like `ulimit -n`.
-    pub fn limit_descriptors(&self, machine: MachineId, limit: usize) {
+    pub(crate) fn limit_descriptors(&self, machine: MachineId, limit: usize) {
         self.state().machines.get_mut(&machine).expect("a known machine").descriptors.limit = Some(limit);
     }
 
     /// How many more descriptors `machine` can open.
-    pub fn free_descriptors(&self, machine: MachineId) -> usize {
+    pub(crate) fn free_descriptors(&self, machine: MachineId) -> usize {
         self.state().machines[&machine].descriptors.free()
     }
 
     /// Opens a descriptor on `machine`, unless all are in use.
-    pub fn descriptor(&self, machine: MachineId) -> io::Result<Descriptor> {
+    pub(crate) fn descriptor(&self, machine: MachineId) -> io::Result<Descriptor> {
         self.state().descriptor(machine)
     }
 }

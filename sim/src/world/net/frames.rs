@@ -207,7 +207,7 @@ impl FrameNet {
 
     /// Hands each arriving frame to `transport`, and never returns. A task of the process must run this, so that it
     /// ends with the process.
-    pub async fn deliver_to(self: Arc<Self>, transport: Arc<Transport>) {
+    pub(crate) async fn deliver_to(self: Arc<Self>, transport: Arc<Transport>) {
         loop {
             match self.next_parcel().await {
                 Parcel::Frame { sender, office, frame } => {

@@ -15,10 +15,10 @@
 //!
 //! Reads and writes may take fewer bytes than offered.
 
-pub mod conduct;
+pub(crate) mod conduct;
 pub mod connection;
-pub mod descriptors;
-pub mod frames;
+pub(crate) mod descriptors;
+pub(crate) mod frames;
 mod listener;
 pub mod meter;
 
@@ -186,7 +186,7 @@ impl SimNet {
     }
 
     /// Connects a machine to the network. Other machines find it by `name` and `address`.
-    pub fn add_machine(&self, machine: MachineId, name: &str, address: IpAddr) {
+    pub(crate) fn add_machine(&self, machine: MachineId, name: &str, address: IpAddr) {
         let mut state = self.state();
         let host = NetHost { address, powered: true, next_port: 32_768, descriptors: Default::default() };
         let old = state.machines.insert(machine, host);
@@ -209,7 +209,7 @@ impl SimNet {
     }
 
     /// The counters of the network so far.
-    pub fn counters(&self) -> NetCounters {
+    pub(crate) fn counters(&self) -> NetCounters {
         self.state().counters
     }
 
@@ -275,7 +275,7 @@ impl SimNet {
     }
 
     /// Closes all listeners and connections of the process on `machine`, which has died.
-    pub fn process_died(&self, machine: MachineId) {
+    pub(crate) fn process_died(&self, machine: MachineId) {
         let mut state = self.state();
         let state = &mut *state;
         state.listeners.retain(|_, backlog| backlog.machine != machine);
@@ -293,7 +293,7 @@ impl SimNet {
     }
 
     /// Cuts the power of `machine`. The other ends of its connections are not told.
-    pub fn power_failed(&self, machine: MachineId) {
+    pub(crate) fn power_failed(&self, machine: MachineId) {
         let mut state = self.state();
         let state = &mut *state;
         state.machines.get_mut(&machine).expect("a known machine").powered = false;
@@ -309,7 +309,7 @@ impl SimNet {
 
     /// Gives `machine` its power back. From now on it answers segments of connections that it does not know with a
     /// reset.
-    pub fn power_returned(&self, machine: MachineId) {
+    pub(crate) fn power_returned(&self, machine: MachineId) {
         let mut state = self.state();
         let state = &mut *state;
         state.machines.get_mut(&machine).expect("a known machine").powered = true;
@@ -402,7 +402,7 @@ impl SimNet {
 
     /// Waits as long as one small message travels between two machines, and as long as the link is cut. False if the
     /// message is lost, because a connection breaks or the receiving machine has no power.
-    pub async fn travel(&self, from: MachineId, to: MachineId) -> bool {
+    pub(crate) async fn travel(&self, from: MachineId, to: MachineId) -> bool {
         loop {
             // Subscribe before the check, so that a link that is mended in between is not missed.
             let mended = self.mended.notified();
@@ -424,7 +424,7 @@ impl SimNet {
     }
 
     /// The addresses of the machine with this name.
-    pub fn lookup(&self, name: &str) -> io::Result<Vec<IpAddr>> {
+    pub(crate) fn lookup(&self, name: &str) -> io::Result<Vec<IpAddr>> {
         if let Ok(address) = name.parse() {
             return Ok(vec![address]);
         }

@@ -64,7 +64,7 @@ impl Gates {
     }
 
     /// Replaces each kept outcome with `error`.
-    pub fn fail_kept(&mut self, error: &Error) {
+    pub(crate) fn fail_kept(&mut self, error: &Error) {
         let batches = self.gates.iter_mut().flatten().map(|gate| &mut gate.next_batch);
         for (_, outcome) in batches.chain([&mut self.here]).flatten() {
             *outcome = (*error).into();

@@ -40,7 +40,7 @@ impl ReplacedDatabases {
     }
 
     /// Begins to close the databases that have no reader any more. The apply loop calls this on each tick.
-    pub fn close_unread(&mut self) {
+    pub(crate) fn close_unread(&mut self) {
         for unread in self.open.extract_if(.., |replaced| !replaced.database.is_read()) {
             let closing = Arc::clone(&self.closing);
             self.worker.submit(Box::new(move || {

@@ -33,7 +33,7 @@ impl Waiters {
 
     /// Notes that an entry of `term` is applied. No entry of an earlier term can follow, so those that callers still wait
     /// for are lost.
-    pub fn on_applied_in(&mut self, term: Term) {
+    pub(crate) fn on_applied_in(&mut self, term: Term) {
         if std::mem::replace(&mut self.applied_term, term) == term {
             return;
         }
@@ -51,7 +51,7 @@ impl Waiters {
     }
 
     /// Keeps the outcome of a request until [`Waiters::send_due`], if a caller of this member waits for it.
-    pub fn answer_later(&mut self, request_id: u64, outcome: ProposalOutcome) {
+    pub(crate) fn answer_later(&mut self, request_id: u64, outcome: ProposalOutcome) {
         if let Some((ProposalWaiter { reactor, reply, .. }, _)) = self.by_request.remove(&request_id) {
             self.due.keep(reactor, reply, outcome);
         }
@@ -77,7 +77,7 @@ impl Waiters {
 
     /// Answers `Stopped` to all callers that still wait. That includes callers whose entries are applied but not
     /// published: this member's readers will never see the changes of those entries.
-    pub fn fail_all(&mut self) {
+    pub(crate) fn fail_all(&mut self) {
         self.due.fail_kept(&Error::Stopped);
         for (_id, (waiter, _)) in std::mem::take(&mut self.by_request) {
             self.due.keep(waiter.reactor, waiter.reply, Error::Stopped.into());

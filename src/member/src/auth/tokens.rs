@@ -125,7 +125,7 @@ impl SimpleTokens {
     }
 
     /// Invalidates all tokens.
-    pub fn revoke_all(&self) {
+    pub(crate) fn revoke_all(&self) {
         self.known().by_digest.clear();
     }
 

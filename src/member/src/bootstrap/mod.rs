@@ -52,9 +52,11 @@ use crate::peers::incoming;
 use crate::start::data_dir::{self, DataDirError, DirContent};
 use crate::start::raise;
 use crate::start::start_error::StartError;
-pub use alone::{FORCING_NEW_CLUSTER, UNKNOWN_PEER_URL, check_finished};
+pub(crate) use alone::UNKNOWN_PEER_URL;
+pub use alone::{FORCING_NEW_CLUSTER, check_finished};
 pub use founding::{FoundingPlan, plan as plan_founding, plan_restored};
-pub use joining::{JoinPlan, is_compatible};
+pub use joining::JoinPlan;
+pub(crate) use joining::is_compatible;
 
 /// The opened data, with which a member runs.
 pub struct MemberData {

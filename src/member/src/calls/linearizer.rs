@@ -38,7 +38,7 @@ impl Linearizer {
 
     /// Waits like [`Linearizer::linearize`]. `confirmed` gets a signal once a quorum has confirmed the leader, which
     /// may be long before this member has applied everything.
-    pub async fn linearize_confirming(&self, mut confirmed: Option<oneshot::Sender<()>>) -> Result<(), Error> {
+    pub(crate) async fn linearize_confirming(&self, mut confirmed: Option<oneshot::Sender<()>>) -> Result<(), Error> {
         if self.status.reads_need_no_round.load(Ordering::Acquire) {
             return Ok(());
         }

@@ -177,7 +177,7 @@ impl Proposer {
     ///
     /// # Errors
     /// `LeaderChanged` if a request with an expiration was lost: it needs a new time.
-    pub async fn propose_v2(&self, mut request: Request) -> Result<V2Answer, Error> {
+    pub(crate) async fn propose_v2(&self, mut request: Request) -> Result<V2Answer, Error> {
         request.id = self.request_ids.next();
         let data = Bytes::from(request.encode_to_vec());
         if data.len() > self.config.max_request_bytes.min(REQUEST_BYTES_MAX) {
@@ -201,7 +201,7 @@ impl Proposer {
     ///
     /// # Errors
     /// `NotLeader` if it does not.
-    pub async fn propose_in(&self, term: Term, mut request: InternalRaftRequest) -> Result<Response, Error> {
+    pub(crate) async fn propose_in(&self, term: Term, mut request: InternalRaftRequest) -> Result<Response, Error> {
         let (request_id, begun_at) = (self.request_ids.next(), self.rt.mono_now());
         request.header = Some(RequestHeader { id: request_id, ..RequestHeader::default() });
         let conditions = Conditions { only_in: Some(term), ..Conditions::default() };
@@ -264,18 +264,23 @@ impl Proposer {
     }
 
     /// Raises or takes back an alarm in the name of the member `accused`, and waits until that is applied.
-    pub async fn propose_alarm(&self, action: AlarmAction, kind: AlarmType, accused: MemberId) -> Result<(), Error> {
+    pub(crate) async fn propose_alarm(
+        &self,
+        action: AlarmAction,
+        kind: AlarmType,
+        accused: MemberId,
+    ) -> Result<(), Error> {
         let alarm = AlarmRequest { action: action as i32, member_id: accused.0, alarm: kind as i32 };
         self.propose(InternalRaftRequest { alarm: Some(alarm), ..InternalRaftRequest::default() }).await.map(drop)
     }
 
     /// Adds an entry that changes nothing, also at a member of etcd, and waits until it is applied.
-    pub async fn propose_nothing(&self) -> Result<(), Error> {
+    pub(crate) async fn propose_nothing(&self) -> Result<(), Error> {
         self.propose_alarm(AlarmAction::Get, AlarmType::None, MemberId(0)).await
     }
 
     /// Proposes an alarm in a task of its own. The caller does not wait. A failure is logged, and not retried.
-    pub fn raise_alarm(self: &Arc<Self>, kind: AlarmType, accused: MemberId) {
+    pub(crate) fn raise_alarm(self: &Arc<Self>, kind: AlarmType, accused: MemberId) {
         let proposer = Arc::clone(self);
         self.rt.spawn(Box::pin(async move {
             if let Err(error) = proposer.propose_alarm(AlarmAction::Activate, kind, accused).await {

@@ -84,13 +84,13 @@ impl WriteQueue {
     }
 
     /// True while the queue is open, and this member's own clients write. Only then does its speed set their rate.
-    pub fn is_in_use(&self) -> bool {
+    pub(crate) fn is_in_use(&self) -> bool {
         self.is_open() && self.waiters(None).0 + self.under_way() > 0
     }
 
     /// The number of waiting writes that count against a further write of `caller`. A caller with few writes sees half of
     /// them, so that it is not refused for the flood of another one.
-    pub fn len_for(&self, caller: Option<u64>) -> usize {
+    pub(crate) fn len_for(&self, caller: Option<u64>) -> usize {
         let (all, own) = if self.is_open() { self.waiters(caller) } else { (0, 0) };
         if own < FEW_WRITES { all / 2 } else { all }
     }
@@ -120,7 +120,7 @@ impl WriteQueue {
     }
 
     /// Called at each tick, with the backlog if there is one.
-    pub fn on_tick(&self, rt: &Rt, backlog: Option<Backlog>) {
+    pub(crate) fn on_tick(&self, rt: &Rt, backlog: Option<Backlog>) {
         let Backlog { lag, stall } = backlog.unwrap_or_default();
         if !self.is_open() && (lag < LAG_HIGH || !stall.is_zero() || bug!("writes-enter-the-log-at-any-lag")) {
             return;

@@ -37,7 +37,7 @@ impl Users {
     }
 
     /// The next change; `None` if all is as desired.
-    pub async fn next_step(
+    pub(crate) async fn next_step(
         &mut self,
         parts: &MemberParts,
         state: &DesiredState,

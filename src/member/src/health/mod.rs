@@ -4,7 +4,7 @@
 //! from them: whether clients are sent elsewhere, and whether a leader hands over. The monitor of the disk contributes
 //! the [`Room`], and `survey` what the other voters say of themselves.
 
-pub mod policy;
+pub(crate) mod policy;
 pub mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -103,7 +103,7 @@ impl SharedHealth {
     }
 
     /// Notes that the read of a watch hub hangs, or no longer does. Calls may still be served from memory, so the health stays.
-    pub fn set_hub_hanging(&self, hangs: bool) {
+    pub(crate) fn set_hub_hanging(&self, hangs: bool) {
         match hangs {
             true => self.hanging_hubs.fetch_add(1, Ordering::AcqRel),
             false => self.hanging_hubs.fetch_sub(1, Ordering::AcqRel),
@@ -112,7 +112,7 @@ impl SharedHealth {
     }
 
     /// Completes while the streams that wait for commits do not get them.
-    pub async fn until_streams_starve(&self) {
+    pub(crate) async fn until_streams_starve(&self) {
         let starve = |(): &()| self.get() >= Health::Stale || self.hanging_hubs.load(Ordering::Acquire) > 0;
         // The sender lives in `self`, so waiting cannot fail.
         let _ = self.changed.subscribe().wait_for(starve).await;

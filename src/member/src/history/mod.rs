@@ -59,7 +59,7 @@ impl OwnHistory {
     }
 
     /// Notes that a process with these peer URLs, separated by commas, was refused for its history.
-    pub fn note_refused(&self, urls: &str) {
+    pub(crate) fn note_refused(&self, urls: &str) {
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         let room = REFUSED_MAX - refused.len();
         refused.extend(urls.split(',').filter(|url| Url::parse(url).is_ok()).take(room).map(str::to_owned));
@@ -67,7 +67,7 @@ impl OwnHistory {
     }
 
     /// Notes the history of a peer, which may be ahead of this one.
-    pub fn note_accepted(&self, theirs: History) {
+    pub(crate) fn note_accepted(&self, theirs: History) {
         let mut foreseen = self.foreseen.lock().unwrap_or_else(PoisonError::into_inner);
         if theirs.end() > foreseen.end() {
             *foreseen = theirs;
@@ -75,7 +75,7 @@ impl OwnHistory {
     }
 
     /// True if a peer has committed another request at this index in this same term.
-    pub fn is_contradicted(&self, index: u64, term: u64, request_id: u64) -> bool {
+    pub(crate) fn is_contradicted(&self, index: u64, term: u64, request_id: u64) -> bool {
         let foreseen = self.foreseen.lock().unwrap_or_else(PoisonError::into_inner);
         let conflicts = |id| {
             let mut entry = History::default();

@@ -32,7 +32,7 @@ pub struct LeaseDecision {
 pub struct Revocations(Mutex<BTreeSet<(LeaseId, LogIndex)>>);
 
 impl Revocations {
-    pub fn on_appended(&self, entries: &[raftpb::Entry]) {
+    pub(crate) fn on_appended(&self, entries: &[raftpb::Entry]) {
         for entry in entries.iter().filter(|entry| entry.r#type() == raftpb::EntryType::EntryNormal) {
             if let Some(revoke) = entry.data.as_ref().and_then(about_a_lease).and_then(|request| request.lease_revoke) {
                 self.lock().insert((LeaseId(revoke.id), LogIndex(entry.index())));
@@ -45,7 +45,7 @@ impl Revocations {
     }
 
     /// False if each revocation of the lease that this member has appended is applied.
-    pub fn may_wait_for(&self, id: LeaseId) -> bool {
+    pub(crate) fn may_wait_for(&self, id: LeaseId) -> bool {
         self.lock().range((id, LogIndex(0))..=(id, LogIndex(u64::MAX))).next().is_some()
     }
 

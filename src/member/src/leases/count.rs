@@ -126,7 +126,7 @@ impl LeaseCount {
 
     /// Lets a lease end at `ends_at`, as the leader of the term before has counted it. Does nothing if that is no
     /// earlier, or if the lease was granted or renewed in this term. The lease keeps the extension of this term's beginning.
-    pub fn take_over(&mut self, id: LeaseId, ends_at: MonoTime, now: MonoTime) {
+    pub(crate) fn take_over(&mut self, id: LeaseId, ends_at: MonoTime, now: MonoTime) {
         let ends_at = self.extended_to.map_or(ends_at, |least| least.max(ends_at));
         if let Some(counted) = self.leases.get(&id).copied().filter(|of| of.is_inherited && ends_at < of.ends_at) {
             self.revoked(id);
@@ -135,7 +135,7 @@ impl LeaseCount {
     }
 
     /// Notes that a lease was granted in this term, so that the leader before knows nothing of its time.
-    pub fn disinherit(&mut self, id: LeaseId) {
+    pub(crate) fn disinherit(&mut self, id: LeaseId) {
         self.leases.entry(id).and_modify(|counted| counted.is_inherited = false);
     }
 
@@ -178,7 +178,7 @@ impl LeaseCount {
 
     /// Takes up to `max` leases whose checkpoint is due. Each comes with the seconds that it has left, rounded up. The
     /// caller writes them to the log, and then calls [`LeaseCount::checkpointed`].
-    pub fn take_checkpoints(&mut self, now: MonoTime, max: usize) -> Vec<(LeaseId, i64)> {
+    pub(crate) fn take_checkpoints(&mut self, now: MonoTime, max: usize) -> Vec<(LeaseId, i64)> {
         let mut due = Vec::new();
         while due.len() < max
             && let Some((at, id)) = self.checkpoints.first().copied()

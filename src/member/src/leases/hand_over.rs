@@ -76,7 +76,7 @@ impl LeaseRevoker {
 
 impl LeaseHandler {
     /// See [`Member::take_over_leases`](crate::Member::take_over_leases).
-    pub async fn take_over(&self, body: Bytes) -> bool {
+    pub(crate) async fn take_over(&self, body: Bytes) -> bool {
         let (Ok(handed), limit) = (HandedLeases::decode(body), self.config.request_timeout()) else { return false };
         let came_at = now(&self.rt);
         // The count begins with the first applied entry of the term.

@@ -52,7 +52,7 @@ impl LeaseChange {
 
     /// True if the change may have happened, given the command's result. A grant may have happened even after an error:
     /// a grant that exceeds the quota returns an error, but still creates the lease.
-    pub fn may_have_happened(self, result: &Result<Response, Error>) -> bool {
+    pub(crate) fn may_have_happened(self, result: &Result<Response, Error>) -> bool {
         matches!(self, Self::Granted(_)) || matches!(result, Ok(Response::LeaseRevoke(_)))
     }
 }
@@ -65,7 +65,7 @@ impl Lessor {
     }
 
     /// Has the remaining times sent to the new leader now. The receiver changes when that has been tried.
-    pub fn hand_over_now(&self) -> watch::Receiver<()> {
+    pub(crate) fn hand_over_now(&self) -> watch::Receiver<()> {
         let tried = self.handed.subscribe();
         self.wake.notify_one();
         tried

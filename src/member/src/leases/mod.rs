@@ -142,7 +142,7 @@ impl LeaseHandler {
     ///
     /// # Errors
     /// `NotPrimary` if this member does not lead; otherwise as [`LeaseHandler::renew`].
-    pub async fn renew_here(&self, id: LeaseId, limit: Duration) -> Result<i64, Error> {
+    pub(crate) async fn renew_here(&self, id: LeaseId, limit: Duration) -> Result<i64, Error> {
         let mut renewed = None;
         let once_confirmed = || {
             // Looked up first: once a revocation is no longer listed, the count has followed it.
@@ -189,7 +189,12 @@ impl LeaseHandler {
     ///
     /// # Errors
     /// `NotPrimary` if this member does not lead; otherwise as [`LeaseHandler::time_to_live`].
-    pub async fn time_to_live_here(&self, id: LeaseId, with_keys: bool, limit: Duration) -> Result<TimeToLive, Error> {
+    pub(crate) async fn time_to_live_here(
+        &self,
+        id: LeaseId,
+        with_keys: bool,
+        limit: Duration,
+    ) -> Result<TimeToLive, Error> {
         self.confirm_lead(limit, || Some(limit.min(LeasePeerAnswer::LIMIT))).await?;
         let keys = if with_keys { self.keys_on(id).await? } else { Vec::new() };
         if self.lessor.counts_in(&self.status).is_none() {

@@ -32,7 +32,7 @@
 //! member that was removed, is down or lacks room (`stand_in`).
 
 pub mod answer;
-pub mod monitor;
+pub(crate) mod monitor;
 pub mod others;
 pub mod refusal;
 mod stand_in;

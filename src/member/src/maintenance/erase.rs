@@ -54,7 +54,7 @@ impl Eraser {
     }
 
     /// Returns when the log has none of its present segments.
-    pub async fn shed_log(&self) -> Result<(), DefragmentError> {
+    pub(crate) async fn shed_log(&self) -> Result<(), DefragmentError> {
         self.shed_to(*self.segments().await?.end()).await
     }
 

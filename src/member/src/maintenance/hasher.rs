@@ -33,7 +33,7 @@ impl Hasher {
     }
 
     /// As [`Self::hash_kv`], for the rows of `view`.
-    pub async fn hash_view(&self, view: Arc<View>, revision: Revision) -> Result<HashKv, ReadError> {
+    pub(crate) async fn hash_view(&self, view: Arc<View>, revision: Revision) -> Result<HashKv, ReadError> {
         let (rt, metrics) = (self.rt.clone(), self.metrics.clone());
         let hashed = spawn::run_on(&*self.worker, move || {
             let begun_at = rt.mono_now();

@@ -102,7 +102,7 @@ impl Reconfigurer {
 
     /// Adds a member like [`Reconfigurer::add`], with the given id. A member that `replaces` one whose removal has just
     /// passed the strict check is not checked again: a refusal would leave the cluster without both.
-    pub async fn add_as(
+    pub(crate) async fn add_as(
         &self,
         id: MemberId,
         peer_urls: Vec<String>,

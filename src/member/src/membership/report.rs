@@ -70,7 +70,7 @@ impl MembershipReporter {
     }
 
     /// The cluster's version, if it is newer than this member's.
-    pub fn too_new(&self) -> Option<Version> {
+    pub(crate) fn too_new(&self) -> Option<Version> {
         self.version.filter(|version| *version > self.own_version)
     }
 

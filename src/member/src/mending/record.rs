@@ -48,7 +48,7 @@ pub struct Continued {
 }
 
 impl Continued {
-    pub fn has_used(&self, token: &String) -> bool {
+    pub(crate) fn has_used(&self, token: &String) -> bool {
         self.tokens.contains(token) && !quorate_runtime::bug!("continued-at-each-lost-quorum")
     }
 
@@ -59,7 +59,7 @@ impl Continued {
 
     /// True if the instruction that stands now has forced this cluster, and has found no quorum at the member with `own`. Then
     /// the operator has given up that member's data.
-    pub fn supersedes(&self, own: &Self, state: &DesiredState) -> bool {
+    pub(crate) fn supersedes(&self, own: &Self, state: &DesiredState) -> bool {
         state.continue_from.as_ref().is_some_and(|wish| self.forced.contains(&wish.token) && !own.has_used(&wish.token))
     }
 }
@@ -125,7 +125,7 @@ impl Record {
     }
 
     /// Refuses another repair if there were too many of late.
-    pub fn check_count(&self, config: &MemberConfig, now_secs: u64) -> Result<(), String> {
+    pub(crate) fn check_count(&self, config: &MemberConfig, now_secs: u64) -> Result<(), String> {
         if self.mended_at.iter().filter(|at| now_secs.abs_diff(**at) < COUNTED_SECS).count() < REPAIRS_MAX {
             return Ok(());
         }

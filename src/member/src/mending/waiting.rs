@@ -50,7 +50,7 @@ impl Mender<'_> {
     }
 
     /// Asks all other processes that this one knows of what they are: those of the flags, `known` ones, and callers.
-    pub async fn ask_around(&self, known: &[String]) -> Vec<(String, Result<Standing, Refusal>)> {
+    pub(crate) async fn ask_around(&self, known: &[String]) -> Vec<(String, Result<Standing, Refusal>)> {
         let config = &self.config;
         let others = config.initial_cluster.iter().filter(|(name, _)| *name != config.name);
         let urls = others.flat_map(|(_, urls)| urls).chain(known).cloned().chain(self.lobby.callers().into_keys());

@@ -173,7 +173,7 @@ impl From<Error> for Refusal {
 
 impl Refusal {
     /// The refusal of a member that could not confirm its leader.
-    pub fn no_majority(error: Error) -> Self {
+    pub(crate) fn no_majority(error: Error) -> Self {
         Self::NotNow(format!("it reaches no majority ({error})"))
     }
 

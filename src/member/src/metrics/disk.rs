@@ -115,7 +115,7 @@ impl DatabaseMetrics {
 
     /// Begins to time how long a snapshot of the database is read, by an operator or for a peer. Dropping the returned
     /// timer ends it.
-    pub fn snapshot_begins(&self, rt: &Rt) -> SnapshotTimer {
+    pub(crate) fn snapshot_begins(&self, rt: &Rt) -> SnapshotTimer {
         SnapshotTimer { rt: rt.clone(), begun_at: rt.mono_now(), seconds: self.sending_seconds.clone() }
     }
 

@@ -107,12 +107,12 @@ impl KeyMetrics {
     }
 
     /// Counts a part of the index that compaction has walked. Nothing is applied during that time.
-    pub fn index_compacted(&self, took: Duration) {
+    pub(crate) fn index_compacted(&self, took: Duration) {
         self.index_pause_ms.observe(millis(took));
     }
 
     /// Counts a batch of rows that compaction has removed.
-    pub fn compaction_batch(&self, took: Duration) {
+    pub(crate) fn compaction_batch(&self, took: Duration) {
         self.compaction_pause_ms.observe(millis(took));
     }
 
@@ -129,7 +129,7 @@ impl KeyMetrics {
     }
 
     /// Counts a hash at a revision.
-    pub fn revision_hashed(&self, took: Duration) {
+    pub(crate) fn revision_hashed(&self, took: Duration) {
         self.hash_revision_seconds.observe(took.as_secs_f64());
     }
 }

@@ -56,7 +56,7 @@ impl MendingMetrics {
     }
 
     /// Notes a whole pass that has found nothing.
-    pub fn scrubbed(&self, now_secs: u64) {
+    pub(crate) fn scrubbed(&self, now_secs: u64) {
         self.count("scrubbed");
         self.scrubbed_at_secs.set(now_secs.cast_signed());
     }

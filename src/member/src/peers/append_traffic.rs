@@ -92,7 +92,7 @@ impl AppendTraffic {
     }
 
     /// How many appends were sent to a follower.
-    pub fn sent_to(&self, follower: MemberId) -> u64 {
+    pub(crate) fn sent_to(&self, follower: MemberId) -> u64 {
         lock(&self.followers).get(&follower).copied().unwrap_or_default()
     }
 }

@@ -36,7 +36,7 @@ impl Rule {
         self.name.trim_end_matches('*').as_bytes()
     }
 
-    pub fn is_for_children(&self) -> bool {
+    pub(crate) fn is_for_children(&self) -> bool {
         self.name.ends_with('*')
     }
 }

@@ -47,7 +47,7 @@ pub struct ElectionReport {
 impl ElectionReport {
     /// Shows in `gauge` how long a leader may be silent now, and logs each change. `limit_ticks` is `None` while Raft's
     /// own timer decides.
-    pub fn tell_timing(&self, limit_ticks: Option<usize>, limits: &RaftLimits, gauge: &Gauge) {
+    pub(crate) fn tell_timing(&self, limit_ticks: Option<usize>, limits: &RaftLimits, gauge: &Gauge) {
         let silence = limit_ticks.map_or(limits.election, |ticks| limits.election.min(limits.heartbeat * ticks as u32));
         let before = gauge.get();
         gauge.set(silence.as_secs_f64());
@@ -93,7 +93,7 @@ impl ElectionReport {
     }
 
     /// Tells that this member, `own`, has committed the first entry of its term, so that the cluster serves again.
-    pub fn on_won(&mut self, now: MonoTime, own: MemberId, raft: &NodeStatus, outages: &HistogramVec) {
+    pub(crate) fn on_won(&mut self, now: MonoTime, own: MemberId, raft: &NodeStatus, outages: &HistogramVec) {
         let ((label, reason), outage) = (self.reason.names(), now - self.seen_at);
         outages.with_label_values(&[label]).observe(outage.as_secs_f64());
         tracing::info!(

@@ -40,12 +40,12 @@ impl Gathering {
     }
 
     /// When the next round may begin, if that is after `now`.
-    pub fn waits_until(&self, now: MonoTime) -> Option<MonoTime> {
+    pub(crate) fn waits_until(&self, now: MonoTime) -> Option<MonoTime> {
         (self.credit > 0 && now < self.next_at).then_some(self.next_at)
     }
 
     /// Notes that the leader has appended entries up to `last`.
-    pub fn on_appended(&mut self, now: MonoTime, last: LogIndex) {
+    pub(crate) fn on_appended(&mut self, now: MonoTime, last: LogIndex) {
         self.round.get_or_insert((last, now));
         // A large batch does not wait. It must not put off the small proposals that do.
         if self.next_at <= now {
@@ -54,7 +54,7 @@ impl Gathering {
     }
 
     /// Notes the commit index. `last` is the log's last entry, and `others_wait` is true if proposals wait to enter it.
-    pub fn on_committed(&mut self, now: MonoTime, committed: LogIndex, last: LogIndex, others_wait: bool) {
+    pub(crate) fn on_committed(&mut self, now: MonoTime, committed: LogIndex, last: LogIndex, others_wait: bool) {
         let Some((own_last, began_at)) = self.round.take_if(|(own_last, _)| *own_last <= committed) else { return };
         self.round_time = (self.round_time * 7 + (now - began_at).min(self.delay_max)) / 8;
         if (others_wait || last > own_last) && now >= self.rests_until {

@@ -123,7 +123,7 @@ impl HeldProposals {
     }
 
     /// True if the held proposals may wait for further ones.
-    pub fn is_small_batch(&self) -> bool {
+    pub(crate) fn is_small_batch(&self) -> bool {
         let forwarded = || self.forwarded.iter().map(|(_, message)| message.entries.len()).sum::<usize>();
         self.changes.is_empty()
             && self.has_room()
@@ -132,7 +132,7 @@ impl HeldProposals {
     }
 
     /// True if [`HeldProposals::hold_forwarded`] would not drop `message`.
-    pub fn has_room_for(&self, message: &raftpb::Message) -> bool {
+    pub(crate) fn has_room_for(&self, message: &raftpb::Message) -> bool {
         let bytes = self.forwarded_bytes + weight_bytes(message);
         self.forwarded.len() + self.changes.len() < tunable!("forwarded-messages", FORWARDED_MESSAGES_MAX)
             && (self.forwarded_bytes == 0 || bytes <= tunable!("forwarded-bytes", FORWARDED_BYTES_MAX))
@@ -173,7 +173,7 @@ impl HeldProposals {
 
     /// Answers `NotLeader` to each request that is bound to a term other than `leads_in`. `leads_in` is the term in
     /// which this member leads, if it does.
-    pub fn refuse_other_terms(&mut self, leads_in: Option<Term>) {
+    pub(crate) fn refuse_other_terms(&mut self, leads_in: Option<Term>) {
         if !std::mem::take(&mut self.has_bound) {
             return;
         }
@@ -190,7 +190,7 @@ impl HeldProposals {
 
     /// Refuses each decision about a lease whose id would belong to another lease at its place in the log. `log_after`
     /// gives the requests after an index, if they are in memory.
-    pub fn refuse_regranted(&mut self, log_after: impl Fn(LogIndex) -> Option<Vec<Bytes>>) {
+    pub(crate) fn refuse_regranted(&mut self, log_after: impl Fn(LogIndex) -> Option<Vec<Bytes>>) {
         if !self.has_bound || bug!("expiry-strikes-the-next-lease") {
             return;
         }
@@ -217,18 +217,18 @@ impl HeldProposals {
     }
 
     /// Removes the requests, which the caller has proposed, and returns their waiters.
-    pub fn take_waiters(&mut self) -> Vec<ProposalWaiter> {
+    pub(crate) fn take_waiters(&mut self) -> Vec<ProposalWaiter> {
         self.request_bytes = 0;
         self.requests.drain(..).map(|(_, waiter)| waiter).collect()
     }
 
     /// The next membership change.
-    pub fn next_change(&self) -> Option<&HeldChange> {
+    pub(crate) fn next_change(&self) -> Option<&HeldChange> {
         self.changes.front()
     }
 
     /// Removes the next membership change, for the caller to propose it.
-    pub fn take_change(&mut self) -> Option<ProposedChange> {
+    pub(crate) fn take_change(&mut self) -> Option<ProposedChange> {
         let change = self.changes.pop_front()?.change;
         if let ProposedChange::Forwarded(message) = &change {
             self.forwarded_bytes -= weight_bytes(message);
@@ -237,7 +237,7 @@ impl HeldProposals {
     }
 
     /// Drops the next membership change. Returns how many callers got `error`: one at another member only times out.
-    pub fn refuse_change(&mut self, error: Error) -> usize {
+    pub(crate) fn refuse_change(&mut self, error: Error) -> usize {
         match self.take_change() {
             Some(ProposedChange::Ours(_, waiter)) => fail(waiter, error),
             _ => 0,
@@ -246,7 +246,7 @@ impl HeldProposals {
 
     /// Removes the next message from another member, for the caller to propose it. Small messages that are bound to the
     /// same term are joined, because Raft sends an append for each.
-    pub fn take_forwarded(&mut self) -> Option<raftpb::Message> {
+    pub(crate) fn take_forwarded(&mut self) -> Option<raftpb::Message> {
         let bytes_before = self.forwarded_bytes;
         let mut joined = self.pop_forwarded()?;
         while bytes_before - self.forwarded_bytes < GATHERED_BYTES_MAX
@@ -285,7 +285,7 @@ impl HeldProposals {
     }
 
     /// Answers all callers with `error`, and drops everything.
-    pub fn fail_all(&mut self, error: Error) {
+    pub(crate) fn fail_all(&mut self, error: Error) {
         for waiter in self.take_waiters() {
             fail(waiter, error);
         }

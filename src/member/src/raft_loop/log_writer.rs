@@ -107,12 +107,12 @@ impl LogWriter {
     }
 
     /// How long the write under way has taken; zero if there is none.
-    pub fn write_age(&self, now: MonoTime) -> Duration {
+    pub(crate) fn write_age(&self, now: MonoTime) -> Duration {
         self.writing_since.map_or(Duration::ZERO, |since| now - since)
     }
 
     /// Notes that the whole process has stood still for `pause`. That is not the disk's fault.
-    pub fn on_pause(&mut self, pause: Duration, now: MonoTime) {
+    pub(crate) fn on_pause(&mut self, pause: Duration, now: MonoTime) {
         self.writing_since = self.writing_since.map(|since| (since + pause).min(now));
     }
 
@@ -183,7 +183,7 @@ impl LogWriter {
     }
 
     /// True if the log is idle and a commit index waits for the next write.
-    pub fn has_commit_to_write(&self) -> bool {
+    pub(crate) fn has_commit_to_write(&self) -> bool {
         self.is_idle() && self.next.hard_state.is_some()
     }
 
@@ -201,7 +201,7 @@ impl LogWriter {
     ///
     /// Writes nothing if a received snapshot still waits for its write: the commit index and the entries lie beyond the
     /// log's end then. The leader has no confirmation of that snapshot, and sends it again.
-    pub async fn write_last(mut self) {
+    pub(crate) async fn write_last(mut self) {
         let NextWrite { hard_state, entries, release_to, snapshot_record, install, .. } = self.next;
         // No start would continue the removal of segments. If a record waits, `release_to` holds only after it.
         let release_to = Some(release_to).filter(|to| *to > LogIndex(0) && snapshot_record.is_none());

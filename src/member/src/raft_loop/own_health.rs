@@ -49,7 +49,7 @@ impl Unchanged {
 }
 
 impl HealthRecord {
-    pub fn on_new_leader(&mut self, now: MonoTime) {
+    pub(crate) fn on_new_leader(&mut self, now: MonoTime) {
         if self.changes.len() == DOUBLINGS_MAX {
             self.changes.pop_front();
         }

@@ -35,7 +35,7 @@ pub struct Pacing {
 
 impl Pacing {
     /// Notes the lag that a heartbeat or its answer tells.
-    pub fn on_message(&mut self, is_voter: impl Fn(MemberId) -> bool, message: &Message) {
+    pub(crate) fn on_message(&mut self, is_voter: impl Fn(MemberId) -> bool, message: &Message) {
         let is_heartbeat = matches!(message.r#type(), MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResp);
         if is_heartbeat && message.log_term() != 0 && is_voter(MemberId(message.from())) {
             self.told[0] = self.told[0].max(Duration::from_millis(message.log_term()));
@@ -43,7 +43,7 @@ impl Pacing {
     }
 
     /// Notes a tick. Returns how long the apply loop should rest under overload, in percent of its time at work.
-    pub fn on_tick(&mut self, tick: Duration, Backlog { lag, stall }: Backlog, is_serving: bool) -> u32 {
+    pub(crate) fn on_tick(&mut self, tick: Duration, Backlog { lag, stall }: Backlog, is_serving: bool) -> u32 {
         self.own = if is_serving && lag < LAG_MAX && stall < STALL_MAX { lag } else { Duration::ZERO };
         let lead = self.largest_told().saturating_sub(lag + LEAD_MIN.max(tick));
         self.told = [Duration::ZERO, self.told[0]];

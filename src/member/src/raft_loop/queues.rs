@@ -71,7 +71,7 @@ impl EntryQueues {
     }
 
     /// Notes entries that go to the apply loop.
-    pub fn on_committed(&mut self, entries: &[Committed]) {
+    pub(crate) fn on_committed(&mut self, entries: &[Committed]) {
         let data_bytes = |entry: &Committed| if let Payload::Request(data) = &entry.payload { data.len() } else { 0 };
         let bytes = entries.iter().map(|entry| self.weight_bytes(data_bytes(entry))).sum();
         self.to_apply.push(entries.last().map(|last| last.index), bytes);
@@ -86,7 +86,7 @@ impl EntryQueues {
     }
 
     /// Notes a tick.
-    pub fn on_tick(&mut self) {
+    pub(crate) fn on_tick(&mut self) {
         if self.committed_at_ticks.len() < LAG_TICKS_MAX {
             self.committed_at_ticks.push_back(self.committed);
         }
@@ -102,24 +102,24 @@ impl EntryQueues {
     }
 
     /// Notes entries that wait for the log's next write.
-    pub fn on_appended(&mut self, entries: &[raftpb::Entry]) {
+    pub(crate) fn on_appended(&mut self, entries: &[raftpb::Entry]) {
         let bytes = entries.iter().map(|entry| self.weight_bytes(entry.data().len())).sum();
         self.unapplied.push(entries.last().map(|last| LogIndex(last.index())), bytes);
         self.to_write_bytes += bytes;
     }
 
     /// Notes that a write has taken all entries that waited for it.
-    pub fn on_write_begun(&mut self) {
+    pub(crate) fn on_write_begun(&mut self) {
         self.to_write_bytes = 0;
     }
 
     /// True if the entries that wait to be applied have reached their limit.
-    pub fn is_apply_full(&self) -> bool {
+    pub(crate) fn is_apply_full(&self) -> bool {
         self.to_apply.bytes >= self.bytes_max()
     }
 
     /// True if a follower must take no more entries.
-    pub fn is_any_full(&self) -> bool {
+    pub(crate) fn is_any_full(&self) -> bool {
         // Entries that are not committed count only behind committed ones: their commit may need a further entry.
         let is_filling = self.to_apply.bytes > 0 && self.unapplied.bytes >= self.bytes_max();
         self.is_apply_full() || is_filling || self.to_write_bytes >= self.bytes_max()

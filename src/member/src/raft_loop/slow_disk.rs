@@ -36,7 +36,7 @@ struct Race {
 
 impl SlowDisk {
     /// Notes that the leader sends new entries, up to `last`.
-    pub fn on_sent(&mut self, now: impl FnOnce() -> MonoTime, last: LogIndex) {
+    pub(crate) fn on_sent(&mut self, now: impl FnOnce() -> MonoTime, last: LogIndex) {
         self.next.get_or_insert_with(|| Race { sent_at: now(), last, others: None });
     }
 

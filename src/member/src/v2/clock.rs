@@ -78,7 +78,7 @@ impl V2Clock {
     }
 
     /// Waits until the leader of `term` has told the time, or the time stands still.
-    pub async fn told_in(&self, term: Term) {
+    pub(crate) async fn told_in(&self, term: Term) {
         let _ = self.state.subscribe().wait_for(|state| !state.is_running || state.told_in >= term).await;
     }
 
@@ -101,7 +101,7 @@ impl V2Clock {
     }
 
     /// Notes an applied entry about v2 keys, before the clock follows it. `tells_time` is true for a `SYNC` entry.
-    pub fn note_entry(&self, term: Term, tells_time: bool) {
+    pub(crate) fn note_entry(&self, term: Term, tells_time: bool) {
         self.state.send_if_modified(|state| {
             state.tellings += u64::from(tells_time);
             let is_new = (tells_time || !state.is_running) && std::mem::replace(&mut state.told_in, term) != term;

@@ -120,7 +120,7 @@ impl V2Readers {
 
     /// Writes the known members into the replicated state, unless they are there already. Called after a write, because
     /// the state has a place for them only then. Does not wait.
-    pub fn remember(self: &Arc<Self>, proposer: &Arc<Proposer>) {
+    pub(crate) fn remember(self: &Arc<Self>, proposer: &Arc<Proposer>) {
         if self.reader.v2_unproven(self.own).is_empty() {
             return;
         }

@@ -48,7 +48,7 @@ impl Version {
 
     /// The version of a release that this program knows to be well-formed, such as
     /// [`MemberConfig::server_version`](crate::MemberConfig::server_version).
-    pub fn of_release(release: &str) -> Self {
+    pub(crate) fn of_release(release: &str) -> Self {
         Self::parse(release).expect("a release has a version")
     }
 
@@ -58,7 +58,7 @@ impl Version {
     }
 
     /// The version as log entries hold it, with the patch number 0.
-    pub fn in_the_log(self) -> String {
+    pub(crate) fn in_the_log(self) -> String {
         format!("{}.{}.0", self.major, self.minor)
     }
 }

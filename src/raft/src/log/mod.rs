@@ -165,7 +165,7 @@ impl LogStorage {
     }
 
     /// Replaces the whole log by a snapshot at `base`.
-    pub fn restart_at(&mut self, base: EntryId, conf_state: ConfState) {
+    pub(crate) fn restart_at(&mut self, base: EntryId, conf_state: ConfState) {
         self.entries.clear();
         self.entries_bytes = 0;
         self.terms = TermRuns::new(base);
@@ -209,7 +209,7 @@ impl LogStorage {
 
     /// Drops all requests for entries that only the files have, and the chunks that were read, because this member no
     /// longer serves followers.
-    pub fn forget_wanted(&mut self) {
+    pub(crate) fn forget_wanted(&mut self) {
         self.fetches.get_mut().clear();
     }
 
@@ -224,7 +224,7 @@ impl LogStorage {
     }
 
     /// The position of the last [`LogStorage::offer_snapshot`]; 0 before the first one.
-    pub fn offered_index(&self) -> u64 {
+    pub(crate) fn offered_index(&self) -> u64 {
         self.offer.as_ref().map_or(0, |offer| offer.get_metadata().index)
     }
 
@@ -234,12 +234,12 @@ impl LogStorage {
     }
 
     /// Replaces the hard state by the one that raft-rs hands out now.
-    pub fn set_hard_state(&mut self, hard_state: HardState) {
+    pub(crate) fn set_hard_state(&mut self, hard_state: HardState) {
         self.hard_state = hard_state;
     }
 
     /// Replaces the configuration, after a change was applied.
-    pub fn set_conf_state(&mut self, conf_state: ConfState) {
+    pub(crate) fn set_conf_state(&mut self, conf_state: ConfState) {
         self.conf_state = conf_state;
     }
 

@@ -48,7 +48,7 @@ impl Gaps {
     }
 
     /// Notes that a leader which was replaced for its silence has spoken again after `ticks`.
-    pub fn note_replaced(&mut self, ticks: usize) {
+    pub(crate) fn note_replaced(&mut self, ticks: usize) {
         if !self.is_outage(ticks) {
             self.wary_ticks_left = WARY_TIMEOUTS * self.election_ticks;
         }

@@ -221,14 +221,14 @@ impl OwnHeaders {
     }
 
     /// Makes the request of a probe. It names the sender, so that a peer that has lost its list of members can ask it.
-    pub fn probe_request(&self, url: &PeerUrl, path: &str) -> Request<RequestBody> {
+    pub(crate) fn probe_request(&self, url: &PeerUrl, path: &str) -> Request<RequestBody> {
         let mut request = plain_request(Method::GET, url, path, RequestBody::Empty);
         request.headers_mut().extend(self.peer_urls.clone().map(|urls| (PEER_URLS, urls)));
         request
     }
 
     /// Makes the GET request for a stream of the peer `to`.
-    pub fn stream_request(&self, url: &PeerUrl, path: &str, to: MemberId) -> Request<RequestBody> {
+    pub(crate) fn stream_request(&self, url: &PeerUrl, path: &str, to: MemberId) -> Request<RequestBody> {
         let mut request = plain_request(Method::GET, url, path, RequestBody::Empty);
         request.headers_mut().insert(READS_PACKED, HeaderValue::from_static("true"));
         request.headers_mut().insert(READS_RAISES, HeaderValue::from_static("true"));

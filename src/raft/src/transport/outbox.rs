@@ -130,7 +130,7 @@ impl Outbox {
     }
 
     /// Detaches the body `number`. False if it was not attached any more.
-    pub fn detach(&self, number: u64) -> bool {
+    pub(crate) fn detach(&self, number: u64) -> bool {
         let mut state = self.state();
         let was_attached = state.attached == Some(number);
         if was_attached {
@@ -141,7 +141,7 @@ impl Outbox {
     }
 
     /// True while a body is attached.
-    pub fn is_attached(&self) -> bool {
+    pub(crate) fn is_attached(&self) -> bool {
         self.state().attached.is_some()
     }
 

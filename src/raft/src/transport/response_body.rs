@@ -111,7 +111,7 @@ impl StreamBody {
     }
 
     /// Returns the next bytes to write; `None` at the end of the stream.
-    pub fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
+    pub(crate) fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let now = self.peer.rt().mono_now();
         if !self.rest.is_empty() {
             let is_attached = self.peer.outbox(self.kind).goes_on(self.number, now);

@@ -106,7 +106,7 @@ impl Upload {
     }
 
     /// Returns the next bytes to send. An error means that the database could not be read.
-    pub fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
+    pub(crate) fn poll_bytes(&mut self, context: &mut Context<'_>) -> Poll<Option<io::Result<Bytes>>> {
         if let Some(head) = self.head.take() {
             self.progress.step(head.len());
             return Poll::Ready(Some(Ok(head)));

@@ -252,7 +252,7 @@ impl TestDisk {
     }
 
     /// Sets the free space that the disk reports. Writes succeed all the same.
-    pub fn report_free_bytes(&self, free_bytes: u64) {
+    pub(crate) fn report_free_bytes(&self, free_bytes: u64) {
         self.state().free_bytes = Some(free_bytes);
     }
 
@@ -305,7 +305,7 @@ impl TestDisk {
     }
 
     /// Flips one bit of a file, in memory and on the medium.
-    pub fn flip_bit(&self, path: &Path, byte: usize, bit: u32) {
+    pub(crate) fn flip_bit(&self, path: &Path, byte: usize, bit: u32) {
         let mut state = self.state();
         let inode = state.names[path];
         let inode = state.inodes.get_mut(&inode).expect("names lead to files");

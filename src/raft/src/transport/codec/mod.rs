@@ -223,13 +223,13 @@ impl ReceivedBytes {
     }
 
     /// Removes and returns a big-endian number of 8 bytes. `None` if fewer bytes are there.
-    pub fn take_u64(&mut self) -> Option<u64> {
+    pub(crate) fn take_u64(&mut self) -> Option<u64> {
         let mut number = [0; 8];
         self.take_into(&mut number).then(|| u64::from_be_bytes(number))
     }
 
     /// Removes and returns one byte.
-    pub fn take_u8(&mut self) -> Option<u8> {
+    pub(crate) fn take_u8(&mut self) -> Option<u8> {
         let mut byte = [0; 1];
         self.take_into(&mut byte).then_some(byte[0])
     }
@@ -247,7 +247,7 @@ impl ReceivedBytes {
     }
 
     /// Removes and returns the first piece without copying it.
-    pub fn take_piece(&mut self) -> Option<Bytes> {
+    pub(crate) fn take_piece(&mut self) -> Option<Bytes> {
         let piece = self.pieces.pop_front()?;
         self.len_bytes -= piece.len();
         Some(piece)
@@ -282,7 +282,7 @@ fn checked_size(size_bytes: u64, limits: &Limits) -> Result<usize, CodecError> {
 
 /// Decodes a message, but first checks its number of entries against the limit: an empty entry takes two bytes on the
 /// wire, but fifty in memory.
-pub fn decode_message(encoded: Bytes, limits: &Limits) -> Result<raftpb::Message, CodecError> {
+pub(crate) fn decode_message(encoded: Bytes, limits: &Limits) -> Result<raftpb::Message, CodecError> {
     let count = count_entries(&encoded)?;
     if count > limits.entries_max {
         return Err(CodecError::TooManyEntries { count: count as u64, limit: limits.entries_max });

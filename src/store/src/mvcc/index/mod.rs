@@ -105,7 +105,7 @@ impl KeyIndex {
     }
 
     /// The row of `key` at revision `at`, if the key existed then.
-    pub fn get_at(&self, key: &[u8], at: Revision) -> Option<RowRevision> {
+    pub(crate) fn get_at(&self, key: &[u8], at: Revision) -> Option<RowRevision> {
         self.tree.get(key)?.get_at(at)
     }
 
@@ -115,7 +115,7 @@ impl KeyIndex {
     }
 
     /// The number of keys in the range at revision `at`. Walks only through subtrees that were changed since.
-    pub fn count_at(&self, range: &KeyRange<'_>, at: Revision) -> u64 {
+    pub(crate) fn count_at(&self, range: &KeyRange<'_>, at: Revision) -> u64 {
         self.tree.count_at(range, at)
     }
 
@@ -125,7 +125,7 @@ impl KeyIndex {
     }
 
     /// Calls `visit` for each key of the range, in reverse key order, until `visit` breaks.
-    pub fn scan_reverse(&self, range: &KeyRange<'_>, visit: impl FnMut(&[u8], &KeyState) -> ControlFlow<()>) {
+    pub(crate) fn scan_reverse(&self, range: &KeyRange<'_>, visit: impl FnMut(&[u8], &KeyState) -> ControlFlow<()>) {
         self.scan_ordered(range, WalkOrder::Falling, visit);
     }
 
@@ -142,7 +142,7 @@ impl KeyIndex {
     }
 
     /// Calls `visit` for each key that the range had at revision `at`, in key order, until `visit` breaks.
-    pub fn scan_at(
+    pub(crate) fn scan_at(
         &self,
         range: &KeyRange<'_>,
         at: Revision,
@@ -187,7 +187,7 @@ impl KeyIndex {
 
     /// The rows up to `at` that a compaction at `at` keeps, at most one for each key, in key order. These are the rows
     /// of [`KeyIndex::keep_at`], and the tombstones written exactly at `at`.
-    pub fn compaction_keep_at(&self, at: Revision) -> impl Iterator<Item = RowRevision> {
+    pub(crate) fn compaction_keep_at(&self, at: Revision) -> impl Iterator<Item = RowRevision> {
         self.tree.histories().filter_map(move |history| history.kept_at(at))
     }
 

@@ -23,7 +23,7 @@ impl<'a> KeyRange<'a> {
     /// The range of a request. Without `range_end` it is `key` alone. If `range_end` is one zero byte, the range has no
     /// end. Otherwise `range_end` is the first key after the range. If that is not above `key`, the range is empty,
     /// which is no error.
-    pub fn from_request(key: &'a [u8], range_end: &'a [u8]) -> Self {
+    pub(crate) fn from_request(key: &'a [u8], range_end: &'a [u8]) -> Self {
         let end = match range_end {
             [] => RangeEnd::Single,
             [0] => RangeEnd::Unbounded,
@@ -43,7 +43,7 @@ impl<'a> KeyRange<'a> {
     }
 
     /// The key, if the range is a single key.
-    pub fn as_single(&self) -> Option<&'a [u8]> {
+    pub(crate) fn as_single(&self) -> Option<&'a [u8]> {
         (self.end == RangeEnd::Single).then_some(self.start)
     }
 
