@@ -49,3 +49,5 @@ pub mod thresholds;
 pub mod timeline;
 pub mod workloads;
 pub mod world;
+
+pub use log::LogCollector;

@@ -22,7 +22,7 @@ macro_rules! question {
         &|connection| {
             let (origin, request) = (connection.origin(), $request);
             let mut client = $client::with_origin(connection, origin).max_decoding_message_size(usize::MAX);
-            Box::pin(async move { client.$method(request).await.map(tonic::Response::into_inner) })
+            Box::pin(async move { client.$method(request).await.map(|response| response.into_inner()) })
         }
     };
 }

@@ -46,7 +46,7 @@ use crate::world::net::SimNet;
 use crate::world::trace::Trace;
 use crate::world::wakes::WakeOrder;
 
-pub(crate) use locking::lock;
+pub use locking::lock;
 
 /// The state that all machines of a run share: the network, the trace, the story and the order of wakes.
 pub struct World {
