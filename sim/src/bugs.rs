@@ -9,7 +9,7 @@
 
 mod hunt;
 
-pub use hunt::{Hunt, hunt, hunt_at_random, hunt_in, hunt_in_world};
+pub use hunt::{Hunt, hunt, hunt_at_random, hunt_in};
 
 use crate::checkers::{AUDIT, EXAM, EXPECT, NO_PANIC};
 use crate::exams::failover::{APPLIED_ONCE, ELECTIONS, OUTAGE};

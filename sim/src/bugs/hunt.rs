@@ -53,19 +53,8 @@ fn options_for(bug: &Bug) -> Options {
 
 /// Runs a scenario with a bug that it names, first with the seed of the scenario and then with the following ones.
 /// Stops after `seeds_max` seeds, or when the bug is caught as the scenario says: by a checker, or by a line of the
-/// scenario that fails.
+/// scenario that fails. `world` plays the runs, if there is one.
 pub fn hunt_in(
-    scenario: &Arc<Scenario>,
-    bug: &SeededBug,
-    seeds_max: u64,
-    jobs: usize,
-    on_report: impl Fn(&Report) + Sync,
-) -> Hunt {
-    hunt_in_world(None, scenario, bug, seeds_max, jobs, on_report)
-}
-
-/// Hunts as [`hunt_in`] does, but lets `world` play the runs, if there is one.
-pub fn hunt_in_world(
     world: Option<OtherWorld>,
     scenario: &Arc<Scenario>,
     bug: &SeededBug,

@@ -13,7 +13,7 @@ use quorate_store::watch::WatchLimits;
 use super::report::Report;
 use crate::faults::{self, Fault, lost_data, membership};
 use crate::preset::Setup;
-use crate::scenario::{self, Scenario};
+use crate::scenario::Scenario;
 use crate::thresholds::{self, ThresholdOverride};
 use crate::workloads::{self, ClientOptions, Workload};
 use crate::world::cluster::{Depth, Limits};

@@ -25,7 +25,7 @@ use crate::history::{KvAnswer, KvRequest, Outcome, Recorder, Service, Ticket, re
 use crate::workloads::connection::{Connection, SharedToken};
 use crate::workloads::link::{self, MemberLink};
 use crate::workloads::packed;
-use crate::workloads::users::{self, UserLogin};
+use crate::workloads::users::UserLogin;
 use crate::workloads::{fields, v2, values};
 use crate::world::clock;
 use crate::world::cluster::{Depth, MemberMachine, client_machine};

@@ -145,12 +145,6 @@ impl SimBucket {
         lock(&self.state).harmed.contains(series)
     }
 
-    /// True if the store has lost the object that announces this series.
-    pub(crate) fn has_harmed_name(&self, series: &str) -> bool {
-        let prefix = format!("{}/{series}-", names::SERIES);
-        lock(&self.state).harmed.iter().any(|path| path.starts_with(&prefix))
-    }
-
     /// For each complete snapshot of an announced series: that series, and the snapshot up to the last entry to which pieces
     /// lead from it. This is worked out without the product's reader, which is under test.
     pub fn restorable(&self) -> Vec<(String, RangeInclusive<Stamp>)> {

@@ -304,7 +304,8 @@ impl MachineClock {
     }
 
     /// The time that the monotonic clock shows.
-    pub(crate) fn mono_now(&self) -> MonoTime {
+    #[cfg(test)]
+    fn mono_now(&self) -> MonoTime {
         self.mono_at(now())
     }
 

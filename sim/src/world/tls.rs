@@ -46,13 +46,8 @@ pub fn begin(dice: Dice) {
 }
 
 /// Puts the certificate on the disk of a member that is about to start, and returns its settings. Peers must have a
-/// certificate, and clients need none.
-pub fn of_member(rt: &Rt) -> Result<TlsConfig, String> {
-    of_member_with(rt, false)
-}
-
-/// As [`of_member`], but clients may need a certificate.
-pub(super) fn of_member_with(rt: &Rt, client_cert_auth: bool) -> Result<TlsConfig, String> {
+/// certificate, and clients only with `client_cert_auth`.
+pub(super) fn of_member(rt: &Rt, client_cert_auth: bool) -> Result<TlsConfig, String> {
     install(rt, client_cert_auth)?;
     let clients = TlsSettings {
         client_cert_auth,
@@ -67,13 +62,9 @@ pub(super) fn of_member_with(rt: &Rt, client_cert_auth: bool) -> Result<TlsConfi
     Ok(TlsConfig { clients, peers, ..TlsConfig::default() })
 }
 
-/// Lets a client's process verify members. The client has no certificate of its own.
-pub fn prepare_client(rt: &Rt) -> Result<(), String> {
-    prepare_client_with(rt, None)
-}
-
-/// As [`prepare_client`]. With `is_root`, the client has a certificate, which names the user `root` or no user.
-pub(super) fn prepare_client_with(rt: &Rt, is_root: Option<bool>) -> Result<(), String> {
+/// Lets a client's process verify members. With `is_root`, the client has a certificate, which names
+/// the user `root` or no user.
+pub(super) fn prepare_client(rt: &Rt, is_root: Option<bool>) -> Result<(), String> {
     install(rt, is_root.is_some())?;
     let mut settings =
         TlsSettings { trusted_ca_file: CERT_FILE.to_owned(), protocol: protocol(), ..TlsSettings::default() };

@@ -39,5 +39,4 @@ mod writer;
 pub use cursor::Entries;
 pub use error::{ReadError, WriteError};
 pub use reader::{Bucket, Reader};
-pub(crate) use writer::CHUNK_BYTES;
 pub use writer::{FilePlan, PAGE_BYTES, Planner, Writer};

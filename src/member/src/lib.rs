@@ -463,17 +463,7 @@ impl Member {
         self.parts.leases.renew(id).await
     }
 
-    /// Renews a lease like [`Member::renew_lease`], but only if this member leads. The quorum has `limit` to answer;
-    /// then this member has as long to apply what was committed, but no longer than [`LeasePeerAnswer::LIMIT`] if it
-    /// knows of no such lease.
-    ///
-    /// # Errors
-    /// `NotPrimary` if this member does not lead; otherwise as [`Member::renew_lease`].
-    pub async fn renew_lease_here(&self, id: LeaseId, limit: Duration) -> Result<i64, Error> {
-        self.parts.leases.renew_here(id, limit).await
-    }
-
-    /// Renews the leases that a peer names in `body` like [`Member::renew_lease_here`], and returns the body of the answer.
+    /// Renews the leases that a peer names in `body` without forwarding, and returns the body of the answer.
     /// `None` if the request is invalid.
     pub async fn renew_for_peer(&self, body: bytes::Bytes, limit: Duration) -> Option<Result<Vec<u8>, Error>> {
         self.parts.leases.renew_for_peer(body, limit).await
@@ -551,22 +541,11 @@ impl Member {
 
     /// Makes a voter of a learner that has caught up. Returns all members.
     ///
-    /// # Errors
-    /// `MemberNotLearner`, `LearnerNotReady`; otherwise as [`Member::add_member`].
-    pub async fn promote_member(&self, id: MemberId) -> Result<Vec<StoredMember>, Error> {
-        self.promote_member_for(&Credentials::default(), id).await
-    }
-
-    /// Makes a voter of a learner, as [`Member::promote_member`] does, for a client with these credentials. The caller
-    /// has checked the client's rights. If another member leads, the leader checks the rights again.
+    /// The caller has checked the client's rights. If another member leads, the leader checks `credentials` again.
     ///
     /// # Errors
-    /// As [`Member::promote_member`].
-    pub async fn promote_member_for(
-        &self,
-        credentials: &Credentials,
-        id: MemberId,
-    ) -> Result<Vec<StoredMember>, Error> {
+    /// `MemberNotLearner`, `LearnerNotReady`; otherwise as [`Member::add_member`].
+    pub async fn promote_member(&self, credentials: &Credentials, id: MemberId) -> Result<Vec<StoredMember>, Error> {
         self.parts.members.promote(credentials.token.as_deref(), id).await
     }
 

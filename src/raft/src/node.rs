@@ -461,16 +461,6 @@ impl Node {
         voters.max_by_key(|peer| (peer.is_active, peer.matched, Reverse(peer.id))).map(|peer| peer.id)
     }
 
-    /// On the leader: the [`Node::successor`], if it was heard from lately and has the whole log on its disk. `None`
-    /// while leadership is being transferred.
-    pub(crate) fn complete_successor(&self) -> Option<MemberId> {
-        let last = LogIndex(self.raw.raft.raft_log.last_index());
-        self.raw.raft.lead_transferee.is_none().then(|| self.successor()).flatten().filter(|successor| {
-            let progress = self.progress();
-            progress.iter().any(|peer| peer.id == *successor && peer.is_active && peer.matched >= last)
-        })
-    }
-
     /// True if this member leads and a configuration change is under way. Raft would replace a second change by an
     /// empty entry, and the client that had proposed it would wait in vain.
     pub fn is_changing(&self) -> bool {

@@ -89,11 +89,6 @@ impl<W> ReadQueue<W> {
         }
     }
 
-    /// When to repeat the question that is under way; `None` if there is none.
-    pub(crate) fn retry_at(&self) -> Option<MonoTime> {
-        self.asked.back().map(|asked| asked.at + RETRY_AFTER)
-    }
-
     /// Records that the caller asks the leader now, under `context`. All reads that wait for a question join it.
     pub fn ask(&mut self, context: u64, now: MonoTime) {
         self.asked.push_back(PendingQuestion { context, at: now, waiters: std::mem::take(&mut self.gathering) });

@@ -151,13 +151,8 @@ impl View {
         range::range(&self.keys(), request)
     }
 
-    /// Answers a range request, unless the rows of the answer exceed `room_bytes`: then returns `None`.
-    pub fn range_within(&self, request: &RangeRequest, room_bytes: usize) -> Result<Option<RangeResponse>, ReadError> {
-        self.keys().within(ReadLimits::of_room(room_bytes), |keys| range::range(keys, request))
-    }
-
-    /// Answers as [`View::range_within`] does, but also returns `None` if the range needs the disk or has many keys. So
-    /// a reactor may call it.
+    /// Answers a range request. Returns `None` if its rows exceed `room_bytes`, or if it needs the disk or has many keys.
+    /// So a reactor may call it.
     pub fn range_at_once(&self, request: &RangeRequest, room_bytes: usize) -> Result<Option<RangeResponse>, ReadError> {
         self.keys().within(ReadLimits::for_client(room_bytes), |keys| range::range(keys, request))
     }
@@ -170,13 +165,8 @@ impl View {
         txn::read(&self.keys(), request)
     }
 
-    /// Answers a read-only transaction, unless the rows of the answer exceed `room_bytes`: then returns `None`.
-    pub fn read_txn_within(&self, request: &TxnRequest, room_bytes: usize) -> Result<Option<TxnResponse>, ReadError> {
-        self.keys().within(ReadLimits::of_room(room_bytes), |keys| txn::read(keys, request))
-    }
-
-    /// Answers as [`View::read_txn_within`] does, but also returns `None` if the transaction needs the disk or has many
-    /// keys. So a reactor may call it.
+    /// Answers a read-only transaction. Returns `None` if its rows exceed `room_bytes`, or if it needs the disk or has
+    /// many keys. So a reactor may call it.
     pub fn read_txn_at_once(&self, request: &TxnRequest, room_bytes: usize) -> Result<Option<TxnResponse>, ReadError> {
         self.keys().within(ReadLimits::for_client(room_bytes), |keys| txn::read(keys, request))
     }
@@ -397,13 +387,6 @@ impl View {
     /// From now on each compaction leaves its hash, also in a large database.
     pub fn want_compaction_hashes(&self) {
         self.compaction_hashes.want();
-    }
-
-    /// Fails if the database lacks rows, which no checksum of a row can show. Reads all of them.
-    pub fn check_row_count(&self) -> Result<(), StoreError> {
-        let mut scan = self.rows.scan(self.revision)?;
-        while scan.next_len()?.is_some() {}
-        Ok(())
     }
 
     /// The hash that the compaction at `revision` has left, if any. Then [`View::hash_kv`] need not compute it.

@@ -69,7 +69,7 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
         let hunt = match &scenario {
             Some((scenario, seeded)) => {
                 let world = worlds.as_ref().and_then(|worlds| worlds.for_scenario(scenario));
-                bugs::hunt_in_world(world, scenario, seeded, seeds, jobs as usize, |_| bar.inc(1))
+                bugs::hunt_in(world, scenario, seeded, seeds, jobs as usize, |_| bar.inc(1))
             }
             None if is_random => bugs::hunt_at_random(bug, seeds, jobs as usize, |_| bar.inc(1)),
             None => bugs::hunt(bug, seeds, jobs as usize, |_| bar.inc(1)),

@@ -164,7 +164,7 @@ fn play(scenario: &Scenario, options: &Options, matches: &ArgMatches) -> (Tally,
 fn hunt(scenario: &Arc<Scenario>, worlds: &Worlds, matches: &ArgMatches, cases: &mut Vec<Case>) -> Vec<[String; 3]> {
     let (seeds, jobs) = (number_of(matches, "bug-seeds"), number_of(matches, "jobs") as usize);
     let rows = scenario.bugs.iter().filter(|_| seeds > 0).map(|bug| {
-        let caught = bugs::hunt_in_world(worlds.for_scenario(scenario), scenario, bug, seeds, jobs, |_| {}).caught;
+        let caught = bugs::hunt_in(worlds.for_scenario(scenario), scenario, bug, seeds, jobs, |_| {}).caught;
         let complaint = caught.is_none().then(|| format!("not caught by {} on {seeds} seeds", bug.caught_by));
         cases.push(Case::of_complaints(&scenario.path, &format!("catches {}", bug.name), complaint.as_slice()));
         match caught {

@@ -22,7 +22,7 @@ pub fn client_runtime(world: &Arc<World>, client: u64) -> Rt {
     let rt: Rt = Arc::new(SimRuntime { secures_all: world.has_tls(), ..SimRuntime::new(world, machine, &name, &disk) });
     if world.has_tls() {
         let is_root = world.has_client_certificates().then(|| world.is_certified_root(machine));
-        tls::prepare_client_with(&rt, is_root).expect("a healthy disk");
+        tls::prepare_client(&rt, is_root).expect("a healthy disk");
     }
     rt
 }

@@ -63,7 +63,7 @@ pub(super) async fn live(
     let mut config =
         own.unwrap_or_else(|| ServerConfig::new(settings, url(machine.peer_address), url(machine.address)));
     config.discovery = cluster.discovery_url.get().map(|url| Discovery::Url { url: url.clone(), proxy: String::new() });
-    match machine.limits.has_tls.then(|| tls::of_member_with(&rt, cluster.world.has_client_certificates())) {
+    match machine.limits.has_tls.then(|| tls::of_member(&rt, cluster.world.has_client_certificates())) {
         Some(Ok(tls)) => config.tls = tls,
         Some(Err(error)) => return cluster.ended(&machine, number, &format!("cannot use TLS: {error}"), true).await,
         None => {}

@@ -58,7 +58,7 @@ pub async fn promote(member: &Member, token: Option<String>, is_own: bool, id: &
     let credentials = Credentials { token, common_name: None };
     let allowed = if is_own { Ok(()) } else { check_admin(member, &credentials).await };
     let promoted = match allowed {
-        Ok(()) => member.promote_member_for(&credentials, id).await,
+        Ok(()) => member.promote_member(&credentials, id).await,
         Err(refused) => Err(refused),
     };
     let failure = match promoted {

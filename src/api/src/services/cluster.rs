@@ -54,7 +54,7 @@ impl Api {
         request: MemberPromoteRequest,
     ) -> Result<MemberPromoteResponse, Status> {
         self.require_admin().await?;
-        let members = self.member.promote_member_for(&self.credentials, MemberId(request.id)).await.map_err(status)?;
+        let members = self.member.promote_member(&self.credentials, MemberId(request.id)).await.map_err(status)?;
         Ok(MemberPromoteResponse { header: self.cluster_header(), members: on_the_wire(&members) })
     }
 

@@ -43,7 +43,10 @@ fn written(buckets: &Buckets, page_bytes: usize) -> Vec<u8> {
     writer.finish().expect("as planned");
     take(&mut writer);
     let (last, others) = chunks.split_last().expect("no file is empty");
-    assert!(*last <= crate::CHUNK_BYTES && others.iter().all(|len| *len == crate::CHUNK_BYTES), "{chunks:?}");
+    assert!(
+        *last <= crate::writer::CHUNK_BYTES && others.iter().all(|len| *len == crate::writer::CHUNK_BYTES),
+        "{chunks:?}"
+    );
     assert_eq!(file.len() as u64, plan.len_bytes());
     file
 }

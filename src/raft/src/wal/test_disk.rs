@@ -252,6 +252,7 @@ impl TestDisk {
     }
 
     /// Sets the free space that the disk reports. Writes succeed all the same.
+    #[cfg(test)]
     pub(crate) fn report_free_bytes(&self, free_bytes: u64) {
         self.state().free_bytes = Some(free_bytes);
     }
@@ -305,6 +306,7 @@ impl TestDisk {
     }
 
     /// Flips one bit of a file, in memory and on the medium.
+    #[cfg(test)]
     pub(crate) fn flip_bit(&self, path: &Path, byte: usize, bit: u32) {
         let mut state = self.state();
         let inode = state.names[path];

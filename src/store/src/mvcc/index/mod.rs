@@ -39,7 +39,7 @@ pub use self::compact::CompactSlice;
 use self::key_history::KeyHistory;
 pub use self::key_history::{KeyMetadata, KeyState, PutEffect};
 pub use self::range::KeyRange;
-use self::scan::{AliveAt, AliveNow, WalkOrder};
+use self::scan::{AliveAt, AliveNow};
 use self::tree::{IndexTree, SubtreeSummary};
 use super::revision::RowRevision;
 
@@ -120,22 +120,8 @@ impl KeyIndex {
     }
 
     /// Calls `visit` for each key of the range, in key order, until `visit` breaks.
-    pub fn scan(&self, range: &KeyRange<'_>, visit: impl FnMut(&[u8], &KeyState) -> ControlFlow<()>) {
-        self.scan_ordered(range, WalkOrder::Rising, visit);
-    }
-
-    /// Calls `visit` for each key of the range, in reverse key order, until `visit` breaks.
-    pub(crate) fn scan_reverse(&self, range: &KeyRange<'_>, visit: impl FnMut(&[u8], &KeyState) -> ControlFlow<()>) {
-        self.scan_ordered(range, WalkOrder::Falling, visit);
-    }
-
-    fn scan_ordered(
-        &self,
-        range: &KeyRange<'_>,
-        order: WalkOrder,
-        mut visit: impl FnMut(&[u8], &KeyState) -> ControlFlow<()>,
-    ) {
-        self.tree.walk(range, AliveNow, order, |key, history| match history.newest() {
+    pub fn scan(&self, range: &KeyRange<'_>, mut visit: impl FnMut(&[u8], &KeyState) -> ControlFlow<()>) {
+        self.tree.walk(range, AliveNow, |key, history| match history.newest() {
             Some(current) => visit(key, &current),
             None => ControlFlow::Continue(()),
         });
@@ -148,7 +134,7 @@ impl KeyIndex {
         at: Revision,
         mut visit: impl FnMut(&[u8], RowRevision) -> ControlFlow<()>,
     ) {
-        self.tree.walk(range, AliveAt(at), WalkOrder::Rising, |key, history| match history.get_at(at) {
+        self.tree.walk(range, AliveAt(at), |key, history| match history.get_at(at) {
             Some(row) => visit(key, row),
             None => ControlFlow::Continue(()),
         });
@@ -163,7 +149,7 @@ impl KeyIndex {
         mut visit: impl FnMut(&[u8], Option<RowRevision>) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut result = Ok(());
-        self.tree.walk(range, AliveAt(Revision(compacted.0 - 1)), WalkOrder::Rising, |key, history| {
+        self.tree.walk(range, AliveAt(Revision(compacted.0 - 1)), |key, history| {
             result = history.rows_after_compaction(compacted).try_for_each(|row| visit(key, row));
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });

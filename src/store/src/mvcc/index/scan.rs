@@ -45,7 +45,7 @@ impl<'a> Edges<'a> {
     }
 
     /// The children of a branch that may have keys inside, each with its own bounds.
-    fn in_branch(self, branch: &Branch) -> impl DoubleEndedIterator<Item = (usize, Self)> {
+    fn in_branch(self, branch: &Branch) -> impl Iterator<Item = (usize, Self)> {
         let first = self.low.map_or(0, |low| branch.separators.up_to(low));
         // All keys of a child are outside if its lower separator is the high bound.
         let last = self.high.map_or(branch.children.len() - 1, |high| branch.separators.below(high)).max(first);
@@ -83,13 +83,6 @@ impl SubtreeFilter for AliveAt {
     }
 }
 
-/// The order of the keys in a walk.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum WalkOrder {
-    Rising,
-    Falling,
-}
-
 impl IndexTree {
     /// Calls `visit` for the keys of the range until `visit` breaks. `wanted` skips whole subtrees only, so `visit`
     /// also gets keys that are not wanted.
@@ -97,18 +90,17 @@ impl IndexTree {
         &self,
         range: &KeyRange<'_>,
         wanted: impl SubtreeFilter,
-        order: WalkOrder,
         mut visit: impl FnMut(&[u8], &KeyHistory) -> ControlFlow<()>,
     ) {
         let mut visit = |key: &[u8], history: &KeyHistory| {
             work::on_key();
             visit(key, history)
         };
-        let _: ControlFlow<()> = match (range.as_single(), order) {
-            (Some(key), _) => self.get(key).map_or(ControlFlow::Continue(()), |history| visit(key, history)),
-            (None, _) if !wanted.enters(self.root.summary) => ControlFlow::Continue(()),
-            (None, order) => match Edges::of(range) {
-                Some(edges) => walk(&self.root.node, edges, wanted, order, &mut visit),
+        let _: ControlFlow<()> = match range.as_single() {
+            Some(key) => self.get(key).map_or(ControlFlow::Continue(()), |history| visit(key, history)),
+            None if !wanted.enters(self.root.summary) => ControlFlow::Continue(()),
+            None => match Edges::of(range) {
+                Some(edges) => walk(&self.root.node, edges, wanted, &mut visit),
                 None => ControlFlow::Continue(()),
             },
         };
@@ -165,30 +157,23 @@ fn walk(
     node: &TreeNode,
     edges: Edges<'_>,
     wanted: impl SubtreeFilter,
-    order: WalkOrder,
     visit: &mut impl FnMut(&[u8], &KeyHistory) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
     match node {
         TreeNode::Leaf(leaf) => {
             let mut visit_at = |index: usize| visit(leaf.keys.get(index), &leaf.histories[index]);
             let mut inside = edges.in_leaf(leaf);
-            match order {
-                WalkOrder::Rising => inside.try_for_each(&mut visit_at),
-                WalkOrder::Falling => inside.rev().try_for_each(&mut visit_at),
-            }
+            inside.try_for_each(&mut visit_at)
         }
         TreeNode::Branch(branch) => {
             let mut enter = |(index, edges): (usize, Edges<'_>)| {
                 if !wanted.enters(branch.children[index].summary) {
                     return ControlFlow::Continue(());
                 }
-                walk(&branch.children[index].node, edges, wanted, order, visit)
+                walk(&branch.children[index].node, edges, wanted, visit)
             };
             let mut inside = edges.in_branch(branch);
-            match order {
-                WalkOrder::Rising => inside.try_for_each(&mut enter),
-                WalkOrder::Falling => inside.rev().try_for_each(&mut enter),
-            }
+            inside.try_for_each(&mut enter)
         }
     }
 }

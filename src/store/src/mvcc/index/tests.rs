@@ -92,7 +92,7 @@ fn assert_same(index: &KeyIndex, model: &Model, ranges: &[(Vec<u8>, Vec<u8>)]) {
     for (start, end) in ranges.iter().chain(&all) {
         let range = KeyRange::from_request(start, end);
         let inside = || model.keys.keys().filter(|key| range.contains(key));
-        let mut now: Vec<_> = inside().filter_map(|key| Some((key.clone(), model.get(key)?))).collect();
+        let now: Vec<_> = inside().filter_map(|key| Some((key.clone(), model.get(key)?))).collect();
         assert_eq!(index.count(&range), now.len() as u64, "{range:?}");
         assert_eq!(collect(|visit| index.scan(&range, |key, version| visit(key, *version)), usize::MAX), now);
         let limit = now.len() / 2;
@@ -100,8 +100,6 @@ fn assert_same(index: &KeyIndex, model: &Model, ranges: &[(Vec<u8>, Vec<u8>)]) {
             let end = now.len().min(limit + 1);
             now[..end].to_vec()
         });
-        now.reverse();
-        assert_eq!(collect(|visit| index.scan_reverse(&range, |key, version| visit(key, *version)), usize::MAX), now);
         for at in revisions.clone() {
             let then: Vec<_> = inside().filter_map(|key| Some((key.clone(), model.get_at(key, at)?))).collect();
             assert_eq!(index.count_at(&range, Revision(at)), then.len() as u64, "{range:?} at {at}");
