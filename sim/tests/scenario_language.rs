@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_sim::actions::{Action, DiskErrorRates};
 use quorate_sim::scenario::*;
+use quorate_sim::timeline::{Deed, MachineSelector, TimelineLine};
 use quorate_sim::world::dice::{Dice, Latency};
 use quorate_sim::world::mishap::Mishap;
 use quorate_sim::world::net::NetKnobs;

@@ -10,7 +10,6 @@ pub mod cure;
 mod logged;
 
 use std::fmt::Write as _;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use quorate_explain::{Micros, Night, SECOND, count};
@@ -42,15 +41,6 @@ pub struct Imported {
     pub summary: String,
     /// A run in which a checker found something. That is a defect of Quorate, or of the import.
     pub failure: Option<Report>,
-}
-
-/// Makes the scenario of `night` for the file `path`, and simulates it on `seeds` seeds. Calls `played` for each run.
-pub fn import(night: &Night, path: &str, seeds: u64, played: &mut dyn FnMut()) -> Imported {
-    let runs = AtomicU64::new(0);
-    let count = || _ = runs.fetch_add(1, Ordering::Relaxed);
-    let imported = Draft::of(night, path).finish(&Trials { world: None, seeds: 0..seeds, jobs: 1, played: &count });
-    (0..runs.into_inner()).for_each(|_| played());
-    imported
 }
 
 /// A scenario that has not been played yet.
