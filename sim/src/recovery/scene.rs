@@ -83,7 +83,7 @@ impl Scene {
         request.compaction.map(|asked| recorder.begin(preset::CLIENT, KvRequest::Compact(asked)));
         request.lease_grant.map(|asked| recorder.begin(preset::CLIENT, LeaseRequest::Grant(asked)));
         request.lease_revoke.map(|asked| recorder.begin(preset::CLIENT, LeaseRequest::Revoke(asked)));
-        Box::pin(member.propose(request)).await.map(drop).map_err(text)
+        member.propose(Box::new(request)).await.map(drop).map_err(text)
     }
 
     /// Puts a value, or deletes the key.
@@ -96,7 +96,7 @@ impl Scene {
         self.propose(request).await
     }
 
-    pub async fn present(&self, keys: &KeyRange) -> Verdict<BTreeMap<Bytes, KeyValue>> {
+    pub(crate) async fn present(&self, keys: &KeyRange) -> Verdict<BTreeMap<Bytes, KeyValue>> {
         let everything = RangeRequest { key: keys.key.clone(), range_end: keys.end.clone(), ..Default::default() };
         let pairs = self.live.range(everything).await.map_err(text)?.kvs.into_iter();
         pairs.map(|pair| KeyValue::decode(pair).map(|pair| (pair.key.clone(), pair)).map_err(text)).collect()

@@ -6,13 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_member::{AutoCompaction, AutoRepair, MemberConfig, TokenKind};
+use quorate_jwt::TokenKind;
+use quorate_member::{AutoCompaction, AutoRepair, MemberConfig};
 use quorate_store::watch::WatchLimits;
 
 use super::report::Report;
-use crate::faults::{self, Fault, full_disk, lost_data, membership, quorum_lost};
+use crate::faults::{self, Fault, lost_data, membership};
 use crate::preset::Setup;
-use crate::scenario::{self, Scenario};
+use crate::scenario::Scenario;
 use crate::thresholds::{self, ThresholdOverride};
 use crate::workloads::{self, ClientOptions, Workload};
 use crate::world::cluster::{Depth, Limits};
@@ -108,7 +109,7 @@ impl Options {
         let program = super::report::program();
         if let Some(scenario) = &self.scenario {
             let bug = self.bug.map_or_else(String::new, |bug| format!(" --bug {bug}"));
-            return format!("{program} scenario {} --seed {}{bug}", super::report::quoted(&scenario.path), self.seed);
+            return format!("{program} scenario {} --seed {}{bug}", shell_words::quote(&scenario.path), self.seed);
         }
         let defaults = Self::new(self.seed);
         let mut command = format!("{program} run --seed {}", self.seed);
@@ -149,12 +150,6 @@ impl Options {
             command += &format!(" --bug {bug}");
         }
         command
-    }
-
-    /// The faults that never strike in runs with these options.
-    #[deprecated(note = "any fault may meet any other, so there are none")]
-    pub fn ruled_out(&self) -> &'static [&'static str] {
-        &[]
     }
 }
 
@@ -377,18 +372,10 @@ impl Plan {
         }
     }
 
-    /// True if only clients take alarms back in this run. Some faults rule that out: members take back their own alarms
-    /// after a disk was full, and leaders and operators take back the alarms of removed members.
-    #[deprecated(note = "a run goes by the faults that have struck")]
-    pub fn leaves_alarms_to_clients(&self) -> bool {
-        let takes_back = [full_disk::NAME, membership::NAME, quorum_lost::NAME, lost_data::NAME];
-        !self.faults.iter().any(|fault| takes_back.contains(&fault.name()))
-    }
-
     /// Makes the plan of a scenario. The seed decides only the random parameters of its workloads.
     fn of_scenario(scenario: &Scenario, seed: u64) -> Self {
         let load = &scenario.load;
-        let mut settings = scenario::options::defaults();
+        let mut settings = crate::world::settings::defaults();
         scenario.settings.iter().for_each(|setting| setting.apply(&mut settings));
         settings.prefix_rules = workloads::tenants::Rules::of(load.clients.iter().flatten().copied());
         let client_options = ClientOptions {
@@ -498,7 +485,7 @@ fn named_clients(seed: u64, names: impl Iterator<Item = Option<&'static str>>) -
 /// Limits that make a member commit to its database with every write slow a run down most, so few plans have them.
 /// Plans in core depth have neither these nor limits that make a member write to its log when there is nothing to keep.
 fn draw_settings(options: &Options, depth: Depth, dice: &mut Dice) -> MemberConfig {
-    let defaults = scenario::options::defaults();
+    let defaults = crate::world::settings::defaults();
     let often = depth == Depth::Full;
     let heartbeat_ms = *dice.pick(if often { &[10, 50, 100, 100] } else { &[100] });
     MemberConfig {

@@ -4,10 +4,10 @@
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use quorate_explain::count;
-
+use super::values::count;
 use super::values::{TIMES, quoted_if_needed, written_time as span};
-use super::{Deed, Load, NOBODY, Scenario, TimelineLine, When};
+use super::{Load, NOBODY, Scenario};
+use crate::timeline::{Deed, TimelineLine, When};
 use crate::world::cluster::Depth;
 
 /// The column in which the deed of a line begins, if the time before it leaves room.
@@ -26,9 +26,9 @@ impl Display for Scenario {
         header("title", &self.title)?;
         header("source", &self.source)?;
         header("then", &self.then)?;
-        let mut cluster = count(self.founders, "member");
+        let mut cluster = count(self.founders as usize, "member");
         if self.spares > 0 {
-            cluster += &format!(" and {}", count(self.spares, "spare machine"));
+            cluster += &format!(" and {}", count(self.spares as usize, "spare machine"));
         }
         if self.reactors != Scenario::default().reactors {
             cluster += &format!(", {}", count(self.reactors, "reactor"));

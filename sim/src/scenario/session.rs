@@ -9,7 +9,7 @@ use quorate_runtime::{BoxFuture, Rt};
 use tonic::Status;
 
 use super::meter::needs_login;
-use crate::workloads::users::ROOT;
+use crate::history::access::ROOT;
 use crate::world::lock;
 
 /// A call on one connection.
@@ -22,7 +22,7 @@ macro_rules! question {
         &|connection| {
             let (origin, request) = (connection.origin(), $request);
             let mut client = $client::with_origin(connection, origin).max_decoding_message_size(usize::MAX);
-            Box::pin(async move { client.$method(request).await.map(tonic::Response::into_inner) })
+            Box::pin(async move { client.$method(request).await.map(|response| response.into_inner()) })
         }
     };
 }

@@ -24,7 +24,7 @@ use super::requests::draw_bounds;
 use super::users::{self, UserLogin};
 use super::watch::{self, Watch};
 use super::{SimClient, Workload};
-use crate::history::access::KeyRange;
+use crate::history::access::{KeyRange, ROOT};
 use crate::history::auth::AuthRequest;
 use crate::history::lease::LeaseRequest;
 use crate::history::operator::OperatorRequest;
@@ -34,11 +34,11 @@ use crate::world::clock;
 use crate::world::dice::Dice;
 
 /// The name of the workload in [`super::ALL`].
-pub const NAME: &str = "auth";
+pub(crate) const NAME: &str = "auth";
 
 /// The passwords of all users that the workload makes begin with this text, which occurs nowhere else. So `run` can
 /// search the members' disks for it.
-pub const PASSWORD: &str = "password";
+pub(crate) const PASSWORD: &str = "password";
 
 /// The pause before a failed request of `found` is sent again.
 const AGAIN: Duration = Duration::from_millis(200);
@@ -442,7 +442,7 @@ impl UsersAndRoles {
     /// Draws a question about users and roles.
     fn question(&self, client: &mut SimClient) -> AuthRequest {
         let user = || self.users.first().map_or_else(|| users::EVERYONE.to_owned(), |login| login.user.to_string());
-        let role = || self.roles.last().cloned().unwrap_or_else(|| users::ROOT.to_owned());
+        let role = || self.roles.last().cloned().unwrap_or_else(|| ROOT.to_owned());
         match client.dice.below(6) {
             0 => AuthRequest::UserList,
             1 => AuthRequest::RoleList,

@@ -22,17 +22,17 @@ mod maintenance;
 pub mod operate;
 mod operators;
 mod packed;
-pub mod quota;
+pub(crate) mod quota;
 mod ranges;
 mod refusals;
 mod register;
 pub(crate) mod requests;
 pub mod tap;
-pub mod tenants;
+pub(crate) mod tenants;
 mod txns;
 pub mod users;
-pub mod v2;
-pub mod values;
+pub(crate) mod v2;
+pub(crate) mod values;
 mod watch;
 
 use quorate_runtime::BoxFuture;
@@ -80,7 +80,3 @@ pub const ALL: &[(&str, Make)] = &[
     (v2::NAME, |dice| Box::new(v2::V2::draw(dice))),
     (tenants::NAME, |dice| Box::new(tenants::Tenants::draw(dice))),
 ];
-
-/// The old name of `SimClient`.
-#[deprecated(note = "renamed to `SimClient`")]
-pub type Client = SimClient;

@@ -41,15 +41,18 @@ fn a_bad_rule_is_refused_with_its_line() {
         ("/b/ bytes=1 bytes=2", "once"),
         ("/a/ puts-per-second=1", "a rule already"),
     ] {
-        let error = PrefixRules::parse(&format!("# comment\n/a/ bytes=1MB\r\n{line}")).unwrap_err();
+        let error = PrefixRules::parse(format!("# comment\n/a/ bytes=1MB\r\n{line}")).unwrap_err();
         assert!(error.starts_with("line 3: ") && error.contains(mistake) && error.ends_with(line), "{error}");
     }
 }
 
 #[test]
 fn all_line_ends_give_the_same_rules() {
+    let wide = Vec::from_iter("\u{feff}/ä/ bytes=1".encode_utf16().flat_map(u16::to_le_bytes));
+    assert_eq!(PrefixRules::parse(wide), PrefixRules::parse("/ä/ bytes=1"));
+    assert_eq!(PrefixRules::parse(b"/\xe4/ bytes=1"), Err("it is not UTF-8".to_owned()));
     for end in ["\r\n", "\r"] {
-        assert_eq!(PrefixRules::parse(&format!("# comment{end}/a/ bytes=1{end}")), PrefixRules::parse("/a/ bytes=1"));
+        assert_eq!(PrefixRules::parse(format!("# comment{end}/a/ bytes=1{end}")), PrefixRules::parse("/a/ bytes=1"));
     }
 }
 
@@ -59,7 +62,7 @@ async fn put(member: &Member, key: &'static str, bytes: usize) -> Option<String>
     let request = InternalRaftRequest { put: Some(put), ..Default::default() };
     match member.prefix_limits().unwrap().admit(&request).await {
         Ok(admitted) => {
-            member.propose(request).await.unwrap();
+            member.propose(Box::new(request)).await.unwrap();
             admitted.applied();
             None
         }
@@ -101,7 +104,10 @@ fn the_books_follow_puts_deletions_restarts_and_compactions() {
             assert_eq!(put(&member, key, bytes).await.as_deref(), full, "{key}");
         }
         let delete = DeleteRangeRequest { key: "/t/a/1".into(), ..Default::default() };
-        member.propose(InternalRaftRequest { delete_range: Some(delete), ..Default::default() }).await.unwrap();
+        member
+            .propose(Box::new(InternalRaftRequest { delete_range: Some(delete), ..Default::default() }))
+            .await
+            .unwrap();
         until_books_agree(&member).await;
         member.stop();
         member.stopped().await;
@@ -112,7 +118,7 @@ fn the_books_follow_puts_deletions_restarts_and_compactions() {
         until_books_agree(&member).await;
         let revision = member.view().revision();
         let compaction = Some(CompactionRequest { revision: revision.0, physical: false });
-        member.propose(InternalRaftRequest { compaction, ..Default::default() }).await.unwrap();
+        member.propose(Box::new(InternalRaftRequest { compaction, ..Default::default() })).await.unwrap();
         member.compacted(revision).await.unwrap();
         until_books_agree(&member).await;
         assert_eq!(put(&member, "/t/a/1", 25_000).await, None);
@@ -142,7 +148,7 @@ fn a_put_without_permission_is_refused_before_it_enters_the_log() {
             },
             InternalRaftRequest { auth_enable: Some(AuthEnableRequest {}), ..none() },
         ] {
-            member.propose(request).await.unwrap();
+            member.propose(Box::new(request)).await.unwrap();
         }
         let put_as = |username| InternalRaftRequest {
             header: Some(RequestHeader { username, auth_revision: member.auth().revision(), ..Default::default() }),

@@ -71,9 +71,6 @@ mod types;
 pub use failover::Patience;
 pub use types::{Committed, NodeConfig, NodeError, NodeStatus, Payload, PeerProgress, ReadyWork};
 
-#[deprecated(note = "renamed to `ReadyWork`")]
-pub use ReadyWork as Work;
-
 /// The limit on the bytes of committed entries in one `Ready`, which the caller applies as one batch.
 const COMMITTED_BYTES_MAX: u64 = 1 << 20;
 
@@ -412,7 +409,6 @@ impl Node {
 
     /// The index of a request in `message` that this member has with the same term and other data. Raft takes the two for
     /// equal, but a majority that was rolled back can use a term a second time.
-    #[doc(hidden)]
     pub fn differs_at(&self, message: &raftpb::Message) -> Option<LogIndex> {
         let log = &self.raw.raft.raft_log;
         let differs = |entry: &&raftpb::Entry| {
@@ -463,16 +459,6 @@ impl Node {
     pub fn successor(&self) -> Option<MemberId> {
         let voters = self.progress().into_iter().filter(|peer| !peer.is_learner && peer.id != self.id);
         voters.max_by_key(|peer| (peer.is_active, peer.matched, Reverse(peer.id))).map(|peer| peer.id)
-    }
-
-    /// On the leader: the [`Node::successor`], if it was heard from lately and has the whole log on its disk. `None`
-    /// while leadership is being transferred.
-    pub fn complete_successor(&self) -> Option<MemberId> {
-        let last = LogIndex(self.raw.raft.raft_log.last_index());
-        self.raw.raft.lead_transferee.is_none().then(|| self.successor()).flatten().filter(|successor| {
-            let progress = self.progress();
-            progress.iter().any(|peer| peer.id == *successor && peer.is_active && peer.matched >= last)
-        })
     }
 
     /// True if this member leads and a configuration change is under way. Raft would replace a second change by an

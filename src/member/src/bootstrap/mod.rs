@@ -52,9 +52,11 @@ use crate::peers::incoming;
 use crate::start::data_dir::{self, DataDirError, DirContent};
 use crate::start::raise;
 use crate::start::start_error::StartError;
-pub use alone::{FORCING_NEW_CLUSTER, UNKNOWN_PEER_URL, check_finished};
+pub(crate) use alone::UNKNOWN_PEER_URL;
+pub use alone::{FORCING_NEW_CLUSTER, check_finished};
 pub use founding::{FoundingPlan, plan as plan_founding, plan_restored};
-pub use joining::{JoinPlan, is_compatible};
+pub use joining::JoinPlan;
+pub(crate) use joining::is_compatible;
 
 /// The opened data, with which a member runs.
 pub struct MemberData {
@@ -295,14 +297,12 @@ impl StoppedMember {
     }
 
     /// The history in the member's file; empty if there is none.
-    #[doc(hidden)]
     pub fn saved_history(&self, rt: &Rt, config: &MemberConfig) -> std::io::Result<History> {
         let saved = history_file::read(rt, config)?.filter(|(of, _)| *of == (self.id, self.cluster_id));
         Ok(saved.map(|(_, history)| history).unwrap_or_default())
     }
 
     /// Why the database is not a state of this log, although it may end in the right term.
-    #[doc(hidden)]
     pub fn foreign_database(&self, saved: &History) -> Option<String> {
         let (store, revision) = (&self.store, self.store.revision());
         // A database that was just bootstrapped or restored has no request yet.

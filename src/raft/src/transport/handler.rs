@@ -35,7 +35,7 @@ impl Transport {
     /// Answers a request under `/raft`; any other path gets 404.
     ///
     /// The HTTP/1.1 server of the peer listener calls this. That server should set no read timeout. It should write
-    /// through [`WriteLimit`](super::WriteLimit), close connections that are idle for
+    /// through [`WriteLimit`](quorate_http::WriteLimit), close connections that are idle for
     /// [`PeerLimits::read`](super::PeerLimits::read), and add no header `Date`.
     pub async fn handle<B>(self: &Arc<Self>, request: Request<B>) -> Response<ResponseBody>
     where
@@ -132,9 +132,6 @@ fn attach(transport: &Transport, headers: &HeaderMap, rest: &str) -> Result<Stre
         );
         return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch"));
     }
-    peer.set_names_program(PeerProgram::is_named_in(headers));
-    peer.set_reads_packed(headers.contains_key(headers::READS_PACKED));
-    peer.set_reads_raises(headers.contains_key(headers::READS_RAISES));
     StreamBody::attach(peer, kind, PeerProgram::of_request(headers)).ok_or(not_found)
 }
 

@@ -32,10 +32,10 @@ pub const QUORATE: HeaderName = HeaderName::from_static("x-quorate");
 
 /// The history of the sender.
 pub(super) const HISTORY: HeaderName = HeaderName::from_static("x-quorate-history");
-/// Says that the reader of a stream also reads packed snapshots.
-pub const READS_PACKED: HeaderName = HeaderName::from_static("x-quorate-reads-packed");
-/// Says that the reader of a stream applies the entry that raises the revision.
-pub const READS_RAISES: HeaderName = HeaderName::from_static("x-quorate-reads-raises");
+/// Tells release 0.4.0 that the reader of a stream also reads packed snapshots.
+const READS_PACKED: HeaderName = HeaderName::from_static("x-quorate-reads-packed");
+/// Tells release 0.4.0 that the reader of a stream applies the entry that raises the revision.
+const READS_RAISES: HeaderName = HeaderName::from_static("x-quorate-reads-raises");
 
 /// The header with which a member asks at `/version` whether another one can read entries about v2 keys. If it can, its
 /// answer has the same header.
@@ -221,14 +221,14 @@ impl OwnHeaders {
     }
 
     /// Makes the request of a probe. It names the sender, so that a peer that has lost its list of members can ask it.
-    pub fn probe_request(&self, url: &PeerUrl, path: &str) -> Request<RequestBody> {
+    pub(crate) fn probe_request(&self, url: &PeerUrl, path: &str) -> Request<RequestBody> {
         let mut request = plain_request(Method::GET, url, path, RequestBody::Empty);
         request.headers_mut().extend(self.peer_urls.clone().map(|urls| (PEER_URLS, urls)));
         request
     }
 
     /// Makes the GET request for a stream of the peer `to`.
-    pub fn stream_request(&self, url: &PeerUrl, path: &str, to: MemberId) -> Request<RequestBody> {
+    pub(crate) fn stream_request(&self, url: &PeerUrl, path: &str, to: MemberId) -> Request<RequestBody> {
         let mut request = plain_request(Method::GET, url, path, RequestBody::Empty);
         request.headers_mut().insert(READS_PACKED, HeaderValue::from_static("true"));
         request.headers_mut().insert(READS_RAISES, HeaderValue::from_static("true"));

@@ -73,7 +73,6 @@ pub use inbox::{Full, Inbox, ReceivedSnapshot, SavedIn, SnapshotWay};
 pub use old_form::{PeerProgram, unwrap_entries};
 pub use peer::PeerStatus;
 pub use probe_results::RoundTrips;
-pub use quorate_http::WriteLimit;
 pub use request_body::RequestBody;
 pub use response_body::ResponseBody;
 pub(crate) use settings::QUEUED_BYTES_DEFAULT;
@@ -81,13 +80,6 @@ pub use settings::{PEER_LIMIT_MIN, PeerLimits, TransportConfig, TransportLimits}
 pub use snapshot_receive::RECEIVED_SUFFIX;
 pub use upload::SnapshotBody;
 pub use url::{PeerAddress, PeerUrl};
-
-#[deprecated(note = "renamed to `CarriedFrame`")]
-pub use frames::CarriedFrame as Frame;
-#[deprecated(note = "renamed to `EtcdVersion`")]
-pub use headers::EtcdVersion as Version;
-#[deprecated(note = "renamed to `PeerAddress`")]
-pub use url::PeerAddress as Place;
 
 use codec::StreamKind;
 use local::LocalMember;
@@ -329,16 +321,9 @@ impl Transport {
         })
     }
 
-    /// A member that may run Quorate 0.1.0: it did not name its program when it last dialed a stream of this member, or
-    /// it has not dialed one yet.
-    pub fn maybe_first_release(&self) -> Option<MemberId> {
-        let peers = self.peers();
-        peers.by_id.iter().find(|(_, handle)| handle.is_member && !handle.peer.names_program()).map(|(id, _)| *id)
-    }
-
-    /// True if `peer` has said with its last stream that it reads [packed](SnapshotBody::is_packed) snapshots.
+    /// True if Quorate has dialed the last stream of `peer`. etcd reads no [packed](SnapshotBody::is_packed) snapshots.
     pub fn reads_packed_snapshots(&self, peer: MemberId) -> bool {
-        self.peer(peer).is_some_and(|peer| peer.reads_packed())
+        self.peer(peer).is_some_and(|peer| peer.program() == Some(PeerProgram::Quorate))
     }
 
     /// Whether `peer` applies the entry that raises the revision. `None` while its program is unknown.

@@ -39,7 +39,7 @@ pub use self::compact::CompactSlice;
 use self::key_history::KeyHistory;
 pub use self::key_history::{KeyMetadata, KeyState, PutEffect};
 pub use self::range::KeyRange;
-use self::scan::{AliveAt, AliveNow, WalkOrder};
+use self::scan::{AliveAt, AliveNow};
 use self::tree::{IndexTree, SubtreeSummary};
 use super::revision::RowRevision;
 
@@ -105,7 +105,7 @@ impl KeyIndex {
     }
 
     /// The row of `key` at revision `at`, if the key existed then.
-    pub fn get_at(&self, key: &[u8], at: Revision) -> Option<RowRevision> {
+    pub(crate) fn get_at(&self, key: &[u8], at: Revision) -> Option<RowRevision> {
         self.tree.get(key)?.get_at(at)
     }
 
@@ -115,40 +115,26 @@ impl KeyIndex {
     }
 
     /// The number of keys in the range at revision `at`. Walks only through subtrees that were changed since.
-    pub fn count_at(&self, range: &KeyRange<'_>, at: Revision) -> u64 {
+    pub(crate) fn count_at(&self, range: &KeyRange<'_>, at: Revision) -> u64 {
         self.tree.count_at(range, at)
     }
 
     /// Calls `visit` for each key of the range, in key order, until `visit` breaks.
-    pub fn scan(&self, range: &KeyRange<'_>, visit: impl FnMut(&[u8], &KeyState) -> ControlFlow<()>) {
-        self.scan_ordered(range, WalkOrder::Rising, visit);
-    }
-
-    /// Calls `visit` for each key of the range, in reverse key order, until `visit` breaks.
-    pub fn scan_reverse(&self, range: &KeyRange<'_>, visit: impl FnMut(&[u8], &KeyState) -> ControlFlow<()>) {
-        self.scan_ordered(range, WalkOrder::Falling, visit);
-    }
-
-    fn scan_ordered(
-        &self,
-        range: &KeyRange<'_>,
-        order: WalkOrder,
-        mut visit: impl FnMut(&[u8], &KeyState) -> ControlFlow<()>,
-    ) {
-        self.tree.walk(range, AliveNow, order, |key, history| match history.newest() {
+    pub fn scan(&self, range: &KeyRange<'_>, mut visit: impl FnMut(&[u8], &KeyState) -> ControlFlow<()>) {
+        self.tree.walk(range, AliveNow, |key, history| match history.newest() {
             Some(current) => visit(key, &current),
             None => ControlFlow::Continue(()),
         });
     }
 
     /// Calls `visit` for each key that the range had at revision `at`, in key order, until `visit` breaks.
-    pub fn scan_at(
+    pub(crate) fn scan_at(
         &self,
         range: &KeyRange<'_>,
         at: Revision,
         mut visit: impl FnMut(&[u8], RowRevision) -> ControlFlow<()>,
     ) {
-        self.tree.walk(range, AliveAt(at), WalkOrder::Rising, |key, history| match history.get_at(at) {
+        self.tree.walk(range, AliveAt(at), |key, history| match history.get_at(at) {
             Some(row) => visit(key, row),
             None => ControlFlow::Continue(()),
         });
@@ -163,7 +149,7 @@ impl KeyIndex {
         mut visit: impl FnMut(&[u8], Option<RowRevision>) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut result = Ok(());
-        self.tree.walk(range, AliveAt(Revision(compacted.0 - 1)), WalkOrder::Rising, |key, history| {
+        self.tree.walk(range, AliveAt(Revision(compacted.0 - 1)), |key, history| {
             result = history.rows_after_compaction(compacted).try_for_each(|row| visit(key, row));
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
@@ -187,7 +173,7 @@ impl KeyIndex {
 
     /// The rows up to `at` that a compaction at `at` keeps, at most one for each key, in key order. These are the rows
     /// of [`KeyIndex::keep_at`], and the tombstones written exactly at `at`.
-    pub fn compaction_keep_at(&self, at: Revision) -> impl Iterator<Item = RowRevision> {
+    pub(crate) fn compaction_keep_at(&self, at: Revision) -> impl Iterator<Item = RowRevision> {
         self.tree.histories().filter_map(move |history| history.kept_at(at))
     }
 
@@ -197,15 +183,3 @@ impl KeyIndex {
         self.tree.check_invariants();
     }
 }
-
-/// The former name of [`KeyState`].
-#[deprecated(note = "renamed to `KeyState`")]
-pub type Version = KeyState;
-
-/// The former name of [`KeyMetadata`].
-#[deprecated(note = "renamed to `KeyMetadata`")]
-pub type Written = KeyMetadata;
-
-/// The former name of `PutEffect`.
-#[deprecated(note = "renamed to `PutEffect`")]
-pub type Put = PutEffect;

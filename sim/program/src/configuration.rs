@@ -10,7 +10,7 @@ use quorate_settings::flags::environment::{self, VariableError};
 use quorate_settings::flags::value::FlagType;
 use quorate_settings::flags::yaml::{self, YamlNode};
 use quorate_settings::flags::{self, CommandLineError, ServerAction, Settings, file, table};
-use quorate_sim::scenario::Setting;
+use quorate_sim::world::settings::Setting;
 use quorate_sim::world::units::Span;
 
 /// The flags that the simulator plays.
@@ -61,9 +61,9 @@ pub fn decides(setting: &str) -> bool {
     FLAGS.iter().any(|flag| setting_name(flag) == setting)
 }
 
-/// The settings in `text`.
-pub fn settings(text: &str) -> Result<Vec<Setting>, String> {
-    let mut given = read(text.trim_start_matches('\u{feff}'))?;
+/// The settings in `file`.
+pub fn settings(file: impl AsRef<[u8]>) -> Result<Vec<Setting>, String> {
+    let mut given = read(&encoding_rs::UTF_8.decode(file.as_ref()).0)?;
     given.adopt_old_names();
     let file = given.text("config-file");
     if !file.is_empty() {
@@ -288,7 +288,7 @@ mod tests {
             let wanted = "election-timeout 2500, pre-vote false, flush-interval 90s";
             assert_eq!(read(text).as_deref(), Ok(wanted), "{text}");
         }
-        let shipped = read(include_str!("../../packaging/kubernetes/static-pod.yaml"));
+        let shipped = read(include_str!("../../../packaging/kubernetes/static-pod.yaml"));
         assert_eq!(shipped.as_deref(), Ok("snapshot-count 10000, experimental-initial-corrupt-check true"));
     }
 

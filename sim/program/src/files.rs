@@ -6,7 +6,9 @@ use std::path::Path;
 
 use quorate_sim::scenario::budget::Harm;
 use quorate_sim::scenario::catalogue::{self, Coverage};
-use quorate_sim::scenario::{Scenario, Setting, options, parse};
+use quorate_sim::scenario::{Scenario, parse};
+use quorate_sim::world::settings;
+use quorate_sim::world::settings::Setting;
 
 use crate::configuration;
 
@@ -78,8 +80,8 @@ fn configure(scenario: &mut Scenario, config: &Path) -> Result<(), String> {
     if let Some(own) = scenario.settings.iter().find(|own| configuration::decides(own.name) && !is_scaled(own.name)) {
         return Err(format!("remove the line `option: {own}`, which would hide a change of this file"));
     }
-    let text = std::fs::read_to_string(config).map_err(|error| error.to_string())?;
-    let mut settings = configuration::settings(&text)?;
+    let file = std::fs::read(config).map_err(|error| error.to_string())?;
+    let mut settings = configuration::settings(file)?;
     settings.retain(|setting| !is_scaled(setting.name));
     let taken = Vec::from_iter(settings.iter().map(ToString::to_string)).join(", ");
     let taken = if taken.is_empty() { "only defaults" } else { &taken };
@@ -90,7 +92,7 @@ fn configure(scenario: &mut Scenario, config: &Path) -> Result<(), String> {
 
 /// Fails if a real member would refuse the timers of `settings`. A simulated one starts with any.
 pub fn check_timers<'a>(settings: impl IntoIterator<Item = &'a Setting>) -> Result<(), String> {
-    let mut config = options::defaults();
+    let mut config = settings::defaults();
     settings.into_iter().for_each(|setting| setting.apply(&mut config));
     let (heartbeat, election) = (config.heartbeat_ms, config.election_ms);
     if heartbeat > 0 && (heartbeat.saturating_mul(5)..=50_000).contains(&election) {
