@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_api::{ServerOptions, serve_each};
 use quorate_client::{Connection, Endpoint};
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
@@ -20,6 +19,7 @@ use quorate_proxy::members::{Dialer, Members};
 use quorate_runtime::net::{Address, ListenOptions};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{BoxFuture, Rt};
+use quorate_serve::server::{ServerOptions, serve_each};
 use quorate_sim::run::in_world;
 use quorate_sim::world::World;
 use quorate_sim::world::clock::{self, SimTime};

@@ -4,10 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::{Method, Traffic};
+use quorate_api::Traffic;
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;
+use quorate_serve::Method;
 use quorate_server::ServerConfig;
 use quorate_types::Url;
 use serde_json::json;

@@ -5,11 +5,11 @@
 use std::path::Path;
 use std::time::Duration;
 
-use quorate_api::Method;
 use quorate_member::AutoRepair;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::disk::Disk;
 use quorate_runtime::witness;
+use quorate_serve::Method;
 use quorate_types::Error;
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 //! answers reads.
 
 use futures_util::future::join_all;
-use quorate_api::Method;
 use quorate_proto::etcdserverpb as pb;
+use quorate_serve::Method;
 use quorate_types::Error;
 use serde_json::{Value, json};
 

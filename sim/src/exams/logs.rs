@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use quorate_api::Method;
 use quorate_proto::etcdserverpb as pb;
+use quorate_serve::Method;
 use quorate_types::Error;
 use serde_json::json;
 

@@ -6,10 +6,10 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use prost::Message as _;
-use quorate_api::Method;
 use quorate_member::ClusterState;
 use quorate_proto::{etcdserverpb as pb, raftpb};
 use quorate_runtime::net::{Address, ListenOptions};
+use quorate_serve::Method;
 use quorate_types::Error;
 use serde_json::{Value, json};
 

@@ -1,8 +1,8 @@
 //! The exam `mending`: what members with `--auto-join` must do, and above all what they must refuse.
 
-use quorate_api::Method;
 use quorate_member::PeerSecret;
 use quorate_proto::etcdserverpb as pb;
+use quorate_serve::Method;
 use serde_json::json;
 
 use super::Log;

@@ -3,8 +3,10 @@
 use std::io::Read as _;
 use std::sync::{Arc, OnceLock};
 
-use quorate_api::{Access, ApiOptions, CpuSamples, Method, Process, Profiler};
+use quorate_api::ApiOptions;
 use quorate_proto::etcdserverpb as pb;
+use quorate_serve::pages::access::Access;
+use quorate_serve::{CpuSamples, Method, Process, Profiler};
 use serde_json::json;
 
 use super::bench::{Bench, GRPC_PORT, HTTP_PORT, METRICS_PORT, PEER_PORT};

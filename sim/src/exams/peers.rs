@@ -2,8 +2,8 @@
 //! request must get etcd's status and text, and be counted and logged.
 
 use prost::Message as _;
-use quorate_api::Method;
 use quorate_proto::raftpb::{self, MessageType};
+use quorate_serve::Method;
 use serde_json::json;
 
 use super::Log;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost_types::FileDescriptorProto;
-use quorate_api::Method;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::grpc::health::{HealthCheckResponse, HealthListResponse};
 use quorate_proto::grpc::reflection::ServerReflectionResponse;
 use quorate_proto::grpc::reflection::server_reflection_response::MessageResponse;
+use quorate_serve::Method;
 use quorate_types::Error;
 use serde_json::json;
 use tonic::Code;

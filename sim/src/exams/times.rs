@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_api::Method;
 use quorate_member::AutoCompaction;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::v3electionpb::CampaignResponse;
 use quorate_proto::v3lockpb::LockResponse;
+use quorate_serve::Method;
 use quorate_types::Error;
 use serde_json::{Value, json};
 use tonic::Code;

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::try_join_all;
-use quorate_api::Method;
 use quorate_proto::etcdserverpb as pb;
+use quorate_serve::Method;
 use serde_json::{Value, json};
 
 use super::bench::{Bench, GRPC_PORT};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use quorate_api::Credentials;
+use quorate_member::Credentials;
 use quorate_member::TokenKind;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::Credentials;
+use quorate_member::Credentials;
 use quorate_proto::etcdserverpb as pb;
 use quorate_types::LogIndex;
 use tonic::Status;

@@ -8,8 +8,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::{Api, Credentials};
+use quorate_api::Api;
 use quorate_client::{ConnectError, KeepAliveStream};
+use quorate_member::Credentials;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;

@@ -8,14 +8,15 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_util::Stream;
-use http::{HeaderMap, HeaderValue};
+use http::HeaderMap;
 use http_body::{Body, Frame, SizeHint};
+use quorate_serve::grpc::compression::CompressedBody;
+use quorate_serve::grpc::frame::PREFIX_BYTES;
+use quorate_serve::grpc::respond::{trailers_of, went_well};
 use tonic::{Code, Status};
 
 use crate::calls::call_span::CallSpan;
 use crate::calls::messages::{Chunk, Messages};
-use crate::grpc::compression::CompressedBody;
-use crate::grpc::frame::PREFIX_BYTES;
 use crate::limits::large_answer::LargeAnswer;
 use crate::limits::stream_pieces::BodyInPieces;
 use crate::metrics::MeteredCall;
@@ -63,6 +64,12 @@ impl ApiBody {
     /// A body with the responses of a streaming call. `call` counts them.
     pub fn stream(messages: Messages, call: MeteredCall) -> Self {
         Self::Stream(StreamingResponses { messages, call, span: None })
+    }
+}
+
+impl From<Bytes> for ApiBody {
+    fn from(text: Bytes) -> Self {
+        Self::Plain(text)
     }
 }
 
@@ -197,19 +204,4 @@ impl Body for ApiBody {
             | ApiBody::InPieces(_) => SizeHint::default(),
         }
     }
-}
-
-fn went_well() -> HeaderMap {
-    let mut trailers = HeaderMap::with_capacity(1);
-    trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
-    trailers
-}
-
-pub(crate) fn trailers_of(status: &Status) -> HeaderMap {
-    let mut trailers = HeaderMap::with_capacity(2);
-    if status.add_header(&mut trailers).is_err() {
-        // Only a status with metadata can be invalid as headers, and ours have none. The code alone is always valid.
-        trailers.insert(Status::GRPC_STATUS, HeaderValue::from(status.code() as i32));
-    }
-    trailers
 }

@@ -9,15 +9,19 @@ use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::Message as _;
 use quorate_proto::etcdserverpb::{TxnRequest, TxnResponse};
+use quorate_serve::Method;
+use quorate_serve::grpc::nested::{self, Nesting};
+use quorate_serve::pages::access::Access;
+use quorate_serve::pages::query;
 
 use crate::calls::{deadline, login};
 pub use crate::gateway::fuzzing::{json_request, json_stream};
-use crate::grpc::nested::{self, Nesting};
 use crate::limits::elements;
-use crate::pages::{clean_path, query, scrape};
+use crate::pages::clean_path;
 use crate::services::check;
 pub use crate::v2::fuzzing::{v2_account, v2_keys, v2_member};
-use crate::{Access, Method, gateway, grpc, top};
+use crate::{gateway, top};
+use quorate_serve::grpc;
 
 /// Much less than a member's limit, so that short inputs reach it.
 pub(crate) const ELEMENTS_MAX: usize = 2000;
@@ -38,9 +42,10 @@ pub fn body(
 pub fn head(parts: &Parts) {
     let Parts { method, uri, headers, .. } = parts;
     let _ = (grpc::is_grpc(headers), grpc::compression::Encoding::of(headers), deadline::time_limit(headers));
-    let _ = (login::token(headers), login::basic(headers), scrape::accepts_gzip(headers));
+    let _ = (login::token(headers), login::basic(headers), quorate_serve::pages::metrics::accepts_gzip(headers));
     let _ = (query::values(uri, "exclude").count(), query::has(uri, "verbose"), Method::from_path(uri.path()));
-    let _ = Access { origins: Vec::new(), hosts: vec!["localhost".to_owned()] }.refuse_host(&parts.uri, &parts.headers);
+    let _ = Access { origins: Vec::new(), hosts: vec!["localhost".to_owned()] }
+        .refuse_host::<Bytes>(&parts.uri, &parts.headers);
     let _ = quorate_http::web_pages::refusal(&parts.uri, &parts.headers, &[], false);
     let _ = clean_path::redirect(method, uri, &["/debug/pprof/"]);
     let _ = quorate_traces::TraceContext::of(headers);
@@ -65,7 +70,7 @@ pub fn transaction(message: &[u8]) {
     assert_agrees_with_prost::<TxnRequest>(&message);
     assert_agrees_with_prost::<TxnResponse>(&message);
     if let Ok(txn) = grpc::frame::decode::<TxnRequest>(message.clone()) {
-        let _ = (check::txn(&txn, 128), crate::request_text(Method::Txn, message));
+        let _ = (check::txn(&txn, 128), quorate_serve::grpc::message_text::request_text(Method::Txn, message));
         assert!(grpc::frame::decode(txn.encode_to_vec().into()).ok() == Some(txn), "it changes when it is encoded");
     }
 }

@@ -2,20 +2,17 @@
 //!
 //! A request passes these files, from top to bottom:
 //!
-//! - [`server`](serve) accepts connections and speaks HTTP/1.1 or HTTP/2 on them. `after_http` goes on with a
-//!   connection that switches to another protocol.
+//! - `listener` runs the HTTP server of `quorate_serve`. That crate has all that members share with proxies.
 //! - `service` is the HTTP service of a listener. `peer` is the HTTP service of the port for other members.
-//! - `router` finds the page for a path of plain HTTP. `access` checks the request's host and origin first, and
-//!   `clean_path` redirects paths such as `//health`.
+//! - `router` finds the page for a path of plain HTTP. `clean_path` redirects paths such as `//health`.
 //! - `gateway` offers the gRPC methods as JSON. `v2` is etcd's older API, which has keys of its own.
 //! - `dispatch` finds the handler of a gRPC method, and `call` runs it. `admission` is the one place that each call
 //!   passes before its handler.
 //! - The handlers are methods of [`Api`], which holds what they share (`state`). They are in `kv`, `watch`, `lease`,
 //!   `cluster`, `maintenance`, `snapshot` and `auth`; `concurrency` has locks and elections; `grpc_health` and
 //!   `reflection` are gRPC's own services. `check` validates requests, and `proposal` makes the writes.
-//! - The pages are in `health`, `probes`, `scrape` (`/metrics`), `version`, `debug`, `contents`, `pprof` and
-//!   `recent_calls`.
-//! - `response`, `body`, `messages` and `errors` build responses. `grpc` is gRPC's framing and compression.
+//! - The pages are in `health`, `probes`, `scrape` (`/metrics`), `version`, `debug`, `contents` and `recent_calls`.
+//! - `body`, `messages` and `errors` build responses. `grpc` receives and compresses messages within the budget.
 //!
 //! Imports follow the same order, from top to bottom: a handler never uses `dispatch` or `router`, and `state` uses no
 //! handler.
@@ -23,33 +20,30 @@
 //! Beside this path:
 //!
 //! - `login` identifies the caller, and refuses calls that need a login or the role `root`.
-//! - `method` lists the gRPC methods, and `descriptors` describes their messages.
 //! - `deadline` ends calls whose clients stop waiting. If there is no leader, `leader_watch` ends the streams whose
 //!   clients require one.
 //! - `memory_budget` limits the memory for large messages. `arrival` receives requests within it, `large_answer` sends
 //!   responses, and `pace` finds clients that are too slow for either. `elements` limits the lists in a request.
 //! - `listing` chooses the rows of a large response, in its turn (`turns`). They are read as they are sent (`unread`).
-//! - `request_body` and `whole_body` read requests to their end.
+//! - `request_body` reads requests to their end.
 //! - `metrics` and `call_counters` count calls. `timed_read` and `request_stats` log slow ones.
 //! - `top` counts who uses which keys. `spans` and `call_span` describe calls for traces.
 //!
 //! This crate keeps no data. A write goes to [`Member::propose`](quorate_member::Member::propose), and a read uses a
 //! view of the store.
 
-mod after_http;
 mod body;
 mod calls;
 mod errors;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
 mod gateway;
-pub mod grpc;
+mod grpc;
 mod limits;
+mod listener;
 mod metrics;
 mod pages;
 mod peer;
-mod process;
-mod server;
 mod service;
 mod services;
 mod state;
@@ -57,18 +51,10 @@ mod top;
 mod v2;
 
 pub use body::ApiBody;
-pub use calls::message_text::{request_text, response_text};
 pub use calls::messages::Messages;
-pub use calls::method::{Method, knows_service};
-pub use pages::access::Access;
-pub use pages::pprof::{PREFIX as PROFILES_PATH, answer as answer_profiles};
-pub use pages::scrape::metrics_response;
+pub use listener::serve_member;
 pub use peer::mending::LobbyPort;
 pub use peer::{PeerBody, PeerPort};
-pub use process::{CpuSamples, Process, Profiler, SetLogLevel, TellVariables};
-pub use quorate_http::ConnectionLimit;
-pub use quorate_member::Credentials;
-pub use server::{AUTHORITIES, BoxError, ServerOptions, serve, serve_clients, serve_each, serve_member, serve_peers};
 pub use service::{ApiService, Traffic, service};
 pub use services::prefix_limits::LIMITED_PREFIX;
 pub use state::{Api, ApiOptions};

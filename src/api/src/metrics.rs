@@ -13,11 +13,11 @@ use prometheus::{
 };
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{Rt, mark};
+use quorate_serve::{CallKind, Method};
 use tonic::Code;
 
 use crate::calls::call_counters::{BY_METHOD, CallCounters};
 use crate::calls::deadline::Deadline;
-use crate::calls::method::{CallKind, Method};
 use crate::pages::recent_calls::{ActiveCall, RecentCalls};
 
 /// All metrics of the API.

@@ -29,6 +29,9 @@ use quorate_member::{
     HAND_OVER_PATH, JOIN_PATH, LAG_HEADER, Member, READS_V2, REPAIR_PATH, ROOM_HEADER, STANDING_PATH,
 };
 use quorate_raft::transport::ResponseBody;
+use quorate_serve::pages::response::{self, error, refuse_method};
+use quorate_serve::pages::whole_body;
+use quorate_serve::server::BoxError;
 use quorate_store::ReadError;
 use quorate_types::Revision;
 use serde::{Deserialize, Serialize};
@@ -36,10 +39,9 @@ use tower_service::Service;
 
 use crate::calls::login;
 use crate::calls::request_body::RequestBody;
-use crate::pages::response::{self, error, refuse_method};
-use crate::pages::{clean_path, whole_body};
+use crate::pages::clean_path;
 use crate::services::concurrency::queued_key::LEAVE_PATH;
-use crate::{ApiBody, ApiService, BoxError};
+use crate::{ApiBody, ApiService};
 
 /// The largest request that another member may send to these pages.
 const QUESTION_BYTES_MAX: usize = 64 << 10;

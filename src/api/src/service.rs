@@ -14,18 +14,19 @@ use http_body::Body;
 use quorate_member::Member;
 use quorate_runtime::net::{Address, ClientCertificate};
 use quorate_runtime::{Rt, select};
+use quorate_serve::Method;
+use quorate_serve::grpc::{self, respond};
+use quorate_serve::pages::response;
 use quorate_types::Error;
 
 use crate::body::ApiBody;
 use crate::calls::call::{ResponseFuture, now};
-use crate::calls::method::Method;
 use crate::calls::request_body::RequestBody;
 use crate::calls::{admission, dispatch, elsewhere};
-use crate::grpc::respond;
-use crate::pages::{response, router};
+use crate::pages::router;
 use crate::services::concurrency::queued_key;
 use crate::state::{Api, ApiOptions, ClientAddress};
-use crate::{errors, grpc, top};
+use crate::top;
 
 /// Which requests a listener answers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -108,7 +109,7 @@ impl ApiService {
     fn hold(&self, request: Request<RequestBody>) -> ResponseFuture {
         let is_grpc = grpc::is_grpc(request.headers());
         let refusal = move |error: Error| match is_grpc {
-            true => respond::refuse(errors::status(error)),
+            true => respond::refuse(grpc::status(error)),
             false => response::error(StatusCode::SERVICE_UNAVAILABLE, error.message()),
         };
         if admission::wants_leader(request.headers()) && self.api.member.raft_status().leader.is_none() {

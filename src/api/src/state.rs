@@ -16,6 +16,8 @@ use quorate_runtime::clock::WallTime;
 use quorate_runtime::net::Address;
 use quorate_runtime::sync::{Semaphore, watch};
 use quorate_runtime::{BoxFuture, Rt, select};
+use quorate_serve::pages::access::Access;
+use quorate_serve::{Method, Process, grpc};
 use quorate_store::ReadError;
 use quorate_traces::{Span, Tracer};
 use quorate_types::Error;
@@ -24,7 +26,6 @@ use tonic::Status;
 use crate::calls::deadline::Deadline;
 use crate::calls::elsewhere;
 use crate::calls::leader_watch::{LeaderLost, LeaderWatch};
-use crate::calls::method::Method;
 use crate::errors;
 use crate::limits::elements;
 use crate::limits::intake::Intake;
@@ -32,9 +33,7 @@ use crate::limits::memory_budget::MemoryBudget;
 use crate::limits::turns::Turns;
 use crate::limits::windows::windows;
 use crate::metrics::Metrics;
-use crate::pages::access::Access;
 use crate::pages::recent_calls::RecentCalls;
-use crate::process::Process;
 use crate::top::tally::UserText;
 use crate::top::viewers::Viewers;
 use crate::top::watchers::Watchers;
@@ -189,7 +188,7 @@ impl Api {
         let budget =
             || MemoryBudget::new(Rt::clone(&rt), member.config().inflight_bytes_max, member.config().request_timeout());
         let top = Arc::new(Viewers::new(&rt));
-        let window_bytes = windows(Some(member.config().inflight_bytes_max)).0 as usize;
+        let window_bytes = windows(member.config().inflight_bytes_max).0 as usize;
         let intake = member.config().memory_limit_bytes.map(|limit_bytes| Intake::new(limit_bytes, window_bytes));
         let (requests, answers, streams) = (budget().with_intake(intake), budget(), budget());
         let server = ApiState {
@@ -288,7 +287,7 @@ impl Api {
     pub(crate) async fn end_of_waiting(&self) -> Status {
         select! {
             biased;
-            () = self.stopped() => errors::status(Error::Stopped),
+            () = self.stopped() => grpc::status(Error::Stopped),
             status = elsewhere::when_stale(self) => status,
         }
     }
@@ -300,7 +299,7 @@ impl Api {
             select! {
                 biased;
                 status = api.end_of_waiting() => status,
-                () = leader_lost.told() => errors::status(Error::NoLeader),
+                () = leader_lost.told() => grpc::status(Error::NoLeader),
             }
         })
     }
@@ -311,9 +310,9 @@ impl Api {
         Box::pin(async move {
             select! {
                 biased;
-                () = api.stopped() => errors::status(Error::Stopped),
+                () = api.stopped() => grpc::status(Error::Stopped),
                 status = elsewhere::when_renewals_fail(&api) => status,
-                () = leader_lost.told() => errors::status(Error::NoLeader),
+                () = leader_lost.told() => grpc::status(Error::NoLeader),
             }
         })
     }

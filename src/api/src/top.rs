@@ -17,12 +17,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use quorate_serve::Method;
+use quorate_serve::grpc::frame::PREFIX_BYTES;
 
 use self::tally::{Counts, KeyText};
 use self::viewers::Usage;
 use crate::calls::messages::Messages;
-use crate::calls::method::Method;
-use crate::grpc::frame::PREFIX_BYTES;
 use crate::state::{Api, ClientAddress};
 
 impl Api {

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full};
 use quorate_api::ApiOptions;
-use quorate_api::grpc::frame::{self, PREFIX_BYTES};
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::{PutRequest, RequestOp, TxnRequest, TxnResponse};
+use quorate_serve::grpc::frame::{self, PREFIX_BYTES};
 use quorate_types::Error;
 use tonic::{Code, Status};
 use tower_service::Service as _;

@@ -7,13 +7,13 @@ use futures_util::{StreamExt, stream};
 use http_body::{Body, Frame};
 use http_body_util::{BodyExt, Full, StreamBody};
 use prost::Message;
-use quorate_api::grpc::compression::Encoding;
 use quorate_api::{ApiBody, ApiOptions, ApiService};
 use quorate_client::Connection;
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, request_op};
 use quorate_proto::v3electionpb::CampaignRequest;
+use quorate_serve::grpc::compression::Encoding;
 use tonic::{Code, Status};
 use tower_service::Service;
 

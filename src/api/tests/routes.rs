@@ -11,10 +11,11 @@ use http_body::Body;
 use http_body_util::{BodyExt as _, Full};
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, DeserializeOptions, DynamicMessage};
-use quorate_api::{ApiOptions, CpuSamples, Method, PeerPort, Profiler};
+use quorate_api::{ApiOptions, PeerPort};
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::v3electionpb::LeaderKey;
+use quorate_serve::{CpuSamples, Method, Profiler};
 use serde_json::{Value, json};
 use tonic::Status;
 use tower_service::Service as _;
@@ -161,7 +162,7 @@ fn paths_in_sources(crates: &[&str]) -> BTreeSet<String> {
 async fn peer_routes(served: &ServedMember) -> BTreeSet<String> {
     let mut port = PeerPort::new(served.service.clone(), served.member.clone());
     let mut routes = BTreeSet::new();
-    for path in paths_in_sources(&["api", "member", "raft"]) {
+    for path in paths_in_sources(&["api", "serve", "member", "raft"]) {
         let path = if path.ends_with('/') { path + "ID" } else { path };
         for verb in ["GET", "POST", "PUT", "DELETE"] {
             let request = Request::builder().method(verb).uri(&path).body(Full::<Bytes>::default()).unwrap();

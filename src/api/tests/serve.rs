@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use quorate_api::{ServerOptions, serve_each};
 use quorate_client::Connection;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::kv_server::{Kv, KvServer};
@@ -21,6 +20,7 @@ use quorate_runtime::sync::oneshot::error::TryRecvError;
 use quorate_runtime::sync::{oneshot, watch};
 use quorate_runtime::{Rt, clock};
 use quorate_runtime_tokio::TokioRuntime;
+use quorate_serve::server::{ServerOptions, serve_each};
 use tonic::{Code, Request, Response, Status};
 
 use crate::frames::{ACK, DATA, END_STREAM, Frame, Frames, GOAWAY, LOCALHOST, PING, RST_STREAM, frame, headers};

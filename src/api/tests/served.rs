@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_api::{ApiOptions, ApiService, serve};
+use quorate_api::{ApiOptions, ApiService};
 use quorate_client::Connection;
 use quorate_member::{Member, MemberConfig};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
@@ -15,6 +15,7 @@ use quorate_runtime::net::{Address, ListenOptions};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{BoxFuture, Rt, clock, select};
 use quorate_runtime_tokio::TokioRuntime;
+use quorate_serve::server::serve;
 
 /// How long tests wait for an event. All events come much earlier, even on a slow machine.
 pub const PATIENCE: Duration = Duration::from_secs(20);

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use futures_util::{SinkExt as _, StreamExt as _};
-use quorate_api::{ServerOptions, serve_each};
 use quorate_runtime::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use quorate_runtime::net::{Address, BoxStream, ListenOptions};
 use quorate_runtime::spawn::spawn_with_result;
 use quorate_runtime::sync::watch;
+use quorate_serve::server::{ServerOptions, serve_each};
 use serde_json::{Value, json};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;

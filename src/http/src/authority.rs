@@ -9,7 +9,7 @@
 //! This delays nothing: the part belongs to an incomplete frame, which the parser could not use yet. If the stream ends
 //! there, the filter delivers the part unchanged.
 //!
-//! The API's server (`server` in `quorate-api`) reads the connections of clients through the filter.
+//! The HTTP server (`server` in `quorate-serve`) reads the connections of clients through the filter.
 
 use std::io;
 use std::pin::Pin;

@@ -1,6 +1,6 @@
 //! Starts hyper's tasks on the reactor of their connection.
 //!
-//! The API's server (`quorate-api`) and the client's connections (`quorate-client`) give this executor to hyper for
+//! The HTTP server (`quorate-serve`) and the client's connections (`quorate-client`) give this executor to hyper for
 //! HTTP/2.
 
 use std::fmt;

@@ -8,7 +8,7 @@
 //! begin within [`ANSWER_PAUSE_MAX`], and must not pause for longer. Otherwise the connection fails, and its call leaves
 //! the queue in which it waits. If hyper reads again, it gets the end of the stream as usual.
 //!
-//! The API's server (`server` in `quorate-api`) wraps connections in it.
+//! The HTTP server (`server` in `quorate-serve`) wraps connections in it.
 
 use std::io;
 use std::pin::Pin;

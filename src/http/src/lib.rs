@@ -1,7 +1,7 @@
 //! Connects hyper, the HTTP library, to a runtime.
 //!
 //! hyper itself uses no sockets, threads or clocks. It reads and writes through [`HyperStream`], starts tasks through
-//! [`Executor`], and waits through [`Timer`]. Servers (`quorate-api`) and clients (`quorate-client`) use these three,
+//! [`Executor`], and waits through [`Timer`]. Servers (`quorate-serve`) and clients (`quorate-client`) use these three,
 //! so the same HTTP code runs over real sockets and in the simulation.
 //!
 //! A server's connections have further layers, each for one kind of client:

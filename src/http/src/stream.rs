@@ -1,7 +1,7 @@
 //! Adapts a runtime's byte stream to hyper, and limits how much a connection reads before its task yields.
 //!
 //! Servers and clients wrap a stream in `HyperStream` before they give it to hyper. A turn is one run of the
-//! connection's task, up to its next yield. The API's server (`server` in `quorate-api`) marks the start of each turn
+//! connection's task, up to its next yield. The HTTP server (`server` in `quorate-serve`) marks the start of each turn
 //! itself, with `ReadTurn`.
 
 use std::future::poll_fn;

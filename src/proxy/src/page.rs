@@ -1,36 +1,31 @@
-//! Builds responses of plain HTTP, with the headers of Go's server.
+//! Responses of plain HTTP, in the type of body that the proxies use.
 
 use bytes::Bytes;
-use http::header::{ALLOW, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderMap, Response, StatusCode};
 use http_body_util::Full;
 use prometheus::{Registry, TextEncoder};
-use quorate_api::metrics_response;
+use quorate_serve::pages::metrics::metrics_response;
+use quorate_serve::pages::response;
 use tonic::body::Body;
 
-/// The content type of text.
-pub const TEXT: &str = "text/plain; charset=utf-8";
+/// Converts a response of `quorate_serve`.
+pub fn boxed(response: Response<Bytes>) -> Response<Body> {
+    response.map(|content| Body::new(Full::new(content)))
+}
 
 /// A response with this status, content type and body.
 pub fn page(status: StatusCode, content_type: &'static str, content: impl Into<Bytes>) -> Response<Body> {
-    let mut response = Response::new(Body::new(Full::new(content.into())));
-    *response.status_mut() = status;
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
-    response
+    boxed(response::respond(status, content_type, content.into()))
 }
 
 /// An error, as Go's `http.Error` writes it.
 pub fn error(status: StatusCode, text: &str) -> Response<Body> {
-    let mut response = page(status, TEXT, format!("{text}\n"));
-    response.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
-    response
+    boxed(response::error(status, text))
 }
 
 /// The error 405 for a page that allows only GET.
 pub fn refuse_method() -> Response<Body> {
-    let mut response = error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
-    response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET"));
-    response
+    boxed(response::refuse_method("GET"))
 }
 
 /// The page with the metrics of `registries`. It is compressed if the request's `headers` accept gzip.
@@ -38,7 +33,7 @@ pub fn metrics(registries: &[Registry], headers: &HeaderMap) -> Response<Body> {
     let mut families: Vec<_> = registries.iter().flat_map(Registry::gather).collect();
     families.sort_by(|left, right| left.name().cmp(right.name()));
     match TextEncoder::new().encode_to_string(&families) {
-        Ok(text) => metrics_response(text.into(), headers).map(Body::new),
+        Ok(text) => boxed(metrics_response(text.into(), headers)),
         Err(failure) => error(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed to print the metrics: {failure}")),
     }
 }

@@ -148,7 +148,7 @@ fn a_namespace_reaches_the_last_level_of_a_transaction() {
         let put = PutRequest { key: "deep".into(), value: "new".into(), prev_kv: true, ..Default::default() };
         let deep = (1..128).fold(txn(Request::RequestPut(put)), |inner, _| txn(Request::RequestTxn(inner)));
         let request = http::Request::post("http://p/etcdserverpb.KV/Txn").header("content-type", "application/grpc");
-        let (headers, answer) = ask(served, request, quorate_api::grpc::frame::encode(&deep).unwrap()).await;
+        let (headers, answer) = ask(served, request, quorate_serve::grpc::frame::encode(&deep).unwrap()).await;
         assert!(answer.windows(6).any(|key| key == b"\x0a\x04deep"), "{headers:?}");
         assert_eq!(read(&direct(served, &ports).await, all()).await, rows([("n/deep", "new")]));
     });

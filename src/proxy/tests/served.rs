@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_api::{ApiOptions, ServerOptions, serve_each};
+use quorate_api::ApiOptions;
 use quorate_client::Connection;
 use quorate_client::Endpoint;
 use quorate_member::{Member, MemberConfig};
@@ -19,6 +19,7 @@ use quorate_runtime::net::{Address, ListenOptions};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, clock};
 use quorate_runtime_tokio::TokioRuntime;
+use quorate_serve::server::{ServerOptions, serve_each};
 
 /// How long tests wait for an event. All events come much earlier, even on a slow machine.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -85,12 +86,12 @@ where
     S: tower_service::Service<
             http::Request<hyper::body::Incoming>,
             Response = http::Response<B>,
-            Error: Into<quorate_api::BoxError>,
+            Error: Into<quorate_serve::server::BoxError>,
         > + Clone
         + Send
         + 'static,
     S::Future: Send + 'static,
-    B: http_body::Body<Data: Send, Error: Into<quorate_api::BoxError>> + Send + 'static,
+    B: http_body::Body<Data: Send, Error: Into<quorate_serve::server::BoxError>> + Send + 'static,
 {
     let any = Address::Tcp(SocketAddr::from(([127, 0, 0, 1], 0)));
     let listener = rt.listen(any, ListenOptions::default()).await.unwrap();

@@ -18,7 +18,7 @@ use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_api::{Access, ApiOptions, ServerOptions, Traffic};
+use quorate_api::{ApiOptions, Traffic};
 use quorate_archive::{ArchiveSettings, Location};
 use quorate_jwt::token_kind;
 use quorate_member::{
@@ -26,6 +26,8 @@ use quorate_member::{
     REVISION_INTERVAL, TokenKind,
 };
 use quorate_runtime::net::ListenOptions;
+use quorate_serve::pages::access::Access;
+use quorate_serve::server::ServerOptions;
 use quorate_server::tls::TlsConfig;
 use quorate_server::{STOP_GRACE, ServerConfig};
 use quorate_traces::{RATE_MAX, TraceOptions};

@@ -24,7 +24,8 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::{fs, panic};
 
 use jiff::Zoned;
-use quorate_api::{AUTHORITIES, SetLogLevel};
+use quorate_serve::SetLogLevel;
+use quorate_serve::server::AUTHORITIES;
 use quorate_types::io_error_text;
 use quorate_types::secrets::without_url_passwords;
 use tracing::field::{Field, Visit};

@@ -46,8 +46,8 @@ use flags::environment::{self, VariableError};
 use flags::{CommandLineError, ServerAction, Settings, protections};
 use lifecycle::ExitReason;
 use log::{LogConfig, RunningLog, fatal};
-use quorate_api::{Process, Profiler};
 use quorate_runtime_tokio::TokioRuntime;
+use quorate_serve::{Process, Profiler};
 #[cfg(feature = "tools")]
 use quorate_settings::server_metrics;
 use quorate_settings::{config, data_dir, descriptors, flags, launch, process, version};

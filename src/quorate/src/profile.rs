@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex};
 
 use pprof::protos::Profile;
 use pprof::{Error, ProfilerGuard, ProfilerGuardBuilder};
-use quorate_api::{CpuSamples, Profiler};
+use quorate_serve::{CpuSamples, Profiler};
 use signal_hook::consts::SIGPROF;
 use stacks::Stacks;
 

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use quorate_api::{ApiOptions, ServerOptions, Traffic};
+use quorate_api::{ApiOptions, Traffic};
 use quorate_member::MemberConfig;
 use quorate_runtime::Rt;
 use quorate_runtime::net::ListenOptions;
+use quorate_serve::server::ServerOptions;
 use quorate_traces::TraceOptions;
 use quorate_types::Url;
 

@@ -5,11 +5,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::{ConnectionLimit, LobbyPort, serve_peers};
+use quorate_api::LobbyPort;
+use quorate_http::ConnectionLimit;
 use quorate_member::{Lobby, PeerLimits};
 use quorate_runtime::net::{Address, Incoming, Listener};
 use quorate_runtime::sync::{Mutex, watch};
 use quorate_runtime::{BoxFuture, Rt, join};
+use quorate_serve::server::serve_peers;
 
 /// The connections of one kind of port. They carry one small request each.
 const DESCRIPTORS: usize = 256;
@@ -58,7 +60,14 @@ pub async fn serve(
             let port =
                 LobbyPort { rt: rt.clone(), lobby: Arc::clone(lobby), server_version, is_for_peers: lent.is_for_peers };
             let limit = if lent.is_for_peers { &peer_limit } else { &client_limit };
-            serve_peers(rt.clone(), limit.apply(Box::new(lent.clone())), port, stop.subscribe(), Duration::ZERO, limits)
+            serve_peers(
+                rt.clone(),
+                limit.apply(Box::new(lent.clone())),
+                port,
+                stop.subscribe(),
+                Duration::ZERO,
+                (limits.read, limits.write),
+            )
         });
         let closing = async {
             lobby.until_open_is(false).await;

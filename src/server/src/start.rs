@@ -5,11 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::{Api, ApiService, ConnectionLimit, PeerPort, Traffic, serve_member, serve_peers};
+use quorate_api::{Api, ApiService, PeerPort, Traffic, serve_member};
+use quorate_http::ConnectionLimit;
 use quorate_member::{DataDirError, Lobby, Member, MemberConfig, StartError};
 use quorate_raft::transport::Carrier;
 use quorate_runtime::net::{Address, ListenOptions, Listener};
 use quorate_runtime::{Rt, select};
+use quorate_serve::server::serve_peers;
 use quorate_tls::{Port, TlsServer};
 use quorate_traces::Tracer;
 use quorate_types::{GoDuration, Url};
@@ -127,7 +129,9 @@ impl Listening {
             tracing::info!(address = %listener.local_address(), "serving peer traffic");
             let (listener, grace) = (peer_limit.apply(listener), config.connections.grace);
             let limits = config.member.peer_limits;
-            others.spawn(&rt, |stop| serve_peers(rt.clone(), listener, peer_port.clone(), stop, grace, limits));
+            others.spawn(&rt, |stop| {
+                serve_peers(rt.clone(), listener, peer_port.clone(), stop, grace, (limits.read, limits.write))
+            });
         }
         tls.log_clients();
         // Metrics are served even before the cluster works: operators need them to find out why it does not.

@@ -3,13 +3,13 @@
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_api::Method;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::CompareResult;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::response_op::Response as Done;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::{v3electionpb, v3lockpb};
+use quorate_serve::Method;
 use quorate_types::Error;
 use serde_json::json;
 use tonic::Code;

@@ -1,8 +1,8 @@
 //! Calls of the lease service. The leases outlive the exam; the exam `times` lets leases end.
 
 use bytes::Bytes;
-use quorate_api::Method;
 use quorate_proto::etcdserverpb as pb;
+use quorate_serve::Method;
 use quorate_types::Error;
 use serde_json::json;
 

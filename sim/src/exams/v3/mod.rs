@@ -14,9 +14,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::Method;
 use quorate_member::TokenKind;
 use quorate_proto::etcdserverpb as pb;
+use quorate_serve::Method;
 use quorate_types::Error;
 
 use self::accounts::{Accounts, Identity, TOKEN_TTL};

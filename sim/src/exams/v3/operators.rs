@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use quorate_api::Method;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::AlarmType;
+use quorate_serve::Method;
 use quorate_types::Error;
 use serde_json::json;
 

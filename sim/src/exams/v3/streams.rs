@@ -1,11 +1,11 @@
 //! A watch that follows the calls of the exam, and streams whose user loses the right to them.
 
 use bytes::Bytes;
-use quorate_api::Method;
 use quorate_proto::authpb::permission::Type as PermissionType;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::{Event, KeyValue};
 use quorate_proto::v3electionpb::LeaderResponse;
+use quorate_serve::Method;
 use quorate_types::Error;
 use serde_json::json;
 

@@ -1,10 +1,10 @@
 //! Calls of the Auth service, valid and invalid.
 
 use bytes::Bytes;
-use quorate_api::Method;
 use quorate_proto::authpb::permission::Type as PermissionType;
 use quorate_proto::authpb::{Permission, UserAddOptions};
 use quorate_proto::etcdserverpb as pb;
+use quorate_serve::Method;
 use serde_json::json;
 
 use super::Session;

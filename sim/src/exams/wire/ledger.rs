@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use quorate_api::Method;
+use quorate_serve::Method;
 use tonic::Code;
 
 use super::json;

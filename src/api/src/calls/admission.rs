@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use http::{HeaderMap, HeaderName};
 use quorate_runtime::bug;
+use quorate_serve::grpc;
 use quorate_types::Error;
 use tonic::Status;
 
-use crate::errors;
 use crate::metrics::MeteredCall;
 use crate::state::Api;
 
@@ -36,7 +36,7 @@ pub async fn admit(api: &Api, call: &mut MeteredCall, headers: &HeaderMap, learn
             // etcd's client ends a watch for good at this error, and it comes here from the dead leader at just this moment.
             Err(Error::NoLeader) if has_just_lost_its_leader(api) => api.rt.sleep(LOOK_EVERY).await,
             Err(error) => {
-                let status = errors::status(error);
+                let status = grpc::status(error);
                 call.finish(status.code());
                 return Err(status);
             }
@@ -73,6 +73,6 @@ impl Api {
     ///
     /// `learner_may` says whether a learner may answer the call.
     pub fn admit_call(&self, learner_may: bool) -> Result<(), Status> {
-        check(self, &HeaderMap::new(), learner_may).map_err(errors::status)
+        check(self, &HeaderMap::new(), learner_may).map_err(grpc::status)
     }
 }

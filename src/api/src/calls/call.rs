@@ -14,6 +14,11 @@ use http::{Request, Response};
 use prost::Message;
 use quorate_member::ReadLength;
 use quorate_runtime::{BoxFuture, tunable};
+use quorate_serve::Method;
+use quorate_serve::grpc::compression::Encoding;
+use quorate_serve::grpc::frame::{self, PREFIX_BYTES};
+use quorate_serve::grpc::reader::MessageReader;
+use quorate_serve::grpc::{self, respond};
 use tonic::{Code, Status};
 
 use crate::body::ApiBody;
@@ -22,16 +27,11 @@ use crate::calls::deadline::{self, Deadline};
 use crate::calls::elsewhere;
 use crate::calls::leader_watch::LeaderLost;
 use crate::calls::messages::{Messages, until_deadline, until_leader_lost};
-use crate::calls::method::Method;
 use crate::calls::request_body::RequestBody;
 use crate::calls::request_stats::LoggedCall;
 use crate::calls::request_stream::RequestStream;
-use crate::errors;
-use crate::grpc::compression::Encoding;
-use crate::grpc::frame::{self, PREFIX_BYTES};
 use crate::grpc::parts::{self, InParts};
-use crate::grpc::receive::{MessageReader, receive};
-use crate::grpc::respond;
+use crate::grpc::receive::receive;
 use crate::limits::large_answer::Content;
 use crate::limits::memory_budget::{Reservation, Reserved};
 use crate::limits::turns::Asker;
@@ -153,7 +153,7 @@ async fn encode_in_parts<M: Message + 'static>(
     let encode = move || parts::encode(answer, listed.as_ref().map(|it| &it.rows)).map(|message| (message, listed));
     let begun = async {
         let encoded = if is_long { api.member.on_reader(ReadLength::Long, encode).await } else { Ok(encode()) };
-        let (InParts { parts, size_bytes, outline }, listed) = encoded.map_err(errors::status)??;
+        let (InParts { parts, size_bytes, outline }, listed) = encoded.map_err(grpc::status)??;
         Ok::<_, Status>((Content::of(&api.answers, parts, listed.map(|it| *it)).await?, size_bytes, outline))
     };
     let begun = begun.await;

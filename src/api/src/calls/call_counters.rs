@@ -13,9 +13,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use prometheus::core::{Collector, Desc, Describer as _};
 use prometheus::proto::{Counter, LabelPair, Metric, MetricFamily, MetricType};
 use prometheus::{Opts, Registry};
+use quorate_serve::Method;
 use tonic::Code;
-
-use crate::calls::method::Method;
 
 /// The names of gRPC's status codes in the metrics, by number.
 pub const CODE_NAMES: [&str; 17] = [

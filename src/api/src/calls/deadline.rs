@@ -17,10 +17,9 @@ use http::{HeaderMap, HeaderName};
 use quorate_member::Member;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{Rt, select};
+use quorate_serve::Method;
 use quorate_types::Quoted;
 use tonic::{Code, Status};
-
-use crate::calls::method::Method;
 
 const GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 

@@ -7,16 +7,17 @@ use std::sync::Arc;
 
 use http::{HeaderName, HeaderValue, Request, Response};
 use quorate_proto::etcdserverpb::{DefragmentRequest, SnapshotRequest};
+use quorate_serve::grpc::compression::Encoding;
+use quorate_serve::grpc::respond;
+use quorate_serve::{CallKind, Method, knows_service};
 use tonic::Status;
 
 use crate::body::ApiBody;
 use crate::calls::call::{GrpcCall, ResponseFuture, bidi, now, of_keys, server_stream, unary};
 use crate::calls::call_span::CallSpan;
 use crate::calls::deadline;
-use crate::calls::method::{CallKind, Method, knows_service};
 use crate::calls::request_body::RequestBody;
-use crate::grpc::compression::Encoding;
-use crate::grpc::respond;
+use crate::grpc::pack::pack_within;
 use crate::limits::stream_pieces::BodyInPieces;
 use crate::services::snapshot::WantedState;
 use crate::state::{Api, ClientAddress};
@@ -49,7 +50,7 @@ pub fn answer(api: Arc<Api>, remote: ClientAddress, request: Request<RequestBody
         Encoding::Identity => answer_traced(call),
         Encoding::Gzip => {
             let (budget, answer) = (call.api.answers.clone(), answer_traced(call));
-            Box::pin(async move { Ok(respond::pack_within(&budget, answer.await?).await) })
+            Box::pin(async move { Ok(pack_within(&budget, answer.await?).await) })
         }
     };
     let Some(streams) = streams else { return response };

@@ -12,10 +12,10 @@ use http::HeaderMap;
 use prost::Message as _;
 use quorate_proto::etcdserverpb::{RangeRequest, TxnRequest, request_op};
 use quorate_runtime::bug;
+use quorate_serve::Method;
 use tonic::Status;
 
 use crate::calls::admission::CLIENT_API_VERSION;
-use crate::calls::method::Method;
 use crate::state::Api;
 
 /// The text by which etcd's Go client knows that a call has had no effect (`client/v3/retry.go`).

@@ -13,13 +13,13 @@ use quorate_member::Credentials;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, RequestHeader};
 use quorate_runtime::bug;
 use quorate_runtime::net::ClientCertificate;
+use quorate_serve::grpc::status;
+use quorate_serve::pages::response;
 use quorate_store::{Auth, AuthInfo};
 use quorate_types::Error;
 use tonic::Status;
 
 use crate::body::ApiBody;
-use crate::errors::status;
-use crate::pages::response;
 use crate::state::Api;
 use crate::top::tally::UserText;
 

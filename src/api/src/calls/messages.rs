@@ -9,13 +9,12 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use prost::Message;
 use quorate_runtime::select;
+use quorate_serve::grpc::{self, frame};
 use quorate_types::Error;
 use tonic::Status;
 
 use crate::calls::deadline::{Deadline, time_is_over};
 use crate::calls::leader_watch::LeaderLost;
-use crate::errors;
-use crate::grpc::frame;
 
 /// The encoded responses of a streaming call. An error ends the call.
 pub type Messages = Pin<Box<dyn Stream<Item = Result<Chunk, Status>> + Send>>;
@@ -54,7 +53,7 @@ pub fn until_leader_lost(messages: Messages, leader_lost: LeaderLost) -> Message
     Box::pin(stream::try_unfold((messages, leader_lost), |(mut messages, mut leader_lost)| async move {
         select! {
             biased;
-            () = leader_lost.told() => Err(errors::status(Error::NoLeader)),
+            () = leader_lost.told() => Err(grpc::status(Error::NoLeader)),
             chunk = messages.next() => Ok(chunk.transpose()?.map(|chunk| (chunk, (messages, leader_lost)))),
         }
     }))

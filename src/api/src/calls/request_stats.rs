@@ -14,11 +14,11 @@ use prost::Message as _;
 use quorate_member::Operation;
 use quorate_proto::etcdserverpb::{DeleteRangeResponse, RangeResponse, TxnRequest, TxnResponse};
 use quorate_runtime::clock::MonoTime;
+use quorate_serve::Method;
+use quorate_serve::grpc::frame::{self, PREFIX_BYTES};
+use quorate_serve::grpc::message_text::request_text;
 use quorate_types::GoDuration;
 
-use crate::calls::message_text::request_text;
-use crate::calls::method::Method;
-use crate::grpc::frame::{self, PREFIX_BYTES};
 use crate::state::{Api, ClientAddress};
 
 /// A call that will be logged if it is slow. If this is dropped before [`end`](Self::end), the call was given up, and

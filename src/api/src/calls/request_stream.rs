@@ -3,11 +3,11 @@
 //! `call` makes the stream, and the handlers in `watch`, `lease` and `reflection` read it.
 
 use prost::Message;
+use quorate_serve::grpc::frame;
+use quorate_serve::grpc::reader::MessageReader;
 use tonic::Status;
 
 use crate::calls::request_body::RequestBody;
-use crate::grpc::frame;
-use crate::grpc::receive::MessageReader;
 use crate::metrics::ReceivedCounter;
 use crate::state::ClientAddress;
 

@@ -6,12 +6,12 @@ use std::net::SocketAddr;
 use http::Request;
 use quorate_proto::etcdserverpb::request_op::Request as Operation;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, RangeRequest, RequestOp, TxnRequest, WatchCreateRequest};
+use quorate_serve::grpc;
 use quorate_store::Response;
 use quorate_traces::{Attribute, Span, flag, number, text};
 use quorate_types::Error;
 use tonic::{Code, Status};
 
-use crate::errors;
 use crate::state::Api;
 
 impl Api {
@@ -83,14 +83,14 @@ impl Api {
             (Some(span), _) => span.event("Receive raft result", Vec::new()),
             (None, _) => {}
         }
-        result.map_err(errors::status)
+        result.map_err(grpc::status)
     }
 }
 
 /// True if a proposal with this error was not applied while its caller waited.
 fn has_no_result(error: Error) -> bool {
     matches!(error, Error::TooManyRequests | Error::RequestTooLarge)
-        || matches!(errors::status(error).code(), Code::Unavailable | Code::DeadlineExceeded)
+        || matches!(grpc::status(error).code(), Code::Unavailable | Code::DeadlineExceeded)
 }
 
 /// The address at which a call has arrived. If the listener has all addresses, the client's `host` tells which.

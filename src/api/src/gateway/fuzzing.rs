@@ -5,14 +5,14 @@ use http::header::SEC_WEBSOCKET_KEY;
 use http::request::Parts;
 use http_body_util::BodyExt as _;
 use prost_reflect::DynamicMessage;
+use quorate_serve::Method;
+use quorate_serve::grpc::descriptors;
+use quorate_serve::grpc::frame::{PREFIX_BYTES, is_too_deep};
 use serde::de::IgnoredAny;
 
 use super::json::MessageTypes;
 use super::{routes, streams, websocket};
-use crate::calls::descriptors;
-use crate::calls::method::Method;
 use crate::fuzzing::{ELEMENTS_MAX, body};
-use crate::grpc::frame::{PREFIX_BYTES, is_too_deep};
 
 /// Converts `text` to a request for the gateway's `path`. Only JSON may be accepted, and the result must be a message.
 pub fn json_request(path: &str, text: &[u8]) {

@@ -11,13 +11,13 @@ use std::collections::VecDeque;
 use bytes::{Buf as _, Bytes, BytesMut};
 use prost::encoding::{WireType, decode_key, decode_varint};
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, SerializeOptions};
+use quorate_serve::Method;
+use quorate_serve::grpc::descriptors;
+use quorate_serve::grpc::frame::PREFIX_BYTES;
 use serde_json::{Value, json};
 use tonic::Status;
 
 use super::json_request;
-use crate::calls::descriptors;
-use crate::calls::method::Method;
-use crate::grpc::frame::PREFIX_BYTES;
 use crate::limits::elements::wire_fields;
 
 /// A response of up to this size is converted in one step.
@@ -226,7 +226,7 @@ mod tests {
     use tonic::Code;
 
     use super::*;
-    use crate::grpc::frame;
+    use quorate_serve::grpc::frame;
 
     fn read<M: prost::Message + Default>(method: Method, text: &str) -> Result<M, Status> {
         let framed = MessageTypes::of(method, 10).frame(text.as_bytes())?;

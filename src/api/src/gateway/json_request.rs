@@ -10,12 +10,12 @@ use std::fmt;
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use prost_reflect::{DeserializeOptions, DynamicMessage, FieldDescriptor, Kind, MessageDescriptor};
+use quorate_serve::Method;
+use quorate_serve::grpc::nested::MESSAGE_DEPTH_MAX;
 use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 use tonic::Status;
 
-use crate::calls::method::Method;
-use crate::grpc::nested::MESSAGE_DEPTH_MAX;
 use crate::limits::elements;
 
 /// Encoded fields. They grow at both ends, so that a large value is not copied once for each level around it.

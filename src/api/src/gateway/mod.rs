@@ -32,6 +32,10 @@ use http::{Request, Response, StatusCode, Uri};
 use http_body_util::Full;
 use quorate_member::{Credentials, Member, ReadLength};
 use quorate_runtime::bug;
+use quorate_serve::CallKind;
+use quorate_serve::grpc::frame::PREFIX_BYTES;
+use quorate_serve::grpc::{self, CONTENT_TYPE_GRPC};
+use quorate_serve::pages::response::{self, JSON};
 use tonic::{Code, Status};
 
 use self::json::MessageTypes;
@@ -39,15 +43,10 @@ use crate::body::ApiBody;
 use crate::calls::call::GrpcCall;
 use crate::calls::deadline;
 use crate::calls::dispatch::dispatch;
-use crate::calls::method::CallKind;
 use crate::calls::request_body::RequestBody;
-use crate::errors;
-use crate::grpc::CONTENT_TYPE_GRPC;
-use crate::grpc::frame::PREFIX_BYTES;
 use crate::limits::arrival::{self, ArrivalError};
 use crate::limits::large_answer::{self, LargeAnswer};
 use crate::limits::memory_budget::Reservation;
-use crate::pages::response::{self, JSON};
 use crate::state::{Api, ClientAddress};
 
 /// The beginning of the gateway's paths.
@@ -189,7 +188,7 @@ async fn unary_response(api: &Api, response: Response<ApiBody>, types: MessageTy
         ApiBody::Message(framed) => Ok((framed, Reservation::default())),
         ApiBody::LargeMessage(answer) if types.has_rows() && answer.left_bytes() > api.answers.read_bytes() => {
             let body = shown_as_it_is_read(api.member.clone(), answer, &types);
-            return came_over_grpc(response::respond(StatusCode::OK, JSON, Bytes::new()).map(|_| body));
+            return came_over_grpc(response::respond(StatusCode::OK, JSON, Bytes::new()).map(|_: Bytes| body));
         }
         ApiBody::LargeMessage(answer) => answer.into_rest().await,
         _ => return refuse(&Status::internal("a unary call has the response of a stream")),
@@ -201,12 +200,12 @@ async fn unary_response(api: &Api, response: Response<ApiBody>, types: MessageTy
     let (budget, is_small) = (&api.answers, api.answers.is_small(framed.len()));
     let show = move || types.show(framed.slice(PREFIX_BYTES..));
     let shown = if is_small { Ok(show()) } else { api.member.on_reader(ReadLength::Long, show).await };
-    match shown.map_err(errors::status).flatten() {
+    match shown.map_err(grpc::status).flatten() {
         Ok(text) => {
             // The text takes the place of the message. It is sent even if no further memory is free.
             budget.try_grow(&mut reservation, text.len());
             let body = large_answer::plain(budget, text.into(), reservation);
-            came_over_grpc(response::respond(StatusCode::OK, JSON, Bytes::new()).map(|_| body))
+            came_over_grpc(response::respond(StatusCode::OK, JSON, Bytes::new()).map(|_: Bytes| body))
         }
         Err(status) => refuse(&status),
     }
@@ -218,7 +217,7 @@ fn shown_as_it_is_read(member: Member, answer: LargeAnswer, types: &MessageTypes
     let text = stream::try_unfold((member, answer, showing), |(member, mut answer, mut showing)| async move {
         let Some(piece) = answer.next().await.transpose()? else { return Ok(None) };
         let show = move || showing.push(&piece).map(|text| (text, showing));
-        let (text, showing) = member.on_reader(ReadLength::Long, show).await.map_err(errors::status)??;
+        let (text, showing) = member.on_reader(ReadLength::Long, show).await.map_err(grpc::status)??;
         Ok(Some((Bytes::from(text), (member, answer, showing))))
     });
     ApiBody::LongPlain(Box::pin(text.try_filter(|text| std::future::ready(!text.is_empty()))))

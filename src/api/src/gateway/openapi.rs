@@ -7,11 +7,11 @@ use std::sync::LazyLock;
 
 use prost_reflect::{Cardinality, EnumDescriptor, FieldDescriptor, Kind as FieldKind, MessageDescriptor};
 use quorate_member::SERVER_VERSION;
+use quorate_serve::grpc::descriptors;
+use quorate_serve::{CallKind, Method};
 use serde_json::{Map, Value, json};
 
 use super::routes;
-use crate::calls::descriptors;
-use crate::calls::method::{CallKind, Method};
 
 /// The description as JSON text.
 pub static DOCUMENT: LazyLock<String> = LazyLock::new(|| document().to_string());

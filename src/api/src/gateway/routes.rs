@@ -2,7 +2,7 @@
 //!
 //! The gateway looks up the method of each request here, and `openapi` describes all paths.
 
-use crate::calls::method::Method;
+use quorate_serve::Method;
 
 /// All paths with their methods.
 pub const ALL: &[(&str, Method)] = &[

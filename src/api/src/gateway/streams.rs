@@ -16,16 +16,16 @@ use http::{Response, StatusCode};
 use http_body::{Body, Frame};
 use http_body_util::{BodyExt as _, StreamBody};
 use quorate_runtime::sync::OwnedSemaphorePermit;
+use quorate_serve::grpc::frame;
+use quorate_serve::pages::response::{self, JSON};
 use serde_json::json;
 use tonic::{Code, Status};
 
 use super::json::{self, MessageTypes};
 use super::{came_over_grpc, http_status};
 use crate::body::ApiBody;
-use crate::grpc::frame;
 use crate::limits::memory_budget::MemoryBudget;
 use crate::limits::stream_pieces::BodyInPieces;
-use crate::pages::response::{self, JSON};
 
 /// Holds the error if a request body is not valid JSON. The gRPC call then fails with an error of its own, but the
 /// client gets the error that is held here.
@@ -246,7 +246,7 @@ mod tests {
     use quorate_proto::etcdserverpb::LeaseKeepAliveRequest;
 
     use super::*;
-    use crate::calls::method::Method;
+    use quorate_serve::Method;
 
     /// Reads the ids of lease requests from `text`, which arrives in pieces of `piece_bytes`. Also returns the error if
     /// there was one.

@@ -35,6 +35,8 @@ use hyper::upgrade::OnUpgrade;
 use quorate_http::UpgradedStream;
 use quorate_runtime::sync::mpsc;
 use quorate_runtime::{clock, select};
+use quorate_serve::pages::response;
+use quorate_serve::{AfterHttp, CallKind};
 use sha1::{Digest as _, Sha1};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::error::{Error as SocketError, ProtocolError};
@@ -43,11 +45,8 @@ use tokio_tungstenite::tungstenite::protocol::frame::{Frame as SocketFrame, Utf8
 use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Message, Role, WebSocketConfig};
 
 use super::{JSON_LENGTH_FACTOR, routes};
-use crate::after_http::AfterHttp;
 use crate::body::ApiBody;
-use crate::calls::method::CallKind;
 use crate::calls::request_body::RequestBody;
-use crate::pages::response;
 use crate::state::{Api, ClientAddress};
 
 /// The only version of the protocol.

@@ -11,10 +11,9 @@ use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use quorate_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
 use quorate_runtime::tunable;
+use quorate_serve::grpc::frame;
 use quorate_store::{AnswerMut, KeyAnswer as _, RowList};
 use tonic::Status;
-
-use super::frame;
 
 /// A shorter row is copied: a part of its own would cost more than that.
 const SHARED_ROW_BYTES: usize = 512;

@@ -1,74 +1,21 @@
-//! Receives gRPC messages from the bodies of HTTP requests.
+//! Receives the only message of a call, within the memory budget.
 //!
 //! The prefix of a message tells its length. If that exceeds the limit, the message is refused before it takes memory.
 //! Most messages arrive in one HTTP/2 frame and are decoded in place. If a message spans several frames, they are
 //! joined in one buffer.
 
 use std::fmt::Display;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 
 use bytes::{Buf, Bytes, BytesMut};
 use http_body::Body;
+use quorate_serve::grpc::compression::Encoding;
+use quorate_serve::grpc::frame::{PREFIX_BYTES, total_bytes};
 use tonic::Status;
 
-use super::compression::{Decompression, Encoding};
-use super::frame::{PREFIX_BYTES, total_bytes};
-use crate::limits::arrival::{Arrival, next_data};
+use crate::limits::arrival::Arrival;
 use crate::limits::memory_budget::{MemoryBudget, Reservation};
 use crate::limits::turns::Asker;
-
-/// The most memory that is allocated when a prefix announces a message. More follows as the message arrives.
-const RESERVE_BYTES_MAX: usize = 64 << 10;
-
-/// Reads the requests of a streaming call.
-pub struct MessageReader<B> {
-    body: Pin<Box<B>>,
-    encoding: Encoding,
-    limit_bytes: usize,
-    /// Data that was received and does not form a whole message yet.
-    buffer: BytesMut,
-    /// The next message, if it is compressed.
-    unpacking: Option<Decompression>,
-}
-
-impl<B> MessageReader<B>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
-    /// Reads messages of up to `limit_bytes` from `body`.
-    pub fn new(body: B, encoding: Encoding, limit_bytes: usize) -> Self {
-        Self { body: Box::pin(body), encoding, limit_bytes, buffer: BytesMut::new(), unpacking: None }
-    }
-
-    /// The next message without its prefix. `None` after the client's last one. Cancel safe: no data is lost if the
-    /// future is dropped.
-    pub async fn next(&mut self) -> Result<Option<Bytes>, Status> {
-        loop {
-            if let Some(unpacking) = &mut self.unpacking {
-                let message = unpacking.all(self.limit_bytes).await;
-                self.unpacking = None;
-                return message.map(Some);
-            }
-            if let Some((is_packed, total)) = total_bytes(&self.buffer, self.limit_bytes)? {
-                if self.buffer.len() >= total {
-                    let mut message = self.buffer.split_to(total);
-                    message.advance(PREFIX_BYTES);
-                    if is_packed {
-                        self.unpacking = Some(self.encoding.unpack(message.freeze())?);
-                        continue;
-                    }
-                    return Ok(Some(message.freeze()));
-                }
-                self.buffer.reserve((total - self.buffer.len()).min(RESERVE_BYTES_MAX));
-            }
-            match next_data(&mut self.body.as_mut()).await? {
-                Some(data) => self.buffer.extend_from_slice(&data),
-                None if self.buffer.is_empty() => return Ok(None),
-                None => return Err(Status::internal("unexpected EOF")),
-            }
-        }
-    }
-}
 
 /// Receives the only request of a call, without its prefix. Reserves memory for it. Data after the message is
 /// ignored.
@@ -84,7 +31,7 @@ where
 {
     let (is_packed, message, reservation) = receive_as_it_is(body, limit_bytes, budget, asker).await?;
     if is_packed {
-        encoding.unpack_into(budget, reservation, message, limit_bytes).await
+        unpack_into(encoding, budget, reservation, message, limit_bytes).await
     } else {
         Ok((message, reservation))
     }
@@ -102,7 +49,7 @@ where
 {
     let reserved_bytes = |is_packed, total| match is_packed {
         false => total,
-        true => Encoding::reserved_bytes(budget, total, limit_bytes),
+        true => packed_reservation_bytes(budget, total, limit_bytes),
     };
     let (mut body, mut arrival) = (pin!(body), Arrival::new(budget, asker));
     let missing =
@@ -131,6 +78,34 @@ where
     Ok((is_packed, message, arrival.into_reservation()))
 }
 
+/// How much memory to reserve for a compressed message. Unless the message is small, this includes `limit_bytes`
+/// for its decompressed form.
+fn packed_reservation_bytes(budget: &MemoryBudget, packed_bytes: usize, limit_bytes: usize) -> usize {
+    if budget.is_small(packed_bytes) { packed_bytes } else { packed_bytes.saturating_add(limit_bytes) }
+}
+
+/// Decompresses a message to at most `limit_bytes`. Returns it with a reservation of its size. The caller passes
+/// the `reservation` that it made for the compressed message.
+async fn unpack_into(
+    encoding: Encoding,
+    budget: &MemoryBudget,
+    mut reservation: Reservation,
+    packed: Bytes,
+    limit_bytes: usize,
+) -> Result<(Bytes, Reservation), Status> {
+    let is_small = budget.is_small(packed.len());
+    let mut unpacking = encoding.unpack(packed)?;
+    if is_small {
+        if let Some(message) = unpacking.up_to(budget.small_bytes().min(limit_bytes)).await? {
+            return Ok((message, reservation));
+        }
+        reservation = budget.reserve(limit_bytes).await?;
+    }
+    let message = unpacking.all(limit_bytes).await?;
+    reservation.shrink_to(message.len());
+    Ok((message, reservation))
+}
+
 #[cfg(test)]
 mod tests {
     use std::convert::Infallible;
@@ -144,8 +119,10 @@ mod tests {
     use quorate_runtime_tokio::TokioRuntime;
     use tonic::Code;
 
-    use super::super::frame::{decode, encode};
     use super::*;
+    use quorate_serve::grpc::compression::compressed;
+    use quorate_serve::grpc::frame::{decode, encode};
+    use quorate_serve::grpc::reader::MessageReader;
 
     const LIMIT: usize = 1000;
 
@@ -244,5 +221,27 @@ mod tests {
         let request = PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
         let message = received(vec![encode(&request).unwrap().to_vec()]).unwrap();
         assert_eq!(decode::<PutRequest>(message).unwrap(), request);
+    }
+
+    #[test]
+    fn a_large_compressed_message_waits_for_free_memory() {
+        TokioRuntime::run(1, async |rt| {
+            let budget = MemoryBudget::new(rt, 1 << 20, Duration::ZERO);
+            let gzip = async |message: &[u8]| {
+                compressed(framed(0, message.len() as u32, message).into()).await.slice(PREFIX_BYTES..)
+            };
+            let message = vec![7; 700 << 10];
+            let packed = gzip(&message).await;
+            let unpack = async |packed: &Bytes| {
+                let reservation = budget.reserve(packed.len()).await.unwrap();
+                unpack_into(Encoding::Gzip, &budget, reservation, packed.clone(), 1 << 20).await
+            };
+            let (unpacked, reservation) = unpack(&packed).await.unwrap();
+            assert_eq!(unpacked, message);
+            assert_eq!(unpack(&packed).await.unwrap_err().message(), "etcdserver: too many requests");
+            assert_eq!(unpack(&gzip(b"small").await).await.unwrap().0, "small");
+            drop(reservation);
+            unpack(&packed).await.unwrap();
+        });
     }
 }

@@ -8,8 +8,8 @@ use std::pin::{Pin, pin};
 
 use bytes::{Bytes, BytesMut};
 use http_body::Body;
-use http_body_util::BodyExt as _;
 use quorate_runtime::{bug, select};
+use quorate_serve::grpc::reader::next_data;
 use quorate_types::Error;
 use tonic::Status;
 
@@ -74,7 +74,7 @@ impl<'a> Arrival<'a> {
     {
         let data = select! {
             biased;
-            data = next_data(body) => data?,
+            data = next_data(body) => data.map_err(ArrivalError::BrokeOff)?,
             // Boxed when it is first polled, so that the future of each call stays small.
             () = async { Box::pin(self.too_slow()).await } => return Err(ArrivalError::TooSlow),
         };
@@ -144,22 +144,6 @@ where
     let mut reservation = arrival.into_reservation();
     reservation.shrink_to(joined.len());
     Ok((joined.freeze(), reservation))
-}
-
-/// The next data of a body, without limits. `None` at its end.
-pub async fn next_data<B>(body: &mut Pin<&mut B>) -> Result<Option<Bytes>, ArrivalError>
-where
-    B: Body<Data = Bytes, Error: Display>,
-{
-    while let Some(frame) = body.frame().await {
-        let frame = frame.map_err(|error| ArrivalError::BrokeOff(error.to_string()))?;
-        if let Ok(data) = frame.into_data()
-            && !data.is_empty()
-        {
-            return Ok(Some(data));
-        }
-    }
-    Ok(None)
 }
 
 #[cfg(test)]

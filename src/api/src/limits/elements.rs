@@ -5,13 +5,11 @@
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use prost_reflect::{Kind, MessageDescriptor};
+use quorate_serve::Method;
+use quorate_serve::grpc::nested::MESSAGE_DEPTH_MAX;
+use quorate_serve::grpc::{self, descriptors};
 use quorate_types::Error;
 use tonic::Status;
-
-use crate::calls::descriptors;
-use crate::calls::method::Method;
-use crate::errors;
-use crate::grpc::nested::MESSAGE_DEPTH_MAX;
 
 /// The limit, unless `--max-txn-ops` is very high.
 const ELEMENTS_MAX: usize = 1 << 16;
@@ -24,7 +22,7 @@ pub fn most(txn_ops_max: usize) -> usize {
 
 /// The error for a request of `method` with too many elements.
 pub fn too_many(method: Method) -> Status {
-    errors::status(if method == Method::Txn { Error::TooManyOps } else { Error::RequestTooLarge })
+    grpc::status(if method == Method::Txn { Error::TooManyOps } else { Error::RequestTooLarge })
 }
 
 /// Refuses a request with more than `elements_max` elements.

@@ -29,11 +29,10 @@ use quorate_member::{Queue, Ticket};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use quorate_runtime::{Rt, bug, mark, select, tunable};
+use quorate_serve::grpc::{frame, status};
 use quorate_types::Error;
 use tonic::Status;
 
-use crate::errors::status;
-use crate::grpc::frame;
 use crate::limits::intake::{Intake, Taken};
 use crate::limits::turns::Asker;
 use crate::limits::unread::Listed;

@@ -10,9 +10,10 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body as _, Frame};
+use quorate_serve::grpc::respond::trailers_of;
 use tonic::Status;
 
-use crate::body::{ApiBody, trailers_of};
+use crate::body::ApiBody;
 use crate::calls::messages::Chunk;
 use crate::grpc::parts::Part;
 use crate::limits::large_answer::{Content, LargeAnswer};

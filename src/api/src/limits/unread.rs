@@ -5,10 +5,10 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use quorate_member::{Member, ReadLength, Ticket};
 use quorate_runtime::mark;
+use quorate_serve::grpc;
 use quorate_store::{ReadError, RowList, StoreError};
 use tonic::Status;
 
-use crate::errors;
 use crate::grpc::parts::{Part, Parts, field_bytes};
 use crate::limits::turns::Turn;
 
@@ -54,7 +54,7 @@ impl Listed {
         let length = if self.rows.lengths().len() <= SHORT_ROWS { ReadLength::Short } else { ReadLength::Long };
         let ticket = Ticket { deadline: None, size_bytes: left_bytes, caller: self.caller }.patient();
         let rows = self.rows.take_first(count);
-        let read = self.member.on_reader_for(ticket, length, move || read(rows)).await.map_err(errors::status)?;
+        let read = self.member.on_reader_for(ticket, length, move || read(rows)).await.map_err(grpc::status)?;
         read.map_err(|error| (self.failed)(&self.member, error.into()))
     }
 }

@@ -10,11 +10,8 @@ const STREAM_WINDOW_BYTES: (usize, usize) = (64 << 10, 1 << 20);
 ///
 /// The HTTP/2 library (h2) also counts 256 bytes for each small frame that is not read yet, and ends the connection if
 /// the sum exceeds half of its window. These sizes let many thousand watches or renewals arrive at once.
-pub fn windows(budget_bytes: Option<usize>) -> (u32, u32) {
+pub fn windows(budget_bytes: usize) -> (u32, u32) {
     let (least, most) = STREAM_WINDOW_BYTES;
-    let Some(budget_bytes) = budget_bytes else {
-        return (most as u32, 8 * most as u32);
-    };
     let stream_bytes = (budget_bytes / 256).clamp(least, most);
     (stream_bytes as u32, (1024 * stream_bytes).min(256 * most) as u32)
 }

@@ -13,9 +13,9 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue, LOCATION};
 use http::{Method, Response, StatusCode, Uri};
+use quorate_serve::pages::response;
 
 use crate::body::ApiBody;
-use crate::pages::response;
 
 /// A redirect, if the path of `uri` is not in its shortest form. `folders` are paths that must end with a slash.
 pub fn redirect(method: &Method, uri: &Uri, folders: &[&str]) -> Option<Response<ApiBody>> {

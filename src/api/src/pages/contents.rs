@@ -7,12 +7,12 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{Method, Response, StatusCode, Uri};
 use quorate_runtime::net::ClientCertificate;
+use quorate_serve::pages::{query, response};
 use quorate_store::UsageQuery;
 use quorate_types::Revision;
 use serde_json::json;
 
 use crate::body::ApiBody;
-use crate::pages::{query, response};
 use crate::state::Api;
 
 /// Keys, living bytes and history by prefix. Parameters: `prefix` in base64 for URLs, `depth` and `limit`.

@@ -7,13 +7,14 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use quorate_runtime::net::ClientCertificate;
+use quorate_serve::pages::{pprof, response};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::body::ApiBody;
 use crate::calls::request_body::RequestBody;
 use crate::limits::arrival;
-use crate::pages::{pprof, recent_calls, response};
+use crate::pages::recent_calls;
 use crate::state::Api;
 
 /// The path at which an operator sets the log's level. etcd had it up to 3.4.

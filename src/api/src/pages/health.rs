@@ -7,12 +7,12 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use http::{Response, StatusCode, Uri};
 use quorate_proto::etcdserverpb::{AlarmMember, AlarmType, RangeRequest};
+use quorate_serve::grpc::status;
+use quorate_serve::pages::{query, response};
 use tonic::Status;
 
 use crate::body::ApiBody;
 use crate::calls::elsewhere::STALE;
-use crate::errors::status;
-use crate::pages::{query, response};
 use crate::state::Api;
 
 /// Answers `/health`. `exclude=NOSPACE` or `exclude=CORRUPT` ignores that alarm. With `serializable=true` only this

@@ -12,10 +12,10 @@ use bytes::Bytes;
 use http::header::{HeaderValue, X_CONTENT_TYPE_OPTIONS};
 use http::{Method, Response, StatusCode, Uri};
 use quorate_proto::etcdserverpb::AlarmType;
+use quorate_serve::pages::{query, response};
 
 use crate::body::ApiBody;
 use crate::pages::health;
-use crate::pages::{query, response};
 use crate::state::Api;
 
 /// A check that probes run.

@@ -15,9 +15,8 @@ use std::time::Duration;
 
 use quorate_runtime::Rt;
 use quorate_runtime::clock::{MonoTime, WallTime};
+use quorate_serve::Method;
 use tonic::Code;
-
-use crate::calls::method::Method;
 
 /// How many calls a column keeps.
 const KEPT: usize = 10;

@@ -15,14 +15,15 @@ use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use quorate_runtime::net::ClientCertificate;
+use quorate_serve::pages::response::{JSON, error, refuse_method, respond};
+use quorate_serve::pages::{access, pprof};
 
 use crate::body::ApiBody;
 use crate::calls::request_body::RequestBody;
 use crate::gateway::{openapi, websocket};
 use crate::pages::recent_calls::page as recent_calls;
-use crate::pages::response::{JSON, error, refuse_method, respond};
 use crate::pages::version::version_json;
-use crate::pages::{access, clean_path, contents, debug, health, pprof, probes, scrape};
+use crate::pages::{clean_path, contents, debug, health, probes, scrape};
 use crate::state::{Api, ClientAddress};
 use crate::v2::V2Path;
 use crate::{gateway, top, v2};
@@ -78,7 +79,7 @@ pub async fn answer(
     } else if let Some(refused) = debug::refuse_all_but_root(&api, &certificate, &parts).await {
         refused
     } else if api.process.profiler.is_some() && parts.uri.path().starts_with(pprof::PREFIX) {
-        Box::pin(pprof::answer(&api.rt, &api.process, api.draining(), &parts, body)).await
+        Box::pin(pprof::answer(&api.rt, &api.process, api.draining(), &parts, body)).await.map(ApiBody::Plain)
     } else if let Some(calls) = &api.recent_calls
         && parts.uri.path() == recent_calls::PATH
     {

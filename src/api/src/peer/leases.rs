@@ -17,12 +17,12 @@ use quorate_member::{HAND_OVER_PATH, LeasePeerAnswer, Member};
 use quorate_proto::etcdserverpb::{LeaseTimeToLiveResponse, ResponseHeader};
 use quorate_proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use quorate_runtime::bug;
+use quorate_serve::pages::response::{error, respond};
+use quorate_serve::pages::whole_body;
 use quorate_types::{Error, LeaseId};
 
 use super::QUESTION_BYTES_MAX;
 use crate::ApiBody;
-use crate::pages::response::{error, respond};
-use crate::pages::whole_body;
 
 /// The path at which a member asks the leader to renew a lease.
 pub const RENEW: &str = "/leases";

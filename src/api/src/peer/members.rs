@@ -8,12 +8,12 @@ use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode};
 use quorate_member::{Credentials, Member, UNKNOWN_TOKEN, refusal_text};
 use quorate_runtime::bug;
+use quorate_serve::pages::response::{JSON, error, respond};
 use quorate_store::Member as StoredMember;
 use quorate_types::{Error, MemberId};
 use serde::Serialize;
 
 use crate::ApiBody;
-use crate::pages::response::{JSON, error, respond};
 
 /// The id of the learner follows this path.
 pub const PROMOTE: &str = "/members/promote/";

@@ -12,13 +12,14 @@ use http::{Request, Response, StatusCode};
 use http_body::Body;
 use quorate_member::{JOIN_PATH, Lobby, Member, NO_ROOM, READS_V2, ROOM_HEADER, STANDING_PATH};
 use quorate_runtime::Rt;
+use quorate_serve::pages::metrics::metrics_response;
+use quorate_serve::pages::response::{JSON, TEXT, error, respond};
+use quorate_serve::pages::{query, whole_body};
 use tower_service::Service;
 
 use super::QUESTION_BYTES_MAX;
 use crate::ApiBody;
-use crate::pages::response::{JSON, TEXT, error, respond};
 use crate::pages::version::version_json;
-use crate::pages::{query, scrape, whole_body};
 
 /// Answers a request to join, or for a repair.
 pub(super) async fn answer<B>(member: &Member, request: Request<B>) -> Response<ApiBody>
@@ -78,7 +79,7 @@ impl LobbyPort {
                     "# HELP quorate_mending 1 while this member repairs its database, or waits to join.\n\
                      # TYPE quorate_mending gauge\nquorate_mending{{step=\"{step}\"}} 1\n"
                 );
-                scrape::metrics_response(text.into(), request.headers())
+                metrics_response(text.into(), request.headers())
             }
             _ => {
                 let text = format!(r#"{{"health":"false","reason":"MENDING: this member is {step}"}}"#);

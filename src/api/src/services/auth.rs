@@ -16,10 +16,10 @@ use quorate_proto::etcdserverpb::{
     AuthUserRevokeRoleResponse, AuthenticateRequest, AuthenticateResponse, InternalRaftRequest, ResponseHeader,
 };
 use quorate_runtime::bug;
+use quorate_serve::grpc::status;
 use quorate_store::{AuthAnswer, Response};
 use tonic::Status;
 
-use crate::errors::status;
 use crate::services::proposal::mismatch;
 use crate::state::Api;
 

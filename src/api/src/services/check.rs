@@ -11,11 +11,10 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
+use quorate_serve::grpc;
+use quorate_serve::grpc::nested::TXN_DEPTH_MAX;
 use quorate_types::Error;
 use tonic::Status;
-
-use crate::errors;
-use crate::grpc::nested::TXN_DEPTH_MAX;
 
 /// Checks a Range request.
 pub fn range(request: &RangeRequest) -> Result<(), Error> {
@@ -30,7 +29,7 @@ pub fn range(request: &RangeRequest) -> Result<(), Error> {
 
 /// Checks a RangeStream request. Only a range in key order and without revision filters can be answered in pieces.
 pub fn range_stream(request: &RangeRequest) -> Result<(), Status> {
-    range(request).map_err(errors::status)?;
+    range(request).map_err(grpc::status)?;
     let natural = match request.sort_order() {
         SortOrder::None => true,
         SortOrder::Ascend => request.sort_target() == SortTarget::Key,

@@ -12,11 +12,11 @@ use quorate_proto::etcdserverpb::{
     ResponseHeader,
 };
 use quorate_runtime::bug;
+use quorate_serve::grpc::status;
 use quorate_store::Member;
 use quorate_types::{Error, MemberId, Url};
 use tonic::Status;
 
-use crate::errors::status;
 use crate::state::Api;
 
 impl Api {

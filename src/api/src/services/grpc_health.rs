@@ -11,11 +11,11 @@ use quorate_proto::grpc::health::health_check_response::ServingStatus;
 use quorate_proto::grpc::health::{HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse};
 use quorate_runtime::select;
 use quorate_runtime::sync::watch;
+use quorate_serve::grpc::status;
 use quorate_types::Error;
 use tonic::Status;
 
 use crate::calls::messages::{Chunk, Messages};
-use crate::errors::status;
 use crate::state::Api;
 
 /// The name of the server as a whole.

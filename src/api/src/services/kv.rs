@@ -27,13 +27,13 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{bug, tunable};
+use quorate_serve::grpc::status;
 use quorate_store::{ReadError, View, is_read_only};
 use quorate_traces::Span;
 use quorate_types::Revision;
 use tonic::Status;
 
 use crate::calls::messages::Messages;
-use crate::errors::status;
 use crate::limits::memory_budget::Reserved;
 use crate::limits::stream_pieces::Pieces;
 use crate::limits::turns::{self, Asker, Turn};

@@ -22,6 +22,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_runtime::sync::mpsc;
 use quorate_runtime::sync::mpsc::error::TrySendError;
 use quorate_runtime::{BoxFuture, bug, select, tunable};
+use quorate_serve::grpc::{frame, status};
 use quorate_store::{AuthInfo, KeyAccess};
 use quorate_types::{Error, LeaseId};
 use tonic::{Code, Status};
@@ -29,8 +30,6 @@ use tonic::{Code, Status};
 use crate::calls::leader_watch::LeaderLost;
 use crate::calls::messages::{Chunk, Messages};
 use crate::calls::request_stream::RequestStream;
-use crate::errors::status;
-use crate::grpc::frame;
 use crate::state::{Api, ClientAddress};
 use crate::top::tally::Counts;
 

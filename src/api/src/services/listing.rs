@@ -11,10 +11,11 @@
 use prost::Message;
 use quorate_member::{Member, ReadLength};
 use quorate_runtime::{bug, select, tunable};
+use quorate_serve::grpc::status;
 use quorate_store::{KeyAnswer, ListCost, ReadError, RowList};
 use tonic::Status;
 
-use crate::errors::{self, status};
+use crate::errors;
 use crate::grpc::parts::field_bytes;
 use crate::limits::large_answer::RENEWAL_INTERVAL;
 use crate::limits::memory_budget::{Reservation, Reserved};

@@ -16,10 +16,10 @@ use quorate_proto::etcdserverpb::{
     MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
 };
 use quorate_runtime::select;
+use quorate_serve::grpc::status;
 use quorate_types::{Error, MemberId, Revision};
 use tonic::Status;
 
-use crate::errors::status;
 use crate::pages::version::storage_version;
 use crate::services::grpc_health::NotServing;
 use crate::state::Api;

@@ -1,11 +1,10 @@
 //! The error for a write that a limit of its prefix refuses.
 
 use quorate_member::NotAdmitted;
+use quorate_serve::grpc::status;
 use quorate_types::Error;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
-
-use crate::errors::status;
 
 /// The trailer of a refusal that has the prefix. The text of the error cannot have it, because clients compare the text.
 pub const LIMITED_PREFIX: &str = "quorate-limited-prefix-bin";

@@ -16,15 +16,15 @@ use quorate_proto::grpc::reflection::{
     ServerReflectionResponse, ServiceResponse,
 };
 use quorate_runtime::select;
+use quorate_serve::Method;
+use quorate_serve::grpc::descriptors::POOL;
+use quorate_serve::grpc::status;
 use quorate_types::Error;
 use tonic::Code;
 
-use crate::calls::descriptors::POOL;
 use crate::calls::leader_watch::LeaderLost;
 use crate::calls::messages::{Chunk, Messages, until_leader_lost};
-use crate::calls::method::Method;
 use crate::calls::request_stream::RequestStream;
-use crate::errors::status;
 use crate::state::Api;
 
 impl Api {

@@ -14,11 +14,11 @@ use quorate_member::{SavedSnapshot, SnapshotPiece};
 use quorate_proto::etcdserverpb::SnapshotResponse;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{select, tunable};
+use quorate_serve::grpc::status;
 use quorate_types::{Error, GoDuration, HumanBytes};
 use tonic::Status;
 
 use crate::calls::messages::{Chunk, Messages};
-use crate::errors::status;
 use crate::pages::version::storage_version;
 use crate::state::Api;
 

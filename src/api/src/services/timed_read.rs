@@ -13,11 +13,11 @@ use quorate_member::{Operation, ReadLength};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnResponse, request_op};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::mark;
+use quorate_serve::grpc::status;
 use quorate_store::{Auth, AuthInfo, KeyAnswer, ListCost, ReadError, RowList, View};
 use quorate_types::Error;
 use tonic::Status;
 
-use crate::errors::status;
 use crate::limits::memory_budget::Reserved;
 use crate::limits::turns::Asker;
 use crate::services::listing::Listing;

@@ -10,13 +10,13 @@ use http::request::Parts;
 use http::{Method, Response, StatusCode, Uri};
 use quorate_runtime::net::ClientCertificate;
 use quorate_runtime::select;
+use quorate_serve::pages::{query, response};
 use serde::Serialize;
 
 use super::prefix::{self, Grouping};
 use super::tally::{Counts, KEY_BYTES_MAX, Label, Place};
 use super::viewers::VIEWERS_MAX;
 use crate::body::ApiBody;
-use crate::pages::{query, response};
 use crate::state::Api;
 
 pub const PATH: &str = "/debug/top";

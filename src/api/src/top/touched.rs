@@ -2,8 +2,7 @@
 //! it again would allocate.
 
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
-
-use crate::calls::method::Method;
+use quorate_serve::Method;
 
 /// The name of a call's operation, and the bytes with which all its keys begin. A transaction counts for its first key.
 pub fn by(method: Method, request: &[u8]) -> (&'static str, Option<&[u8]>) {

@@ -7,13 +7,13 @@ use bytes::Bytes;
 use http::header::HeaderName;
 use http::{Response, StatusCode};
 use quorate_member::V2Error;
+use quorate_serve::pages::response::{JSON, respond};
 use quorate_store::v2::{self, ErrorCode};
 use quorate_types::Error;
 
 use super::json::Json;
 use super::path::KEYS;
 use crate::body::ApiBody;
-use crate::pages::response::{JSON, respond};
 
 /// The header with the index of the store.
 pub const INDEX: HeaderName = HeaderName::from_static("x-etcd-index");

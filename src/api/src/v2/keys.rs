@@ -11,6 +11,7 @@ use http::header::{HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode};
 use http_body::Body as _;
 use quorate_proto::etcdserverpb::Request;
+use quorate_serve::pages::response::{JSON, respond};
 use quorate_store::v2::{Action, ErrorCode, Event, LEVELS_MAX};
 use quorate_types::Error;
 
@@ -26,7 +27,6 @@ use crate::calls::elsewhere::STALE;
 use crate::calls::request_body::RequestBody;
 use crate::limits::arrival::{self, ArrivalError};
 use crate::limits::stream_pieces::BodyInPieces;
-use crate::pages::response::{JSON, respond};
 use crate::state::Api;
 use crate::top::tally::Counts;
 use crate::top::viewers::Usage;
@@ -147,7 +147,7 @@ async fn try_answer(
     // The age is taken before the read. The state can only become newer meanwhile, so the age is an upper bound.
     let age = api.member.read_age();
     let (body, index) = read::body(api, &request.path, request.recursive).await?;
-    let mut response = respond(StatusCode::OK, JSON, Bytes::new()).map(|_| body);
+    let mut response = respond(StatusCode::OK, JSON, Bytes::new()).map(|_: Bytes| body);
     describe(api, index, &mut response);
     if let Some(age) = age {
         response.headers_mut().insert(READ_AGE, in_seconds(age));

@@ -4,12 +4,12 @@
 
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};
+use quorate_serve::pages::response::{TEXT, respond};
 
 use super::auth::access;
 use super::error::ApiError;
 use super::request_head::{RequestHead, refuse_method};
 use crate::body::ApiBody;
-use crate::pages::response::{TEXT, respond};
 use crate::state::Api;
 
 /// Answers `/v2/machines`.

@@ -5,6 +5,7 @@
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, Method, Response, StatusCode};
+use quorate_serve::pages::response::{self, JSON, respond};
 use quorate_store::Member;
 use quorate_types::{Error, MemberId, Url};
 
@@ -17,7 +18,6 @@ use super::request_head::{RequestHead, refuse_method, with_cluster_id};
 use crate::body::ApiBody;
 use crate::calls::request_body::RequestBody;
 use crate::limits::arrival;
-use crate::pages::response::{self, JSON, respond};
 use crate::state::Api;
 
 /// The largest request with a member's URLs.

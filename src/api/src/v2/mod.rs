@@ -32,6 +32,7 @@ use http::header::{CONNECTION, HeaderValue};
 use http::request::Parts;
 use http::{Response, StatusCode};
 use quorate_runtime::net::ClientCertificate;
+use quorate_serve::pages::response::{self, respond};
 use quorate_store::v2::ErrorCode;
 
 use self::auth::access;
@@ -40,7 +41,6 @@ pub use self::path::V2Path;
 use self::request_head::{RequestHead, refuse_method, with_cluster_id};
 use crate::body::ApiBody;
 use crate::calls::request_body::RequestBody;
-use crate::pages::response::{self, respond};
 use crate::state::{Api, ClientAddress};
 use crate::top::viewers;
 

@@ -6,10 +6,10 @@
 use http::header::{ALLOW, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
+use quorate_serve::pages::response;
 
 use super::auth::user::User;
 use crate::body::ApiBody;
-use crate::pages::response;
 use crate::state::Api;
 
 /// The header with the id of the cluster.

@@ -6,13 +6,13 @@ use bytes::Bytes;
 use http::{Method, Response, StatusCode};
 use quorate_member::AppendRate;
 use quorate_runtime::clock::WallTime;
+use quorate_serve::pages::response::{JSON, respond};
 use quorate_types::{GoDuration, MemberId};
 
 use super::error::ApiError;
 use super::json::{Json, time};
 use super::request_head::refuse_method;
 use crate::body::ApiBody;
-use crate::pages::response::{JSON, respond};
 use crate::state::Api;
 
 const NANOS_PER_MILLI: f64 = 1e6;

@@ -80,7 +80,7 @@ async fn serve(rt: &Rt, listen: SocketAddr, service: ReferenceKv) -> anyhow::Res
         }
         stop.send_replace(true);
     }));
-    quorate_api::serve(rt.clone(), listener, KvServer::new(service), stopping).await;
+    quorate_serve::server::serve(rt.clone(), listener, KvServer::new(service), stopping).await;
     Ok(())
 }
 

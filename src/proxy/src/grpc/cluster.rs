@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_api::grpc::frame;
 use quorate_proto::etcdserverpb::{Member, MemberListResponse};
+use quorate_serve::grpc::frame;
 use tonic::Status;
 
 use super::registration;

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use prost::Message;
-use quorate_api::Method;
-use quorate_api::grpc::frame::{self, PREFIX_BYTES};
 use quorate_proto::v3electionpb::election_client::ElectionClient;
 use quorate_proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ProclaimResponse,
     ResignRequest, ResignResponse,
 };
 use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use quorate_serve::Method;
+use quorate_serve::grpc::frame::{self, PREFIX_BYTES};
 use tonic::Status;
 
 use super::call::{Caller, Repeats};

@@ -3,9 +3,9 @@
 
 use std::sync::Arc;
 
-use quorate_api::Method;
 use quorate_client::Endpoint;
 use quorate_proto::etcdserverpb::{MemberListRequest, MemberListResponse};
+use quorate_serve::Method;
 
 use super::call::{Caller, Repeats};
 use super::state::Proxy;

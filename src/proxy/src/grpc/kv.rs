@@ -10,13 +10,13 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_api::Method;
-use quorate_api::grpc::frame::{self, PREFIX_BYTES};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
     RequestOp, ResponseHeader, TxnRequest, TxnResponse,
 };
+use quorate_serve::Method;
+use quorate_serve::grpc::frame::{self, PREFIX_BYTES};
 use quorate_types::Error;
 use tonic::Status;
 

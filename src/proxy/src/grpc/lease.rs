@@ -10,10 +10,10 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use http_body::Body;
 use prost::Message;
-use quorate_api::Method;
-use quorate_api::grpc::frame::{self, PREFIX_BYTES};
-use quorate_api::grpc::receive::MessageReader;
 use quorate_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveResponse};
+use quorate_serve::Method;
+use quorate_serve::grpc::frame::{self, PREFIX_BYTES};
+use quorate_serve::grpc::reader::MessageReader;
 use tonic::Status;
 
 use super::call::{Caller, Repeats};

@@ -9,8 +9,9 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use http::{Request, Response};
 use http_body::Frame;
 use http_body_util::BodyExt as _;
-use quorate_api::grpc::frame::PREFIX_BYTES;
-use quorate_api::{Method, request_text, response_text};
+use quorate_serve::Method;
+use quorate_serve::grpc::frame::PREFIX_BYTES;
+use quorate_serve::grpc::message_text::{request_text, response_text};
 use tonic::Status;
 use tonic::body::Body;
 

@@ -8,17 +8,18 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
-use quorate_api::metrics_response;
 use quorate_client::WatchStream;
 use quorate_http::http1;
 use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use quorate_runtime::clock::timeout;
+use quorate_serve::pages::metrics::metrics_response;
+use quorate_serve::pages::response::TEXT;
 use quorate_types::Error;
 use tonic::body::Body;
 
 use super::call::Caller;
 use super::state::Proxy;
-use crate::page::{TEXT, error, metrics, page, refuse_method};
+use crate::page::{boxed, error, metrics, page, refuse_method};
 
 /// How long the parts of a health check may take, as in etcd's proxy.
 const READ_LIMIT: Duration = Duration::from_secs(1);
@@ -38,7 +39,7 @@ pub async fn answer(proxy: &Arc<Proxy>, method: &Method, uri: &Uri, headers: &He
         "/health" => health(check_members(proxy).await),
         "/proxy/health" => health(check_proxy(proxy).await),
         "/metrics" => match members_metrics(proxy).await {
-            Ok(text) => metrics_response(text, headers).map(Body::new),
+            Ok(text) => boxed(metrics_response(text, headers)),
             Err(reason) => {
                 tracing::warn!(error = reason, "cannot read the metrics of a member");
                 error(StatusCode::INTERNAL_SERVER_ERROR, "Internal server error")

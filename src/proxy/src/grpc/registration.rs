@@ -10,13 +10,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_api::Method;
-use quorate_api::grpc::frame::{self, PREFIX_BYTES};
 use quorate_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, PutRequest, RangeRequest,
     RangeResponse,
 };
 use quorate_proto::mvccpb::KeyValue;
+use quorate_serve::Method;
+use quorate_serve::grpc::frame::{self, PREFIX_BYTES};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 

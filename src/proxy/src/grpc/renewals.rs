@@ -15,11 +15,11 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
 use prost::Message as _;
-use quorate_api::Method;
-use quorate_api::grpc::frame::{self, PREFIX_BYTES};
 use quorate_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
 use quorate_runtime::BoxFuture;
 use quorate_runtime::clock::MonoTime;
+use quorate_serve::Method;
+use quorate_serve::grpc::frame::{self, PREFIX_BYTES};
 use tonic::Status;
 
 use super::call::{Caller, Repeats};

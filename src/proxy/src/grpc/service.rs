@@ -1,7 +1,7 @@
 //! The HTTP service of the proxy's listeners. It finds the handler of each call.
 //!
 //! Calls without a handler go to a member unchanged (`call`), and requests that are not gRPC go to `pages`. The program
-//! (`quorate`) serves it with the HTTP server of `quorate_api`.
+//! (`quorate`) serves it with the HTTP server of `quorate_serve`.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -15,19 +15,20 @@ use bytes::Bytes;
 use http::{Request, Response, StatusCode, Version};
 use http_body::Body as _;
 use http_body_util::{BodyExt as _, Limited};
-use quorate_api::grpc::compression::Encoding;
-use quorate_api::grpc::frame::{self, PREFIX_BYTES};
-use quorate_api::grpc::receive::MessageReader;
-use quorate_api::grpc::{is_grpc, respond};
-use quorate_api::{Method, PROFILES_PATH, Process, answer_profiles, knows_service};
 use quorate_http::web_pages;
 use quorate_proto::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use quorate_runtime::clock::timeout;
 use quorate_runtime::{BoxFuture, Rt};
+use quorate_serve::grpc::compression::Encoding;
+use quorate_serve::grpc::frame::{self, PREFIX_BYTES};
+use quorate_serve::grpc::reader::MessageReader;
+use quorate_serve::grpc::{is_grpc, respond};
+use quorate_serve::pages::pprof;
+use quorate_serve::{Method, Process, knows_service};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::answer::{boxed, streaming, unary};
+use super::answer::{streaming, unary};
 use super::call::{Caller, Repeats};
 use super::message_log::{log_request, log_response};
 use super::state::Proxy;
@@ -108,9 +109,11 @@ where
                     None => answer_call(proxy, request).await,
                 });
             }
-            if let Some(process) = process.filter(|_| request.uri().path().starts_with(PROFILES_PATH)) {
+            if let Some(process) = process.filter(|_| request.uri().path().starts_with(pprof::PREFIX)) {
                 let (parts, body) = request.into_parts();
-                return Ok(boxed(answer_profiles(&proxy.upstream.rt, &process, pending(), &parts, body).await));
+                return Ok(crate::page::boxed(
+                    pprof::answer(&proxy.upstream.rt, &process, pending(), &parts, body).await,
+                ));
             }
             Ok(pages::answer(&proxy, request.method(), request.uri(), request.headers()).await)
         })
@@ -122,10 +125,10 @@ where
     B: http_body::Body<Data = Bytes, Error: Display> + Send + 'static,
 {
     if request.method() != http::Method::POST {
-        return boxed(respond::refuse_method(request.method()));
+        return respond::refuse_method(request.method());
     }
     let path = request.uri().path();
-    let Some(method) = Method::from_path(path) else { return boxed(respond::refuse_path(path, knows_service)) };
+    let Some(method) = Method::from_path(path) else { return respond::refuse_path(path, knows_service) };
     if !is_handled(&proxy, method) {
         return proxy.upstream.forward(request).await;
     }

@@ -7,7 +7,7 @@
 //!
 //! A request goes to one endpoint after the other until one answers. Errors, headers and metrics are etcd's.
 //!
-//! The program (`quorate`) serves it with the HTTP server of `quorate_api`.
+//! The program (`quorate`) serves it with the HTTP server of `quorate_serve`.
 
 pub mod cluster;
 mod endpoints;
@@ -26,14 +26,15 @@ use http::header::{HOST, HeaderMap, HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode, Version};
 use http_body_util::{BodyExt as _, Full, Limited};
 use prometheus::Registry;
-use quorate_api::Access;
-use quorate_api::grpc::is_grpc;
 use quorate_runtime::net::Address;
 use quorate_runtime::{BoxFuture, Rt};
+use quorate_serve::grpc::is_grpc;
+use quorate_serve::pages::access::Access;
+use quorate_serve::pages::response::TEXT;
 use tonic::Status;
 use tonic::body::Body;
 
-use crate::page::{TEXT, page, refuse_method};
+use crate::page::{page, refuse_method};
 use cluster::Cluster;
 use endpoints::V2Endpoints;
 use metrics::{DropReason, Metrics};
@@ -131,7 +132,7 @@ impl V2Proxy {
         if let Some(refusal) =
             access.refuse_page(&request, false).or_else(|| access.refuse_host(request.uri(), request.headers()))
         {
-            return refusal.map(Body::new);
+            return crate::page::boxed(refusal);
         }
         if request.uri().path() == "/metrics" {
             return crate::page::metrics(&self.registries, request.headers());

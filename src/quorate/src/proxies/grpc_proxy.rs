@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::{Process, ServerOptions, serve_each};
 use quorate_client::Pings;
 use quorate_client::{Endpoint, Secure};
 use quorate_ctl::cli::flag::{Flag, Values};
@@ -17,6 +16,8 @@ use quorate_runtime::net::{Address, ListenOptions, Listener};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, join};
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
+use quorate_serve::Process;
+use quorate_serve::server::{ServerOptions, serve_each};
 use quorate_tls::{Port, Protocol, TlsDialer, TlsListener, TlsServer, TlsSettings, common_name, generated};
 use quorate_types::{GoDuration, Url, io_error_text};
 

@@ -5,13 +5,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_api::serve_each;
 use quorate_proxy::v2::cluster::Cluster;
 use quorate_proxy::v2::transport::Transport;
 use quorate_proxy::v2::{V2Options, V2Proxy, V2Service};
 use quorate_runtime::net::Address;
 use quorate_runtime::sync::{oneshot, watch};
 use quorate_runtime::{Rt, select, spawn};
+use quorate_serve::server::serve_each;
 use quorate_server::ServerConfig;
 use quorate_server::discovery::Discovery;
 use quorate_server::listeners::{self, BoundListener};

@@ -9,10 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Response, StatusCode, Uri};
 use quorate_runtime::clock::MonoTime;
+use quorate_serve::pages::{query, response};
 
 use super::{Family, LENGTHS, RecentCalls, RecordedCall};
 use crate::body::ApiBody;
-use crate::pages::{query, response};
 
 /// The path of the page.
 pub const PATH: &str = "/debug/requests";
@@ -113,7 +113,7 @@ mod tests {
 
     use super::super::KEPT;
     use super::*;
-    use crate::calls::method::Method;
+    use quorate_serve::Method;
 
     #[test]
     fn the_page_shows_active_and_recent_calls() {

@@ -17,6 +17,7 @@ use quorate_member::{Credentials, peer_http};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::v3electionpb::LeaderKey;
 use quorate_runtime::bug;
+use quorate_serve::pages::{response, whole_body};
 use quorate_types::Error;
 use tonic::{Code, Status};
 
@@ -24,7 +25,6 @@ use super::{KeyEvent, KeyWatcher, delete_if_created_at, is_stopped, key_values, 
 use crate::body::ApiBody;
 use crate::calls::elsewhere::STALE;
 use crate::calls::request_body::RequestBody;
-use crate::pages::{response, whole_body};
 use crate::state::Api;
 
 /// The path of the peer port at which a member deletes a key for a removed member. The body is a [`LeaderKey`].

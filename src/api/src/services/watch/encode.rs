@@ -17,11 +17,11 @@ use prost::Message as _;
 use prost::encoding::encode_varint;
 use quorate_proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use quorate_runtime::{bug, mark, tunable};
+use quorate_serve::grpc::frame::PREFIX_BYTES;
 use quorate_store::watch::{Event, Refusal, WatchAnswer};
 use quorate_types::Error;
 
 use crate::calls::messages::Chunk;
-use crate::grpc::frame::PREFIX_BYTES;
 use crate::grpc::parts::{Part, field_bytes};
 
 /// Small messages are combined into chunks of up to this size.

@@ -31,6 +31,7 @@ use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{BoxFuture, select, tunable};
+use quorate_serve::grpc;
 use quorate_store::watch::{NewWatch, WatchAnswer};
 use tonic::{Code, Status};
 
@@ -250,7 +251,7 @@ impl WatchCall {
             error = &mut self.end => return Err(error),
             listed = member.on_reader_for(ticket.patient(), ReadLength::Long, move || reader.list_previous(&answers)) => listed,
         };
-        let (lengths, rows) = listed.map_err(errors::status)?.map_err(|error| self.api.read_failed(error.into()))?;
+        let (lengths, rows) = listed.map_err(grpc::status)?.map_err(|error| self.api.read_failed(error.into()))?;
         self.encoder.expect_unread(lengths);
         Ok(Box::new(Listed { rows, member, caller: ticket.caller, turn: None, failed: errors::read_failed }))
     }

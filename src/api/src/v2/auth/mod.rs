@@ -15,6 +15,7 @@ pub mod user;
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Method, Response, StatusCode};
+use quorate_serve::pages::response::{JSON, respond};
 
 use self::directory::{Directory, Freshness};
 use self::role::Role;
@@ -25,7 +26,6 @@ use super::request_head::{RequestHead, refuse_method, with_cluster_id};
 use crate::body::ApiBody;
 use crate::calls::request_body::RequestBody;
 use crate::limits::arrival;
-use crate::pages::response::{JSON, respond};
 use crate::state::Api;
 
 /// The largest request body with a user or a role.

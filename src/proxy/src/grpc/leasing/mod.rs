@@ -22,7 +22,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
-use quorate_api::grpc::frame::{self, PREFIX_BYTES};
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
@@ -34,6 +33,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::select;
 use quorate_runtime::spawn::spawn_with_result;
 use quorate_runtime::sync::Notify;
+use quorate_serve::grpc::frame::{self, PREFIX_BYTES};
 use tonic::Status;
 
 use super::cache::KeyRange;

@@ -23,9 +23,6 @@ use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
 use http_body::Body;
 use prost::Message as _;
-use quorate_api::Method;
-use quorate_api::grpc::frame::{self, PREFIX_BYTES};
-use quorate_api::grpc::receive::MessageReader;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
@@ -34,6 +31,9 @@ use quorate_proto::etcdserverpb::{
     WatchResponse,
 };
 use quorate_runtime::{BoxFuture, select};
+use quorate_serve::Method;
+use quorate_serve::grpc::frame::{self, PREFIX_BYTES};
+use quorate_serve::grpc::reader::MessageReader;
 use quorate_types::Error;
 use tonic::{Code, Status};
 

@@ -3,8 +3,6 @@
 //! Paths, headers and errors are those of Go's `net/http/pprof`, which etcd uses. The program that embeds the API takes
 //! the profiles ([`Profiler`]); without a profiler these paths do not exist. Profiles of goroutines and of Go's
 //! scheduler are refused, because this is not a Go program.
-//!
-//! `router` calls it, and so does the gRPC proxy (`quorate_proxy`).
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -17,7 +15,6 @@ use http::{Method, Response, StatusCode, Uri};
 use http_body::Body;
 use quorate_runtime::{Rt, select, spawn};
 
-use crate::body::ApiBody;
 use crate::pages::{query, response, whole_body};
 use crate::process::{Process, Profiler};
 
@@ -49,7 +46,7 @@ pub async fn answer<B>(
     stopping: impl Future<Output = ()>,
     parts: &Parts,
     body: B,
-) -> Response<ApiBody>
+) -> Response<Bytes>
 where
     B: Body<Data = Bytes, Error: Display>,
 {
@@ -71,7 +68,7 @@ where
     response
 }
 
-fn profile(name: &'static str, taken: Result<Vec<u8>, String>) -> Response<ApiBody> {
+fn profile(name: &'static str, taken: Result<Vec<u8>, String>) -> Response<Bytes> {
     let taken = match taken {
         Ok(taken) => taken,
         Err(why) => return refuse(StatusCode::INTERNAL_SERVER_ERROR, &why),
@@ -83,7 +80,7 @@ fn profile(name: &'static str, taken: Result<Vec<u8>, String>) -> Response<ApiBo
     response
 }
 
-fn refuse(status: StatusCode, text: &str) -> Response<ApiBody> {
+fn refuse(status: StatusCode, text: &str) -> Response<Bytes> {
     let mut response = response::error(status, text);
     response.headers_mut().insert(GO_PPROF, HeaderValue::from_static("1"));
     response
@@ -120,7 +117,7 @@ async fn cpu(
 
 /// Answers `symbol`: one line with the function's name for each given address that lies in a function. `go tool pprof`
 /// sends the addresses in a POST; they may also be the query of a GET, for `curl`.
-async fn functions<B>(rt: &Rt, profiler: Arc<dyn Profiler>, parts: &Parts, body: B) -> Response<ApiBody>
+async fn functions<B>(rt: &Rt, profiler: Arc<dyn Profiler>, parts: &Parts, body: B) -> Response<Bytes>
 where
     B: Body<Data = Bytes, Error: Display>,
 {

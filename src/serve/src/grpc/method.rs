@@ -1,4 +1,4 @@
-//! Lists the gRPC methods that this server has, for `dispatch`, the JSON gateway, reflection and the metrics. Calls of
+//! Lists the gRPC methods that this server has, for dispatch, the JSON gateway, reflection and the metrics. Calls of
 //! all others get `Unimplemented`.
 
 /// How many messages a call has in each direction.
@@ -36,6 +36,7 @@ macro_rules! methods {
             pub const ALL: &[Method] = &[$(Method::$variant,)*];
 
             /// The method that is called at an HTTP path. `None` if this server has no such method.
+            #[inline]
             pub fn from_path(path: &str) -> Option<Method> {
                 match path {
                     $(concat!("/", $service, "/", $name) => Some(Method::$variant),)*
@@ -134,6 +135,7 @@ methods! {
 impl Method {
     /// True if calls of the method propose an entry to the log and wait until it is applied. False for locks and
     /// elections, although their handlers call methods that propose.
+    #[inline]
     pub fn proposes(self) -> bool {
         let writes_keys_or_members = matches!(
             self,

@@ -22,6 +22,7 @@ const NESTED_FIELD: u32 = 4;
 
 /// A message with operations that can contain a message of its own type.
 pub trait Nesting: Message + Default {
+    /// An operation.
     type Op: Message + Default;
 
     /// The list of operations in the field `number`, if that is one.
@@ -75,6 +76,7 @@ impl Nesting for TxnResponse {
 pub enum NestedError {
     /// It has more than [`TXN_DEPTH_MAX`] levels.
     TooDeep,
+    /// It is not valid protobuf.
     Invalid(DecodeError),
 }
 

@@ -1,10 +1,11 @@
 //! Checks the host and the origin of plain HTTP requests, so that a web page cannot use a visitor's browser to reach
 //! this server.
 //!
-//! `service` and `peer` refuse web pages on every port, by the rules of [`web_pages`]. On the client port, `router` also
+//! A member refuses web pages on every port, by the rules of [`web_pages`]. On the client port, it also
 //! applies etcd's list of hosts, which holds for all clients, and adds the headers for origins (`server/embed/serve.go`,
 //! `accessController`). The proxy for plain HTTP (`quorate_proxy`) does the same.
 
+use bytes::Bytes;
 use http::header::{
     ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS, ACCESS_CONTROL_ALLOW_ORIGIN, HOST, HeaderMap,
     HeaderValue, ORIGIN,
@@ -13,7 +14,6 @@ use http::request::Parts;
 use http::{Request, Response, StatusCode, Uri};
 use quorate_http::web_pages::{self, ALL};
 
-use crate::body::ApiBody;
 use crate::pages::response;
 
 const METHODS: HeaderValue = HeaderValue::from_static("POST, GET, OPTIONS, PUT, DELETE");
@@ -31,13 +31,13 @@ pub struct Access {
 
 impl Access {
     /// A refusal if the request comes from a web page that is not allowed. `is_secure` is true if it came over TLS.
-    pub fn refuse_page<B>(&self, request: &Request<B>, is_secure: bool) -> Option<Response<ApiBody>> {
+    pub fn refuse_page<B: From<Bytes>>(&self, request: &Request<impl Sized>, is_secure: bool) -> Option<Response<B>> {
         let why = web_pages::refusal(request.uri(), request.headers(), &self.origins, is_secure)?;
         Some(response::error(StatusCode::FORBIDDEN, &format!("{why}; to allow a page, add its origin to --cors")))
     }
 
     /// A refusal if the request names a host that is not on the list.
-    pub fn refuse_host(&self, uri: &Uri, headers: &HeaderMap) -> Option<Response<ApiBody>> {
+    pub fn refuse_host<B: From<Bytes>>(&self, uri: &Uri, headers: &HeaderMap) -> Option<Response<B>> {
         if allows(&self.hosts, ALL) {
             return None;
         }
@@ -113,12 +113,12 @@ mod tests {
     #[test]
     fn a_request_for_another_host_is_refused() {
         let access = Access { hosts: vec!["good".into()], ..Access::default() };
-        assert!(access.refuse_host(&Uri::default(), &naming("good:2379")).is_none());
-        let refused = access.refuse_host(&Uri::default(), &naming("evil:2379")).unwrap();
+        assert!(access.refuse_host::<Bytes>(&Uri::default(), &naming("good:2379")).is_none());
+        let refused = access.refuse_host::<Bytes>(&Uri::default(), &naming("evil:2379")).unwrap();
         assert_eq!(refused.status(), StatusCode::MISDIRECTED_REQUEST);
-        assert!(Access::default().refuse_host(&Uri::default(), &naming("evil")).is_none());
+        assert!(Access::default().refuse_host::<Bytes>(&Uri::default(), &naming("evil")).is_none());
         let all = Access { hosts: vec!["*".into()], ..Access::default() };
-        assert!(all.refuse_host(&Uri::default(), &naming("evil")).is_none());
+        assert!(all.refuse_host::<Bytes>(&Uri::default(), &naming("evil")).is_none());
     }
 
     #[test]

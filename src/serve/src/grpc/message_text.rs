@@ -8,8 +8,8 @@ use bytes::Bytes;
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 use quorate_types::Quoted;
 
-use crate::calls::descriptors;
-use crate::calls::method::Method;
+use crate::Method;
+use crate::grpc::descriptors;
 
 /// The fields whose content is not shown.
 const SECRETS: [&str; 4] = ["value", "password", "hashedPassword", "token"];

@@ -33,14 +33,11 @@ use quorate_http::{
     AuthorityFilter, Executor, GatheredWrites, HalfClose, HyperStream, PingLimit, ReadTurn, SentAuthorities,
     TURN_BYTES, Timer, WriteLimit,
 };
-use quorate_raft::transport::PeerLimits;
 use quorate_runtime::sync::{mpsc, watch};
 use quorate_runtime::{BoxFuture, Rt, bug, clock, net, select, tunable};
 use tower_service::Service;
 
 use crate::after_http::AfterHttp;
-use crate::limits::windows::windows;
-use crate::service::ApiService;
 
 /// An error of a service or a body, as hyper accepts it.
 pub type BoxError = Box<dyn StdError + Send + Sync>;
@@ -48,6 +45,9 @@ pub type BoxError = Box<dyn StdError + Send + Sync>;
 /// The pause after the first failed accept. It doubles up to [`ACCEPT_PAUSE_MAX`].
 const ACCEPT_PAUSE_MIN: Duration = Duration::from_millis(5);
 const ACCEPT_PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// How much of one request, and of all requests of a connection, may arrive before their handlers read it.
+const WINDOWS_BYTES: (u32, u32) = (1 << 20, 8 << 20);
 
 /// The largest size of request headers. They may contain a signed token of several kilobytes.
 const HEADERS_BYTES_MAX: u32 = 64 << 10;
@@ -105,7 +105,7 @@ where
 }
 
 /// Serves the connections that `listener` accepts. `make` gets the client's address and returns the service for the
-/// connection. See [`serve_clients`].
+/// connection. See [`serve_placed`].
 pub async fn serve_each<S, B>(
     rt: Rt,
     listener: Box<dyn net::Listener>,
@@ -117,49 +117,19 @@ pub async fn serve_each<S, B>(
     S::Future: Send + 'static,
     B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
 {
-    serve_clients(rt, listener, move |address, _| make(address), shutdown, options).await;
-}
-
-/// Serves the clients of a member. See [`serve_clients`]. If the member has peers, no client runs on the reactor of the
-/// raft loop, so that no request can delay a heartbeat.
-pub async fn serve_member(
-    rt: Rt,
-    listener: Box<dyn net::Listener>,
-    service: ApiService,
-    shutdown: watch::Receiver<bool>,
-    options: ServerOptions,
-) {
-    let service = service.for_listener(&listener.local_address());
-    let own = service.clone();
-    let make = move |remote: &net::Address, certificate| service.for_client(remote, certificate);
-    let windows = windows(Some(own.budget_bytes()));
-    serve_placed(rt, listener, make, shutdown, options, windows, &move |is_alone| is_alone && own.has_no_peers()).await;
-}
-
-/// Serves the connections that `listener` accepts until `shutdown` is true. `make` gets the client's address and its
-/// certificate, which is known from the first request on, and returns the service for the connection. Returns once all
-/// connections have ended or were cut off.
-///
-/// The service is cloned for each request and must always be ready: `poll_ready` is not called. Services of tonic and
-/// axum are always ready.
-pub async fn serve_clients<S, B>(
-    rt: Rt,
-    listener: Box<dyn net::Listener>,
-    make: impl Fn(&net::Address, net::ClientCertificate) -> S + Clone + Send + 'static,
-    shutdown: watch::Receiver<bool>,
-    options: ServerOptions,
-) where
-    S: Service<Request<Incoming>, Response = Response<B>, Error: Into<BoxError>> + Clone + Send + 'static,
-    S::Future: Send + 'static,
-    B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
-{
-    serve_placed(rt, listener, make, shutdown, options, windows(None), &|is_alone| is_alone).await;
+    serve_placed(rt, listener, move |address, _| make(address), shutdown, options, WINDOWS_BYTES, &|is_alone| is_alone)
+        .await;
 }
 
 /// Decides whether a new connection runs on reactor 0. It is told whether no other connection is open.
-type OnReactor0<'a> = &'a (dyn Fn(bool) -> bool + Sync);
+pub type OnReactor0<'a> = &'a (dyn Fn(bool) -> bool + Sync);
 
-async fn serve_placed<S, B>(
+/// Serves the connections that `listener` accepts until `shutdown` is true. `make` gets the client's address and its
+/// certificate, which is known from the first request on, and returns the service for the connection. `windows` are
+/// HTTP/2's, of a stream and of a connection. Returns once all connections have ended or were cut off.
+///
+/// The service is cloned for each request and must always be ready: `poll_ready` is not called.
+pub async fn serve_placed<S, B>(
     rt: Rt,
     listener: Box<dyn net::Listener>,
     make: impl Fn(&net::Address, net::ClientCertificate) -> S + Clone + Send + 'static,
@@ -201,7 +171,7 @@ async fn serve_placed<S, B>(
 
 /// Serves other members with HTTP/1.1 only, as etcd's peer port does.
 ///
-/// A connection ends if the peer does not take a write within `limits.write`, or sends no request within `limits.read`.
+/// A connection ends if the peer does not take a write within `write_limit`, or sends no request within `read_limit`.
 /// Otherwise a peer that vanished silently would keep resources.
 pub async fn serve_peers<S, B>(
     rt: Rt,
@@ -209,21 +179,21 @@ pub async fn serve_peers<S, B>(
     service: S,
     shutdown: watch::Receiver<bool>,
     grace: Duration,
-    limits: PeerLimits,
+    (read_limit, write_limit): (Duration, Duration),
 ) where
     S: Service<Request<Incoming>, Response = Response<B>, Error: Into<BoxError>> + Clone + Send + 'static,
     S::Future: Send + 'static,
     B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
 {
     let mut builder = http1::Builder::new();
-    builder.timer(Timer::new(rt.clone())).header_read_timeout(limits.read).half_close(true).auto_date_header(false);
+    builder.timer(Timer::new(rt.clone())).header_read_timeout(read_limit).half_close(true).auto_date_header(false);
     let clock = rt.clone();
     let serve_one = move |client: AcceptedConnection, phase| -> BoxFuture<'static, ()> {
         let AcceptedConnection { stream, address: peer, .. } = client;
         let (builder, service) =
             (builder.clone(), HyperService { service: service.clone(), after: None, sent: SentAuthorities::default() });
         let turn = ReadTurn::default();
-        let stream = HyperStream::in_turns(WriteLimit::new(clock.clone(), stream, limits.write), turn.clone());
+        let stream = HyperStream::in_turns(WriteLimit::new(clock.clone(), stream, write_limit), turn.clone());
         let stream = HalfClose::new(clock.clone(), stream);
         Box::pin(async move {
             let connection = builder.serve_connection(stream, service);

@@ -1,63 +1,13 @@
-//! Builds the HTTP responses of gRPC calls, and of requests that are refused before they become a call.
-//!
-//! Codes and texts are those of grpc-go, because etcd's clients may compare them.
-//!
-//! `service`, `dispatch` and `call` use it, and so does the gRPC proxy (`quorate_proxy`).
+//! Compresses the responses of gRPC calls, within the memory budget.
 
-use http::header::{CONTENT_TYPE, HeaderMap, HeaderValue};
-use http::{Response, StatusCode};
-use tonic::Status;
+use http::Response;
+use http::header::HeaderValue;
+use quorate_serve::grpc::compression::{CompressedBody, Encoding, GRPC_ENCODING, compressed};
+use quorate_serve::grpc::respond::refuse;
 
-use super::CONTENT_TYPE_GRPC;
-use super::compression::{CompressedBody, Encoding, GRPC_ENCODING, compressed};
 use crate::body::ApiBody;
 use crate::limits::large_answer;
 use crate::limits::memory_budget::MemoryBudget;
-
-/// A response with messages in its body.
-pub fn answer(body: ApiBody) -> Response<ApiBody> {
-    let mut response = Response::new(body);
-    response.headers_mut().insert(CONTENT_TYPE, CONTENT_TYPE_GRPC);
-    response
-}
-
-/// A response that only has an error.
-pub fn refuse(status: Status) -> Response<ApiBody> {
-    status.into_http()
-}
-
-/// Refuses invalid headers.
-pub fn refuse_headers(status: Status) -> Response<ApiBody> {
-    let mut response = refuse(status);
-    *response.status_mut() = StatusCode::BAD_REQUEST;
-    response
-}
-
-/// Refuses a request whose method is not POST.
-pub fn refuse_method(method: &http::Method) -> Response<ApiBody> {
-    let mut response =
-        refuse(Status::internal(format!("Received a HEADERS frame with :method \"{method}\" which should be POST")));
-    *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
-    response
-}
-
-/// Refuses a request that is not gRPC, on a listener for gRPC only.
-pub fn refuse_content_type(headers: &HeaderMap) -> Response<ApiBody> {
-    let given = headers.get(CONTENT_TYPE).map(|value| String::from_utf8_lossy(value.as_bytes())).unwrap_or_default();
-    let mut response = refuse(Status::internal(format!("invalid gRPC request content-type \"{given}\"")));
-    *response.status_mut() = StatusCode::UNSUPPORTED_MEDIA_TYPE;
-    response
-}
-
-/// Refuses an unknown path.
-pub fn refuse_path(path: &str, knows_service: impl Fn(&str) -> bool) -> Response<ApiBody> {
-    let text = match path.strip_prefix('/').and_then(|path| path.rsplit_once('/')) {
-        None => format!("malformed method name: \"{path}\""),
-        Some((service, method)) if knows_service(service) => format!("unknown method {method} for service {service}"),
-        Some((service, _)) => format!("unknown service {service}"),
-    };
-    refuse(Status::unimplemented(text))
-}
 
 /// Compresses the messages of a response. A large message keeps its place in `budget` until it is sent.
 pub(crate) async fn pack_within(budget: &MemoryBudget, response: Response<ApiBody>) -> Response<ApiBody> {
@@ -92,25 +42,10 @@ mod tests {
     use bytes::{BufMut as _, Bytes, BytesMut};
     use http_body_util::BodyExt as _;
     use quorate_runtime_tokio::TokioRuntime;
-    use tonic::Code;
+    use quorate_serve::grpc::frame::{PREFIX_BYTES, framed_bytes};
+    use tonic::Status;
 
-    use super::super::frame::{PREFIX_BYTES, framed_bytes};
     use super::*;
-
-    #[test]
-    fn errors_for_unknown_paths_name_the_path() {
-        let knows = |service: &str| service == "etcdserverpb.KV";
-        for (path, text) in [
-            ("/etcdserverpb.KV/Drop", "unknown method Drop for service etcdserverpb.KV"),
-            ("/etcdserverpb.Auth/AuthStatus", "unknown service etcdserverpb.Auth"),
-            ("/nothing", "malformed method name: \"/nothing\""),
-        ] {
-            let response = refuse_path(path, knows);
-            assert_eq!(response.status(), StatusCode::OK);
-            let status = Status::from_header_map(response.headers()).unwrap();
-            assert_eq!((status.code(), status.message()), (Code::Unimplemented, text));
-        }
-    }
 
     #[test]
     fn each_message_of_a_response_is_compressed_separately() {

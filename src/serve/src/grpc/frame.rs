@@ -5,8 +5,7 @@
 //! allocations for each call, and refuses large messages with an error text that differs from etcd's. Errors here have
 //! the texts of grpc-go, because etcd's clients may compare them.
 //!
-//! `call`, the streaming handlers, the JSON gateway and the gRPC proxy (`quorate_proxy`) encode and decode messages
-//! with it.
+//! The member's handlers, the JSON gateway and the gRPC proxy encode and decode messages with it.
 
 use std::any::Any;
 
@@ -17,13 +16,14 @@ use quorate_types::Error;
 use tonic::Status;
 
 use super::nested::{self, NestedError};
-use crate::errors;
+use super::status;
 
 /// The length of a message's prefix.
 pub const PREFIX_BYTES: usize = 5;
 
 /// Reads the prefix of a message: whether the message is compressed, and its length with the prefix. `None` if the
 /// prefix is incomplete.
+#[inline]
 pub fn total_bytes(received: &[u8], limit_bytes: usize) -> Result<Option<(bool, usize)>, Status> {
     let Some(prefix) = received.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
     let [flag, length @ ..] = *prefix;
@@ -41,6 +41,7 @@ pub fn total_bytes(received: &[u8], limit_bytes: usize) -> Result<Option<(bool, 
 
 /// The length of the first message in `answers`, including its prefix. This server must have encoded `answers`, because
 /// the prefix is not validated. `None` if the prefix is incomplete.
+#[inline]
 pub fn framed_bytes(answers: &[u8]) -> Option<usize> {
     let [_, length @ ..] = *answers.first_chunk::<PREFIX_BYTES>()?;
     Some(PREFIX_BYTES + u32::from_be_bytes(length) as usize)
@@ -66,13 +67,13 @@ fn decode_deep(into: &mut dyn Any, message: Bytes, error: DecodeError) -> Result
         Err(NestedError::Invalid(error))
     };
     merged.map_err(|error| match error {
-        NestedError::TooDeep => errors::status(Error::TooManyOps),
+        NestedError::TooDeep => status(Error::TooManyOps),
         NestedError::Invalid(error) => Status::internal(format!("grpc: error unmarshalling request: {error}")),
     })
 }
 
 /// True if prost has stopped at its limit of 100 levels of messages.
-pub(crate) fn is_too_deep(error: &DecodeError) -> bool {
+pub fn is_too_deep(error: &DecodeError) -> bool {
     error.to_string().ends_with("recursion limit reached")
 }
 
@@ -85,7 +86,7 @@ pub fn encode(message: &impl Message) -> Result<Bytes, Status> {
 
 /// The prefix of an uncompressed message of `length` bytes.
 #[inline]
-pub(crate) fn prefix(length: usize) -> Result<[u8; PREFIX_BYTES], Status> {
+pub fn prefix(length: usize) -> Result<[u8; PREFIX_BYTES], Status> {
     let announced = i32::try_from(length).map_err(|_| {
         Status::resource_exhausted(format!("grpc: trying to send message larger than max ({length} vs. {})", i32::MAX))
     })?;

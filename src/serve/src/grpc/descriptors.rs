@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 
 use prost_reflect::{DescriptorPool, MethodDescriptor};
 
-use crate::calls::method::Method;
+use crate::Method;
 
 /// The descriptions of all `.proto` files.
 pub static POOL: LazyLock<DescriptorPool> = LazyLock::new(|| {

@@ -2,10 +2,7 @@
 //! gets compressed responses.
 //!
 //! A few kilobytes can decompress to gigabytes. So decompression stops at the size limit for messages and takes memory
-//! only as the message grows, and a large message needs a reservation from the `MemoryBudget`. The work is done in
-//! pieces, so that other tasks of the reactor can run between them.
-//!
-//! `receive` decompresses requests with it, and `respond` compresses responses.
+//! only as the message grows. The work is done in pieces, so that other tasks of the reactor can run between them.
 
 use std::convert::Infallible;
 use std::io::{Read as _, Write as _};
@@ -24,9 +21,9 @@ use quorate_runtime::spawn::yield_once;
 use tonic::Status;
 
 use super::frame::{PREFIX_BYTES, framed_bytes};
-use crate::limits::memory_budget::{MemoryBudget, Reservation};
 
-pub(super) const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
+/// The header that names the compression.
+pub const GRPC_ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
 /// How much is compressed or decompressed at once: some hundred microseconds of work.
 const PIECE_BYTES: usize = 32 << 10;
@@ -46,6 +43,7 @@ impl Encoding {
     ///
     /// # Errors
     /// If this server does not support it. The text is that of grpc-go.
+    #[inline]
     pub fn of(headers: &HeaderMap) -> Result<Self, Status> {
         match headers.get(&GRPC_ENCODING).map(HeaderValue::as_bytes) {
             None | Some(b"" | b"identity") => Ok(Self::Identity),
@@ -66,34 +64,6 @@ impl Encoding {
             Self::Identity => Err(Status::internal("grpc: compressed flag set with identity or empty encoding")),
             Self::Gzip => Ok(Decompression { decoder: MultiGzDecoder::new(packed.reader()), message: Vec::new() }),
         }
-    }
-
-    /// How much memory to reserve for a compressed message. Unless the message is small, this includes `limit_bytes`
-    /// for its decompressed form.
-    pub fn reserved_bytes(budget: &MemoryBudget, packed_bytes: usize, limit_bytes: usize) -> usize {
-        if budget.is_small(packed_bytes) { packed_bytes } else { packed_bytes.saturating_add(limit_bytes) }
-    }
-
-    /// Decompresses a message to at most `limit_bytes`. Returns it with a reservation of its size. The caller passes
-    /// the `reservation` that it made for the compressed message.
-    pub async fn unpack_into(
-        self,
-        budget: &MemoryBudget,
-        mut reservation: Reservation,
-        packed: Bytes,
-        limit_bytes: usize,
-    ) -> Result<(Bytes, Reservation), Status> {
-        let is_small = budget.is_small(packed.len());
-        let mut unpacking = self.unpack(packed)?;
-        if is_small {
-            if let Some(message) = unpacking.up_to(budget.small_bytes().min(limit_bytes)).await? {
-                return Ok((message, reservation));
-            }
-            reservation = budget.reserve(limit_bytes).await?;
-        }
-        let message = unpacking.all(limit_bytes).await?;
-        reservation.shrink_to(message.len());
-        Ok((message, reservation))
     }
 }
 
@@ -117,7 +87,7 @@ impl Decompression {
     }
 
     /// The whole message, or `None` if it is longer than `most_bytes`.
-    async fn up_to(&mut self, most_bytes: usize) -> Result<Option<Bytes>, Status> {
+    pub async fn up_to(&mut self, most_bytes: usize) -> Result<Option<Bytes>, Status> {
         while self.message.len() <= most_bytes {
             // One more byte is enough to know that the message is too long.
             let piece = PIECE_BYTES.min(most_bytes + 1 - self.message.len()) as u64;
@@ -136,7 +106,7 @@ impl Decompression {
 }
 
 /// Compresses one message with its prefix.
-pub(crate) async fn compressed(message: Bytes) -> Bytes {
+pub async fn compressed(message: Bytes) -> Bytes {
     let mut body = CompressedBody::new(Full::new(message));
     let frame = std::future::poll_fn(|context| body.poll_next(context)).await;
     frame.and_then(|frame| frame.ok()?.into_data().ok()).expect("a whole message yields a frame")
@@ -268,25 +238,6 @@ mod tests {
                 let refused = unpacked(broken.clone(), limit_bytes).await.unwrap_err();
                 assert_eq!(refused.code(), Code::Internal, "{broken:?}");
             }
-        });
-    }
-
-    #[test]
-    fn a_large_compressed_message_waits_for_free_memory() {
-        TokioRuntime::run(1, async |rt| {
-            let budget = MemoryBudget::new(rt, 1 << 20, std::time::Duration::ZERO);
-            let message = vec![7; 700 << 10];
-            let packed = gzip(&message);
-            let unpack = async |packed: &Bytes| {
-                let reservation = budget.reserve(packed.len()).await.unwrap();
-                Encoding::Gzip.unpack_into(&budget, reservation, packed.clone(), 1 << 20).await
-            };
-            let (unpacked, reservation) = unpack(&packed).await.unwrap();
-            assert_eq!(unpacked, message);
-            assert_eq!(unpack(&packed).await.unwrap_err().message(), "etcdserver: too many requests");
-            assert_eq!(unpack(&gzip(b"small")).await.unwrap().0, "small");
-            drop(reservation);
-            unpack(&packed).await.unwrap();
         });
     }
 }
