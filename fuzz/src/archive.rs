@@ -46,7 +46,7 @@ pub fn run(input: &[u8]) {
     let text = String::from_utf8_lossy(&changed(&mut source, example.as_bytes())).into_owned();
     assert!(SeriesName::parse(&text).is_none_or(|name| name.to_string() == text));
     assert!(times::parse(&text, 1 << 41, None).ok().is_none_or(|time_ms| time_ms <= 1 << 41));
-    drop((Location::parse(&text, &|_| Some("key".to_owned())), Keys::of_file(&text)));
+    drop((Location::parse(&text, &|_| Some("key".to_owned())), Keys::of_file(text.as_bytes(), "")));
 }
 
 /// The name and the body of a valid piece.

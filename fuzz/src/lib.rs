@@ -14,7 +14,6 @@ mod bolt;
 mod certificates;
 mod commands;
 mod cost;
-mod dns;
 mod input;
 mod jwt;
 mod mutation;

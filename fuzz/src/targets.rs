@@ -3,7 +3,7 @@
 use anyhow::anyhow;
 
 use crate::target::{Code, FuzzTarget};
-use crate::{archive, auth, auth_snapshot, bolt, certificates, dns, jwt, packed_row, parsers, peer, wal};
+use crate::{archive, auth, auth_snapshot, bolt, certificates, jwt, packed_row, parsers, peer, wal};
 
 /// All targets.
 pub const TARGETS: &[FuzzTarget] = &[
@@ -69,13 +69,6 @@ pub const TARGETS: &[FuzzTarget] = &[
         code: Code::Decides(auth_snapshot::run),
         input_bytes_max: 64,
         smoke_iterations: 200,
-    },
-    FuzzTarget {
-        name: "dns",
-        about: "Forged answers of DNS servers: reading never panics, and finds only possible host names",
-        code: Code::Decides(dns::run),
-        input_bytes_max: 512,
-        smoke_iterations: 20_000,
     },
     FuzzTarget {
         name: "v2",

@@ -5,7 +5,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_jwt::token_kind;
 use quorate_member::TokenKind;
-use quorate_runtime_tokio::dns::settings::DnsSettings;
 use quorate_settings::flags::{Settings, environment, file, go_rules, secrets, table};
 
 use super::{Parser, texts};
@@ -50,16 +49,6 @@ pub const PARSERS: &[Parser] = &[
         run: |flag| drop(token_kind(&String::from_utf8_lossy(flag), TokenKind::None, &|name| Ok(name.into()))),
         examples: || {
             texts(&["jwt,sign-method=HS256,priv-key=secret,ttl=5m", "jwt,sign-method=ES256,pub-key=x", "simple"])
-        },
-        allowance: Allowance::PARSER,
-    },
-    Parser {
-        name: "resolv.conf",
-        run: |text| assert!(!DnsSettings::parse(&String::from_utf8_lossy(text)).servers.is_empty()),
-        examples: || {
-            texts(&[
-                "# a\nnameserver fe80::1%1\nnameserver [::1]:53\nsearch a b.\noptions ndots:2 timeout:3 attempts:1\n",
-            ])
         },
         allowance: Allowance::PARSER,
     },

@@ -54,10 +54,10 @@ pub const PARSERS: &[Parser] = &[
         run: quorate_ctl::fuzzing::page_of_a_member,
         examples: || {
             texts(&[
-                "HTTP/1.0 200 OK\r\n\r\netcd_server_has_leader 1\netcd_server_version{server_version=\"3.5.1\"} 1\n\
+                "today\netcd_server_has_leader 1\netcd_server_version{server_version=\"3.5.1\"} 1\n\
                  etcd_server_go_version{server_go_version=\"go\"} 1\netcd_server_quota_backend_bytes 2e+09\n",
-                "HTTP/1.0 200 OK\r\nDate: Sat, 26 Dec 2026 07:47:03 GMT\r\n\r\n{\"cmdline\":[\"--unsafe-no-fsync\"]}",
-                "HTTP/1.0 200 OK\r\n\r\n[{\"id\":1,\"name\":\"m\\u001b\",\"peerURLs\":[\"u\"]}]",
+                "Sat, 26 Dec 2026 07:47:03 GMT\n{\"cmdline\":[\"--unsafe-no-fsync\"]}",
+                "today\n[{\"id\":1,\"name\":\"m\\u001b\",\"peerURLs\":[\"u\"]}]",
             ])
         },
         allowance: Allowance::TREE,

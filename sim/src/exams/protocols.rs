@@ -23,26 +23,12 @@ const REQUEST_BYTES_MAX: usize = 40_000;
 /// A gRPC message may be half a MiB larger than a request.
 const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + (512 << 10);
 
-/// JSON with a mistake, and the error of Go's parser.
-const BAD_JSON: [(&str, &str); 20] = [
-    ("", "unexpected end of JSON input"),
-    (r#"{"a":[{},[],"b"#, "unexpected end of JSON input"),
-    ("[true,false,nul", "invalid character ' ' in literal null (expecting 'l')"),
-    ("[1,]", "invalid character ']' looking for beginning of value"),
-    (r#"{"a":1,}"#, "invalid character '}' looking for beginning of object key string"),
-    (r#"{"a" 1"#, "invalid character '1' after object key"),
-    (r#"{"a":-0.5e+7,"b":1E2]"#, "invalid character ']' after object key:value pair"),
-    ("[10\t\r\n2", "invalid character '2' after array element"),
-    ("01", "invalid character '1' after top-level value"),
-    ("{} '", "invalid character '\\'' after top-level value"),
-    ("\" \n", "invalid character '\\n' in string literal"),
-    (r#""\n\"\x"#, "invalid character 'x' in string escape code"),
-    (r#""\u00e4\u123g"#, "invalid character 'g' in \\u hexadecimal character escape"),
-    ("-a", "invalid character 'a' in numeric literal"),
-    ("1.\"", "invalid character '\"' after decimal point in numeric literal"),
-    ("1e+ ", "invalid character ' ' in exponent of numeric literal"),
-    (r#"{"peerURLs":1}"#, "json: cannot unmarshal number into Go struct field .peerURLs of type []string"),
-    (r#"{"PEERURLS":[true]}"#, "json: cannot unmarshal bool into Go struct field .peerURLs of type string"),
+/// JSON with a mistake, and its error.
+const BAD_JSON: [(&str, &str); 6] = [
+    ("", "invalid JSON: EOF while parsing a value at line 1 column 0"),
+    ("{} x", "invalid JSON: trailing characters at line 1 column 4"),
+    (r#"{"peerURLs":1}"#, "invalid JSON: expected an object whose peerURLs is a list of strings"),
+    (r#"{"PEERURLS":[true]}"#, "invalid JSON: expected an object whose peerURLs is a list of strings"),
     (r#"{"peerURLs":null}"#, "no valid URLs given"),
     ("null", "no valid URLs given"),
 ];

@@ -1,4 +1,6 @@
 //! The keys with which requests to S3 are signed, from variables or from a file.
+//!
+//! The file is read by hand, because it may be INI or a shell's assignments, and no library takes both.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,16 +26,12 @@ impl Keys {
         Some(Self { id: value("AWS_ACCESS_KEY_ID")?, secret: value("AWS_SECRET_ACCESS_KEY")?, token })
     }
 
-    /// Reads AWS's file of credentials, or a shell's assignments. Of several profiles it takes `default`.
-    pub fn of_file(text: &str) -> Option<Self> {
-        Self::of_profile(text, "").ok()
-    }
-
-    /// Reads the keys of one profile. If `wanted` is empty, that is `default` or the only one. A file without profiles has
-    /// the keys of any.
-    pub(crate) fn of_profile(text: &str, wanted: &str) -> Result<Self, String> {
+    /// Reads the keys of one profile from AWS's file of credentials, or from a shell's assignments. If `wanted` is empty,
+    /// the profile is `default` or the only one. A file without profiles has the keys of any.
+    pub fn of_file(file: &[u8], wanted: &str) -> Result<Self, String> {
+        let (text, ..) = encoding_rs::UTF_8.decode(file);
         let (mut profiles, mut profile) = (BTreeMap::<&str, BTreeMap<String, &str>>::new(), "");
-        for line in text.trim_start_matches('\u{feff}').lines().map(str::trim) {
+        for line in text.lines().map(str::trim) {
             if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
                 profile = name.trim().trim_start_matches("profile ").trim();
             } else if !line.starts_with(['#', ';']) {
@@ -89,7 +87,9 @@ mod tests {
 
     #[test]
     fn a_file_gives_the_keys_of_one_profile_in_any_usual_spelling() {
-        let keys = |text: &str, profile| Keys::of_profile(text, profile).map(|keys| (keys.id, keys.secret, keys.token));
+        let keys = |text: &str, profile| {
+            Keys::of_file(text.as_bytes(), profile).map(|keys| (keys.id, keys.secret, keys.token))
+        };
         let expected = Ok(("a".to_owned(), "b#=".to_owned(), None));
         let (own, other) = (
             "aws_access_key_id = a\naws_secret_access_key = b#=\n",

@@ -35,9 +35,12 @@ pub fn terminal_keys(bytes: &[u8]) {
     assert!(top::terminal::decoded(bytes).len() <= bytes.len());
 }
 
-/// Reads a member's answer over HTTP as each page that `doctor` knows, and judges it. No control character may come out.
+/// Reads a member's answer as each page that `doctor` knows, and judges it. Its first line is the header `Date`. No
+/// control character may come out.
 pub fn page_of_a_member(answer: &[u8]) {
-    let Some(page) = Page::parse(answer) else { return };
+    let (date, body) = answer.split_at(answer.iter().position(|byte| *byte == b'\n').unwrap_or(0));
+    let Ok(answer) = http::Response::builder().header("date", date).body(Bytes::copy_from_slice(body)) else { return };
+    let page = Page::of(answer);
     let variables = serde_json::from_str(&page.body).unwrap_or_default();
     let clock = doctor::ask::clock_offset(&page, &variables, (0.0, 0.0));
     let look = Look { metrics: Metrics::parse(&page.body), variables, clock, ..Look::default() };
@@ -45,7 +48,7 @@ pub fn page_of_a_member(answer: &[u8]) {
     let facts = Facts {
         now: quorate_runtime::clock::WallTime::from_unix_nanos(1 << 60),
         members: vec![MemberFacts::new(listed, String::new(), Ok(look))],
-        is_listed: page.status() == 200,
+        is_listed: !date.is_empty(),
         strays: Vec::new(),
         lacks_login: false,
         own_certificates: Vec::new(),

@@ -3,7 +3,8 @@
 //! [`AuthorityFilter`] lies between a connection's stream and the HTTP parser, which would refuse such a client. The
 //! filter follows the incoming frames ([`FrameWalker`](crate::frames::FrameWalker)) and replaces invalid authorities in
 //! their header blocks ([`BlockWalker`](crate::header_block::BlockWalker), whose module says which ones and why).
-//! Written data passes unchanged.
+//! Written data passes unchanged. It is written by hand because the parser (h2) has no option to accept such a field, and
+//! keeps its decoder of headers private.
 //!
 //! A read may end in the middle of an `:authority`. Then the filter keeps the first part back until the rest has come.
 //! This delays nothing: the part belongs to an incomplete frame, which the parser could not use yet. If the stream ends

@@ -12,7 +12,7 @@
 //!
 //! [`GatheredWrites`] sends many frames of HTTP/2 with one system call.
 //! [`UpgradedStream`] is a connection that has switched from HTTP to another protocol. [`ConnectionLimit`] limits the
-//! connections of listeners, and [`WriteLimit`] the time of a write. [`http1`] opens a client's connection.
+//! connections of listeners, and [`WriteLimit`] the time of a write. [`http1`] is the client for HTTP/1.1.
 //! [`web_pages`] keeps the pages in a visitor's browser away from every listener.
 
 mod authority;

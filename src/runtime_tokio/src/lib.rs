@@ -15,8 +15,7 @@
 
 mod clock;
 mod disk;
-#[doc(hidden)]
-pub mod dns;
+mod dns;
 mod joined_writes;
 mod net;
 mod pins;

@@ -37,9 +37,10 @@ impl PemFile {
         let mut found = PemFile::default();
         // The block that has begun, and its base64 so far.
         let mut open: Option<(Block, String)> = None;
-        for line in String::from_utf8_lossy(file).split(['\n', '\r']).map(str::trim_end) {
+        for line in file.split(|byte| matches!(byte, b'\n' | b'\r')) {
             // Editors of Windows begin a file with a byte order mark, and files may have been joined.
-            let line = line.trim_start_matches('\u{feff}');
+            let (line, _) = encoding_rs::UTF_8.decode_with_bom_removal(line);
+            let line = line.trim_end();
             if let Some(label) = line.strip_prefix("-----BEGIN ") {
                 let label = label.trim_end_matches('-').to_owned();
                 let block = Block { is_encrypted: label.starts_with("ENCRYPTED "), label, der: Vec::new() };

@@ -32,8 +32,7 @@ pub fn load(rt: &Rt, path: &str) -> Result<FileCache<RevocationList>, String> {
 
 /// Parses a list in DER or PEM.
 pub fn parse(list: &[u8]) -> Result<RevocationList, String> {
-    let from_pem =
-        CertificateRevocationListDer::from_pem_slice(list.strip_prefix("\u{feff}".as_bytes()).unwrap_or(list)).ok();
+    let from_pem = CertificateRevocationListDer::from_pem_slice(encoding_rs::UTF_8.decode(list).0.as_bytes()).ok();
     let der = from_pem.as_ref().map_or(list, AsRef::as_ref);
     match CertificateRevocationList::from_der(der) {
         Ok((_, list)) => {

@@ -1,6 +1,7 @@
 package v2
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 )
@@ -14,6 +15,9 @@ type difference struct {
 	// is recognizes the difference by the request, and by the answers of etcd and of quorate.
 	is func(r request, etcd, quorate string) bool
 }
+
+// goJSONError matches the errors of Go's parser of JSON.
+var goJSONError = regexp.MustCompile(`end of JSON input|invalid character '|json: cannot unmarshal`)
 
 var differences = []difference{
 	{
@@ -41,9 +45,13 @@ var differences = []difference{
 		func(r request, etcd, _ string) bool { return strings.HasSuffix(etcd, `"400 Bad Request"`) },
 	},
 	{
-		"an invalid peer URL without a scheme is refused because of that, and not because of an invalid escape in it",
+		"the body for a member is refused in other words, if it is malformed JSON, or its URL has no scheme and an invalid escape",
 		func(r request, etcd, quorate string) bool {
-			return strings.Contains(etcd, "invalid URL escape") && strings.Contains(quorate, "URL scheme must be")
+			etcdHead, etcdText, _ := strings.Cut(etcd, "message")
+			head, text, _ := strings.Cut(quorate, "message")
+			isJSON := strings.Contains(text, "invalid JSON: ") && goJSONError.MatchString(etcdText)
+			isURL := strings.Contains(etcdText, "invalid URL escape") && strings.Contains(text, "URL scheme must be")
+			return head == etcdHead && (isJSON || isURL)
 		},
 	},
 	{

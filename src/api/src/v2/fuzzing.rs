@@ -2,14 +2,13 @@
 
 use http::request::Parts;
 use quorate_runtime::clock::WallTime;
-use serde::de::IgnoredAny;
 
 use super::auth::role::Role;
 use super::auth::user::User;
 use super::form::{RequestParameters, has_form};
 use super::json::Json;
 use super::path::{self, KEYS, V2Path};
-use super::{json_syntax, key_request, members};
+use super::{key_request, members};
 
 /// Reads a request for keys: its path, its query and its form. It must not reach beyond the keys of clients.
 pub fn v2_keys(parts: &Parts, body: &[u8]) {
@@ -26,11 +25,9 @@ pub fn v2_keys(parts: &Parts, body: &[u8]) {
     }
 }
 
-/// Reads a member's URLs. The check of the syntax must agree with `serde_json`.
+/// Reads a member's URLs.
 pub fn v2_member(text: &[u8]) {
     let _ = members::peer_urls(text);
-    let (ours, theirs) = (json_syntax::check(text), serde_json::from_slice::<IgnoredAny>(text));
-    assert_eq!(ours.is_ok(), theirs.is_ok(), "{ours:?}, {theirs:?}");
 }
 
 /// Reads `text` as a user and as a role. Each must be the same once it is stored and read again.

@@ -15,30 +15,18 @@ const DEPTH_MAX: usize = 3;
 pub enum Loose {
     Null,
     Text(String),
-    /// A list of strings, in which `null` is an empty string. The error is Go's name for the first other element.
-    List(Result<Vec<String>, &'static str>),
+    /// A list of strings, in which `null` is an empty string.
+    List(Vec<String>),
     /// The known fields of an object.
     Object(BTreeMap<&'static str, Loose>),
-    Bool,
-    Number,
+    /// A value that no field may have.
+    Other,
 }
 
 impl Loose {
     /// Reads the first value of `text`. `names` are the known fields of all objects in it.
     pub fn read(text: &[u8], names: &'static [&'static str]) -> serde_json::Result<Self> {
         Reader { names, depth_left: DEPTH_MAX }.deserialize(&mut serde_json::Deserializer::from_slice(text))
-    }
-
-    /// Go's name for the type of this value.
-    pub fn kind(&self) -> &'static str {
-        match self {
-            Self::Null => "null",
-            Self::Text(_) => "string",
-            Self::List(_) => "array",
-            Self::Object(_) => "object",
-            Self::Bool => "bool",
-            Self::Number => "number",
-        }
     }
 }
 
@@ -69,19 +57,19 @@ impl<'de> Visitor<'de> for Reader {
     }
 
     fn visit_bool<E>(self, _: bool) -> Result<Loose, E> {
-        Ok(Loose::Bool)
+        Ok(Loose::Other)
     }
 
     fn visit_i64<E>(self, _: i64) -> Result<Loose, E> {
-        Ok(Loose::Number)
+        Ok(Loose::Other)
     }
 
     fn visit_u64<E>(self, _: u64) -> Result<Loose, E> {
-        Ok(Loose::Number)
+        Ok(Loose::Other)
     }
 
     fn visit_f64<E>(self, _: f64) -> Result<Loose, E> {
-        Ok(Loose::Number)
+        Ok(Loose::Other)
     }
 
     fn visit_str<E>(self, text: &str) -> Result<Loose, E> {
@@ -94,10 +82,10 @@ impl<'de> Visitor<'de> for Reader {
             match element {
                 Loose::Text(text) => texts.push(text),
                 Loose::Null => texts.push(String::new()),
-                other => return IgnoredAny.visit_seq(elements).map(|_| Loose::List(Err(other.kind()))),
+                _ => return IgnoredAny.visit_seq(elements).map(|_| Loose::Other),
             }
         }
-        Ok(Loose::List(Ok(texts)))
+        Ok(Loose::List(texts))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<Loose, A::Error> {

@@ -8,11 +8,11 @@ use http::{HeaderMap, Method, Response, StatusCode};
 use quorate_serve::pages::response::{self, JSON, respond};
 use quorate_store::Member;
 use quorate_types::{Error, MemberId, Url};
+use serde::de::IgnoredAny;
 
 use super::auth::access;
 use super::error::ApiError;
 use super::json::Json;
-use super::json_syntax;
 use super::loose_json::Loose;
 use super::request_head::{RequestHead, refuse_method, with_cluster_id};
 use crate::body::ApiBody;
@@ -126,22 +126,20 @@ async fn read_urls(api: &Api, headers: &HeaderMap, body: RequestBody) -> Result<
     Ok(urls.iter().map(Url::to_string).collect())
 }
 
-/// The field `peerURLs` of a JSON object. Errors have Go's texts.
+/// The field `peerURLs` of a JSON object.
 pub fn peer_urls(text: &[u8]) -> Result<Vec<String>, String> {
     const FIELD: &str = "peerURLs";
-    json_syntax::check(text)?;
-    let wrong = |kind: &str, place: &str| format!("json: cannot unmarshal {kind} into Go {place}");
-    let mut fields = match Loose::read(text, &[FIELD]).map_err(|error| error.to_string())? {
-        Loose::Object(fields) => fields,
-        Loose::Null => return Ok(Vec::new()),
-        other => {
-            return Err(wrong(other.kind(), "value of type struct { PeerURLs []string \"json:\\\"peerURLs\\\"\" }"));
-        }
+    // `Loose` ignores what follows the first value.
+    let read = serde_json::from_slice::<IgnoredAny>(text).and_then(|_| Loose::read(text, &[FIELD]));
+    let urls = match read.map_err(|error| format!("invalid JSON: {error}"))? {
+        Loose::Object(mut fields) => fields.remove(FIELD).unwrap_or(Loose::Null),
+        Loose::Null => Loose::Null,
+        _ => Loose::Other,
     };
-    match fields.remove(FIELD) {
-        None | Some(Loose::Null) => Ok(Vec::new()),
-        Some(Loose::List(urls)) => urls.map_err(|kind| wrong(kind, "struct field .peerURLs of type string")),
-        Some(other) => Err(wrong(other.kind(), "struct field .peerURLs of type []string")),
+    match urls {
+        Loose::Null => Ok(Vec::new()),
+        Loose::List(urls) => Ok(urls),
+        _ => Err(format!("invalid JSON: expected an object whose {FIELD} is a list of strings")),
     }
 }
 
@@ -158,14 +156,8 @@ mod tests {
         let read = |text: &str| peer_urls(text.as_bytes());
         assert_eq!(read(r#"{"PEERurls":["a","b"],"name":7}"#), Ok(vec!["a".to_owned(), "b".to_owned()]));
         assert_eq!(read(r#"{"peerURLs":null}"#), Ok(Vec::new()));
-        assert_eq!(read("{").unwrap_err(), "unexpected end of JSON input");
-        assert_eq!(
-            read(r#"{"peerURLs":"a"}"#).unwrap_err(),
-            "json: cannot unmarshal string into Go struct field .peerURLs of type []string"
-        );
-        assert_eq!(
-            read(r#"{"peerURLs":[1]}"#).unwrap_err(),
-            "json: cannot unmarshal number into Go struct field .peerURLs of type string"
-        );
+        for text in ["{", "{} x", "[]", r#"{"peerURLs":"a"}"#, r#"{"peerURLs":[1]}"#] {
+            assert!(read(text).unwrap_err().starts_with("invalid JSON: "), "{text}");
+        }
     }
 }

@@ -6,7 +6,7 @@
 //!    rights, and the member executes the request. `watch` sends changes to clients that wait for them.
 //! 3. `members`, `machines`, `stats` and `auth` answer the other pages.
 //!
-//! `request_head`, `json` and `error` write responses, `json_syntax` finds mistakes in JSON. Texts, headers and the
+//! `request_head`, `json` and `error` write responses. Texts, headers and the
 //! order of checks are etcd's (`etcdserver/api/v2http`). docs/v2.md has the differences.
 
 mod auth;
@@ -15,7 +15,6 @@ mod form;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
 mod json;
-mod json_syntax;
 mod key_request;
 mod keys;
 mod loose_json;

@@ -136,7 +136,7 @@ fn read_token(rt: &Rt, file: &str) -> Result<String, String> {
 fn read_keys(rt: &Rt, S3Location { keys_file, profile, .. }: &S3Location) -> Result<Keys, String> {
     let failed = |why: String| format!("cannot read the keys for S3 from {}: {why}", Quoted(keys_file));
     let content = disk::read_file(&**rt, keys_file.as_ref()).map_err(|error| failed(io_error_text(&error)))?;
-    Keys::of_profile(&String::from_utf8_lossy(&content), profile).map_err(failed)
+    Keys::of_file(&content, profile).map_err(failed)
 }
 
 #[cfg(test)]

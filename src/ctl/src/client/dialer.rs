@@ -208,7 +208,7 @@ impl Dialer {
                 certificate = shown;
                 stream = secured?;
             }
-            page::read(&mut stream, &endpoint.host(), request).await.map_err(|error| io_error_text(&error))
+            page::read(stream, &endpoint.host(), request).await.map_err(|error| io_error_text(&error))
         });
         let read = match limit {
             Some(limit) => timeout(&*self.rt, limit, reading).await,

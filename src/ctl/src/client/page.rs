@@ -2,7 +2,11 @@
 
 use std::io;
 
-use quorate_runtime::io::{AsyncReadExt, AsyncWriteExt};
+use bytes::Bytes;
+use http::header::HOST;
+use http::{HeaderMap, Request, Response, StatusCode};
+use http_body_util::Full;
+use quorate_http::http1::Connection;
 use quorate_runtime::net::BoxStream;
 
 /// The largest page that is read.
@@ -29,58 +33,45 @@ impl<'a> PageRequest<'a> {
 /// A server's answer.
 #[derive(Clone, Debug)]
 pub struct Page {
-    head: String,
+    status: StatusCode,
+    headers: HeaderMap,
     /// The content.
     pub body: String,
 }
 
 impl Page {
-    /// Splits an answer. `None` if its head is not complete.
-    pub fn parse(answer: &[u8]) -> Option<Self> {
-        let end = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n")?;
-        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        Some(Self { head: text(&answer[..end]), body: text(&answer[end + 4..]) })
+    /// The page in an answer.
+    pub fn of(answer: Response<Bytes>) -> Self {
+        let (head, body) = answer.into_parts();
+        Self { status: head.status, headers: head.headers, body: String::from_utf8_lossy(&body).into_owned() }
     }
 
-    /// The status code; 0 if there is none.
+    /// The status code.
     pub fn status(&self) -> u16 {
-        self.head.split([' ', '\r']).nth(1).and_then(|code| code.parse().ok()).unwrap_or(0)
+        self.status.as_u16()
     }
 
     /// The value of a header.
     pub fn header(&self, name: &str) -> Option<&str> {
-        let mut headers = self.head.lines().filter_map(|line| line.split_once(':'));
-        headers.find(|(found, _)| found.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
+        self.headers.get(name)?.to_str().ok()
     }
 
     /// The content, if the status is 200.
     pub fn into_content(self) -> Result<String, String> {
         match self.status() {
             200 => Ok(self.body),
-            _ => Err(format!("the server answered {:?}", self.head.lines().next().unwrap_or_default())),
+            _ => Err(format!("the server answered {}", self.status)),
         }
     }
 }
 
-/// Makes the request. HTTP 1.0 does not divide the page into chunks.
-pub async fn read(stream: &mut BoxStream, host: &str, request: PageRequest<'_>) -> io::Result<Page> {
+/// Makes the request.
+pub async fn read(stream: BoxStream, host: &str, request: PageRequest<'_>) -> io::Result<Page> {
     let PageRequest { path, token, body } = request;
-    let token = token.map(|token| format!("Token: {token}\r\n")).unwrap_or_default();
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\n{token}Content-Length: {}\r\n\r\n{body}", body.len());
-    stream.write_all(request.as_bytes()).await?;
-    stream.flush().await?;
-    let (mut answer, mut end) = (Vec::new(), None);
-    // etcd may keep the connection open for seconds after the page, so a page ends with its length if it has one.
-    while end.is_none_or(|end| answer.len() < end) && stream.read_buf(&mut answer).await? > 0 {
-        if answer.len() > PAGE_BYTES_MAX {
-            return Err(io::Error::other("the page is larger than 256 MiB"));
-        }
-        end = end.or_else(|| Page::parse(&answer).map(|page| length_with_head(&page)));
+    let mut request = Request::get(path).header(HOST, host);
+    if let Some(token) = token {
+        request = request.header("token", token);
     }
-    Page::parse(&answer).ok_or_else(|| io::Error::other("the server closed the connection without an answer"))
-}
-
-fn length_with_head(page: &Page) -> usize {
-    let length = page.header("content-length").and_then(|length| length.parse().ok()).unwrap_or(usize::MAX);
-    length.saturating_add(page.head.len() + 4)
+    let request = request.body(Full::new(Bytes::from(body.to_owned()))).map_err(io::Error::other)?;
+    Connection::fetch(stream, request, PAGE_BYTES_MAX).await.map(Page::of)
 }

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http_body_util::Full;
 use quorate_client::WatchStream;
-use quorate_http::http1;
+use quorate_http::http1::Connection;
 use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use quorate_runtime::clock::timeout;
 use quorate_serve::pages::metrics::metrics_response;
@@ -103,10 +103,8 @@ async fn members_metrics(proxy: &Proxy) -> Result<Bytes, String> {
         let (stream, host) = proxy.upstream.members.page_stream().await.map_err(|error| error.to_string())?;
         let request = Request::get("/metrics").header(http::header::HOST, host).body(Full::<Bytes>::default());
         let request = request.map_err(|error| error.to_string())?;
-        let mut sender = http1::connect(rt, stream).await.map_err(|error| error.to_string())?;
-        let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
-        let body = Limited::new(response.into_body(), METRICS_BYTES_MAX);
-        Ok(body.collect().await.map_err(|error| error.to_string())?.to_bytes())
+        let response = Connection::fetch(stream, request, METRICS_BYTES_MAX).await;
+        Ok(response.map_err(|error| error.to_string())?.into_body())
     };
     timeout(&**rt, METRICS_LIMIT, reading).await.unwrap_or_else(|_| Err("no answer in time".into()))
 }

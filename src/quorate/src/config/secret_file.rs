@@ -12,13 +12,14 @@ const PEER_SECRET_BYTES: RangeInclusive<usize> = 16..=1024;
 /// The only line of `file`. `None` if there is no such file. The error names the file, and never shows its content.
 pub fn read(file: &Path, bytes: RangeInclusive<usize>) -> Result<Option<String>, String> {
     let wrong = |why: &str| Err(format!("{}: {why}", file.display()));
-    let text = match fs::read_to_string(file) {
-        Ok(text) => text,
+    let content = match fs::read(file) {
+        Ok(content) => content,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return wrong(&error.to_string()),
     };
-    let secret = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-    if secret.contains(['\r', '\n', '\0']) {
+    let (text, _, is_damaged) = encoding_rs::UTF_8.decode(&content);
+    let secret = text.trim_end_matches(['\r', '\n']);
+    if is_damaged || secret.contains(['\r', '\n', '\0']) {
         return wrong("expected a single line of UTF-8");
     }
     if secret.trim() != secret {

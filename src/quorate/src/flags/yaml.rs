@@ -115,26 +115,13 @@ pub fn read(file: &[u8]) -> Result<(YamlNode, Vec<YamlWarning>), String> {
 
 /// Decodes the text of a file, without its byte-order mark.
 fn decode(file: &[u8]) -> Result<String, String> {
-    let wide = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let text = String::from_utf16(&pairs.iter().map(|pair| unit(*pair)).collect::<Vec<_>>());
-        text.ok()
-            .filter(|_| rest.is_empty())
-            .ok_or("the file begins like UTF-16, but is not valid UTF-16: save it as UTF-8".to_owned())
-    };
-    let text = match file {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes)?,
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => match std::str::from_utf8(rest) {
-            Ok(text) => text.to_owned(),
-            Err(error) => {
-                let line = 1 + rest[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count();
-                return Err(format!("line {line}: invalid UTF-8: save the file as UTF-8"));
-            }
-        },
-    };
+    let (text, encoding, is_damaged) = encoding_rs::UTF_8.decode(file);
+    if is_damaged {
+        let line = text.split(char::REPLACEMENT_CHARACTER).next().map_or(0, |before| before.matches('\n').count()) + 1;
+        return Err(format!("line {line}: invalid {}: save the file as UTF-8", encoding.name()));
+    }
     match text.char_indices().find(|(_, character)| !is_allowed(*character)) {
-        None => Ok(text),
+        None => Ok(text.into_owned()),
         Some((at, character)) => {
             let line = 1 + text[..at].matches('\n').count();
             let hint = if character == '\0' { "; if the file is UTF-16, save it as UTF-8" } else { "" };
@@ -443,10 +430,7 @@ mod tests {
                 &wide(0xfeff, u16::to_le_bytes)[2..],
                 "line 1: the control character '\\0' is not allowed; if the file is UTF-16, save it as UTF-8",
             ),
-            (
-                &wide(0xfeff, u16::to_le_bytes)[..5],
-                "the file begins like UTF-16, but is not valid UTF-16: save it as UTF-8",
-            ),
+            (&wide(0xfeff, u16::to_le_bytes)[..5], "line 1: invalid UTF-16LE: save the file as UTF-8"),
         ] {
             // The text is cut before its é, whose bytes in UTF-16 are not valid UTF-8.
             let file = if file[1] == 0 { &file[..12] } else { file };

@@ -7,17 +7,15 @@
 //! for its other requests to peers (`peer_http`).
 
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::{Request, Response};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::SendRequest;
 use quorate_http::http1;
 use quorate_runtime::dial::dial_with;
 use quorate_runtime::net::{Address, BoxStream};
-use quorate_runtime::{Rt, clock, pin, select};
+use quorate_runtime::{Rt, clock};
 use quorate_types::GoDuration;
 
 use super::request_body::RequestBody;
@@ -38,7 +36,7 @@ pub enum CallError {
         source: io::Error,
     },
     /// The HTTP connection failed.
-    #[error("{}", describe(.0))]
+    #[error("{}", http1::error_text(.0))]
     Http(#[from] hyper::Error),
     /// The answer did not come in time.
     #[error("no answer within {}", GoDuration::from(*.0))]
@@ -48,23 +46,10 @@ pub enum CallError {
     Refused(String),
 }
 
-/// Formats an error with its causes, which hyper's own text leaves out.
-fn describe(error: &hyper::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = std::error::Error::source(error);
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
-}
-
 /// An open connection to a peer.
 pub struct Connection {
     url: Arc<PeerUrl>,
-    sender: SendRequest<RequestBody>,
-    driver: Pin<Box<http1::Driver<RequestBody>>>,
-    ended: bool,
+    http: http1::Connection<RequestBody>,
 }
 
 impl Connection {
@@ -77,8 +62,7 @@ impl Connection {
                 return Err(CallError::Connect { url: url.as_str().to_owned(), source });
             }
         };
-        let (sender, driver) = http1::handshake(stream).await?;
-        Ok(Self { url, sender, driver: Box::pin(driver), ended: false })
+        Ok(Self { url, http: http1::Connection::open(stream).await? })
     }
 
     /// The URL that was dialed.
@@ -88,21 +72,12 @@ impl Connection {
 
     /// Runs the connection until `work` is done, and returns the result of `work`.
     pub async fn drive<T>(&mut self, work: impl Future<Output = T>) -> T {
-        pin!(work);
-        loop {
-            select! {
-                biased;
-                done = &mut work => return done,
-                // If the connection ends, `work` gets an error from the request or the body that it waits for.
-                _ = self.driver.as_mut(), if !self.ended => self.ended = true,
-            }
-        }
+        self.http.drive(work).await
     }
 
     /// Sends `request`, and waits for the head of the answer without a limit.
     pub async fn call_patiently(&mut self, request: Request<RequestBody>) -> Result<Response<Incoming>, CallError> {
-        let answer = self.sender.send_request(request);
-        Ok(self.drive(answer).await?)
+        Ok(self.http.send(request).await?)
     }
 
     /// Sends `request`, and waits at most `limit` for the head of the answer.
@@ -120,27 +95,12 @@ impl Connection {
 
     /// Waits until the connection can take another request. False if it never will.
     pub async fn ready(&mut self) -> bool {
-        if self.ended {
-            return false;
-        }
-        let Self { sender, driver, ended, .. } = self;
-        select! {
-            biased;
-            // The driver runs first, because it may have seen that the peer has closed the connection.
-            _ = driver.as_mut() => {
-                *ended = true;
-                false
-            }
-            ready = sender.ready() => ready.is_ok(),
-        }
+        self.http.ready().await
     }
 
     /// Completes when the peer has closed the connection.
     pub async fn closed(&mut self) {
-        if !self.ended {
-            let _ = self.driver.as_mut().await;
-            self.ended = true;
-        }
+        self.http.closed().await;
     }
 }
 

@@ -1,5 +1,6 @@
 //! Looks up DNS service records, and all names of an address. The system's own functions find no service records
-//! (`getaddrinfo`), and only the first name (`getnameinfo`). The workspace's manifest says why no library does this.
+//! (`getaddrinfo`), and only the first name (`getnameinfo`). The exchange with the servers is written by hand,
+//! because hickory-resolver would add 38 crates for these two rare kinds of queries.
 //!
 //! The rules are those of Go's resolver, which etcd uses. The servers of `/etc/resolv.conf` are asked in turn, over
 //! UDP, and over TCP or with EDNS if the answer is too long for a packet.
@@ -7,9 +8,8 @@
 //! The variable `QUORATE_RESOLV_CONF` can name another file
 //! in the same format; there a server may have a port, as in `nameserver [127.0.0.1]:5353`.
 
-#[doc(hidden)]
-pub mod message;
-pub mod settings;
+mod message;
+mod settings;
 
 use std::env;
 use std::fs;
@@ -22,7 +22,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use message::{DnsAnswer, read_answer, write_query, write_reverse_query};
+use message::{DnsAnswer, read_answer, read_packet, write_query, write_reverse_query};
 use settings::{DnsSettings, FILE_VARIABLE};
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -145,7 +145,7 @@ async fn ask_over_udp(server: SocketAddr, query: &[u8], sent: &[u8]) -> io::Resu
     let mut packet = [0; PACKET_BYTES_MAX];
     loop {
         let len_bytes = socket.recv(&mut packet).await?;
-        match read_answer(query, &packet[..len_bytes]) {
+        match read_packet(query, &packet[..len_bytes]) {
             // A stray packet, or an attempt to forge an answer.
             None => {}
             Some(answer) => return Ok(answer),
@@ -160,7 +160,7 @@ async fn ask_over_tcp(server: SocketAddr, query: &[u8]) -> io::Result<DnsAnswer>
     stream.write_all(&[&len_bytes.to_be_bytes(), query].concat()).await?;
     let mut message = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut message).await?;
-    message::take_as_whole(&mut message);
+    // Some servers say over TCP too that the answer is cut off. As in Go, that is ignored.
     read_answer(query, &message).ok_or_else(|| io::Error::other("cannot unmarshal DNS message"))
 }
 
@@ -203,7 +203,7 @@ mod tests {
             for _ in 0..N {
                 sockets.push(UdpSocket::bind("127.0.0.1:0").await.unwrap());
             }
-            let mut settings = DnsSettings::parse("options attempts:2\n");
+            let mut settings = DnsSettings::of_host(b"options attempts:2\n", "");
             settings.servers = sockets.iter().map(|socket| socket.local_addr().unwrap()).collect();
             settings.patience = Duration::from_secs(10);
             test(sockets.try_into().unwrap(), settings).await;

@@ -29,54 +29,30 @@ pub struct DnsSettings {
 }
 
 impl DnsSettings {
-    /// Parses the file, whose comments may have any encoding. Without search domains, that of the name `host` counts.
+    /// Parses the file. As in the C library, unknown and invalid lines are ignored. Without search domains, that of the
+    /// name `host` counts.
     pub fn of_host(file: &[u8], host: &str) -> Self {
-        let mut settings = Self::parse(&String::from_utf8_lossy(file));
-        if settings.search.is_empty() {
-            settings.search.extend(host.split_once('.').map(|(_, domain)| domain.to_owned()));
-        }
-        settings
-    }
-
-    /// Parses the text of the file. As in the C library, unknown and invalid lines are ignored.
-    pub fn parse(text: &str) -> Self {
-        let mut settings = Self {
-            servers: Vec::new(),
-            search: Vec::new(),
-            dots: 1,
-            patience: Duration::from_secs(5),
-            attempts: 2,
-            uses_tcp: false,
-        };
-        for line in text.lines().filter(|line| !line.starts_with(['#', ';'])) {
-            let mut words = line.split_whitespace();
-            match words.next() {
-                Some("nameserver") if settings.servers.len() < SERVERS_MAX => {
-                    settings.servers.extend(words.next().and_then(server));
-                }
-                // The last of these lines counts.
-                Some("search") => settings.search = words.filter(|domain| *domain != ".").map(str::to_owned).collect(),
-                Some("domain") => settings.search = words.take(1).map(str::to_owned).collect(),
-                Some("options") => words.for_each(|option| settings.set(option)),
-                _ => {}
-            }
-        }
-        if settings.servers.is_empty() {
+        let (text, ..) = encoding_rs::UTF_8.decode(file);
+        let (config, _invalid) = resolv_conf::Config::parse_with_errors(text.as_bytes());
+        // `resolv_conf` would drop a server with a port, or with a zone such as `eth0.7`.
+        let named = text.lines().filter_map(|line| line.trim_start().strip_prefix("nameserver"));
+        let mut servers: Vec<_> =
+            named.filter_map(|rest| server(rest.split_whitespace().next()?)).take(SERVERS_MAX).collect();
+        if servers.is_empty() {
             let here = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
-            settings.servers = here.map(|ip| SocketAddr::new(ip, DNS_PORT)).into();
+            servers = here.map(|ip| SocketAddr::new(ip, DNS_PORT)).into();
         }
-        settings
-    }
-
-    fn set(&mut self, option: &str) {
-        self.uses_tcp |= matches!(option, "use-vc" | "usevc" | "tcp");
-        let Some((name, value)) = option.split_once(':') else { return };
-        let Ok(value) = value.parse::<u16>() else { return };
-        match name {
-            "ndots" => self.dots = usize::from(value).min(15),
-            "timeout" => self.patience = Duration::from_secs(u64::from(value).clamp(1, 30)),
-            "attempts" => self.attempts = usize::from(value).clamp(1, 5),
-            _ => {}
+        let mut search: Vec<_> = config.get_last_search_or_domain().filter(|domain| *domain != ".").cloned().collect();
+        if search.is_empty() {
+            search.extend(host.split_once('.').map(|(_, domain)| domain.to_owned()));
+        }
+        Self {
+            servers,
+            search,
+            dots: config.ndots.min(15) as usize,
+            patience: Duration::from_secs(config.timeout.clamp(1, 30).into()),
+            attempts: config.attempts.clamp(1, 5) as usize,
+            uses_tcp: config.use_vc,
         }
     }
 
@@ -116,9 +92,9 @@ mod tests {
 
     #[test]
     fn the_file_names_servers_domains_and_options() {
-        let settings = DnsSettings::parse(
-            "# nameserver 9.9.9.9\nnameserver 10.0.0.1\nnameserver nonsense\n; x\nnameserver ::1\nnameserver [127.0.0.1]:5353\n\
-             nameserver 10.0.0.4\ndomain old\nsearch a.example b.example\noptions ndots:2 timeout:1 attempts:9 rotate\n",
+        let settings = DnsSettings::of_host(
+            b"# nameserver 9.9.9.9\nnameserver 10.0.0.1\nnameserver nonsense\n; x\nnameserver ::1\nnameserver [127.0.0.1]:5353\n\
+             nameserver 10.0.0.4\ndomain old\nsearch a.example b.example\noptions ndots:2 timeout:1 attempts:9 rotate\n", "",
         );
         let servers: Vec<SocketAddr> =
             ["10.0.0.1:53", "[::1]:53", "127.0.0.1:5353"].iter().map(|text| text.parse().unwrap()).collect();
@@ -132,7 +108,7 @@ mod tests {
     #[test]
     fn without_servers_this_machine_is_asked() {
         let servers: Vec<SocketAddr> = vec!["127.0.0.1:53".parse().unwrap(), "[::1]:53".parse().unwrap()];
-        assert_eq!(DnsSettings::parse("").servers, servers);
+        assert_eq!(DnsSettings::of_host(b"", "").servers, servers);
     }
 
     #[test]

@@ -48,7 +48,7 @@ impl Fields {
     pub fn texts(&mut self, name: &str) -> Result<Option<Vec<String>>, WrongForm> {
         match self.take(name) {
             None => Ok(None),
-            Some(Loose::List(Ok(texts))) => Ok(Some(texts)),
+            Some(Loose::List(texts)) => Ok(Some(texts)),
             Some(_) => Err(WrongForm),
         }
     }

@@ -7,7 +7,6 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
-use hyper::client::conn::http1::SendRequest;
 use quorate_http::http1;
 use quorate_runtime::Rt;
 use quorate_runtime::net::TlsClient;
@@ -27,7 +26,7 @@ pub struct BasicAuth {
 }
 
 /// A connection to a server. It takes one request after the other.
-pub type Connection = SendRequest<Full<Bytes>>;
+pub type Connection = http1::Connection;
 
 /// Connects to a server.
 pub async fn connect(
@@ -38,7 +37,7 @@ pub async fn connect(
     let place = endpoint.place().map_err(FailedAttempt::other)?;
     let tls = tls.map(|(tls, host)| (tls as &dyn TlsClient, host));
     let (stream, _) = place.open(rt, tls).await?;
-    Ok(http1::connect(rt, stream).await?)
+    Ok(Connection::open(stream).await?)
 }
 
 /// The head of an answer, and the connection on which its body comes.
@@ -80,15 +79,15 @@ impl PendingAnswer {
             message = message.header(AUTHORIZATION, format!("Basic {}", STANDARD.encode(format!("{name}:{password}"))));
         }
         let message = message.body(Full::new(content)).map_err(|error| FailedAttempt::other(error.to_string()))?;
-        let (head, body) = connection.send_request(message).await?.into_parts();
+        let (head, body) = connection.send(message).await?.into_parts();
         Ok(Self { head, body, connection })
     }
 
     /// Reads the body. Returns the connection too, for the next request.
-    pub async fn finish(self) -> Result<(V2HttpAnswer, Connection), FailedAttempt> {
+    pub async fn finish(mut self) -> Result<(V2HttpAnswer, Connection), FailedAttempt> {
         let text = |name: &str| self.head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (index, location) = (text("x-etcd-index").parse().unwrap_or_default(), text(LOCATION.as_str()).to_owned());
-        let body = self.body.collect().await?.to_bytes();
+        let body = self.connection.drive(self.body.collect()).await?.to_bytes();
         Ok((V2HttpAnswer { status: self.head.status.as_u16(), index, location, body }, self.connection))
     }
 }

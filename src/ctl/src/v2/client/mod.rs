@@ -224,7 +224,7 @@ impl V2HttpClient {
         let tls = self.tls.as_ref().or(loaded.as_ref()).filter(|_| server.is_secure());
         let tls = tls.map(|tls| (tls, host.to_owned()));
         if let Some(connection) = &mut idle
-            && connection.ready().await.is_err()
+            && !connection.ready().await
         {
             // The server has closed the idle connection.
             idle = None;
