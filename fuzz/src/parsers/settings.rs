@@ -5,7 +5,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_jwt::token_kind;
 use quorate_member::TokenKind;
-use quorate_settings::flags::{Settings, environment, file, go_rules, secrets, table};
+use quorate_settings::flags::{Settings, environment, file, go_rules, table};
+use quorate_types::secrets;
 
 use super::{Parser, texts};
 use crate::cost::Allowance;

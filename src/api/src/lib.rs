@@ -51,7 +51,6 @@ mod top;
 mod v2;
 
 pub use body::ApiBody;
-pub use calls::messages::Messages;
 pub use listener::serve_member;
 pub use peer::mending::LobbyPort;
 pub use peer::{PeerBody, PeerPort};

@@ -85,7 +85,7 @@ impl ApiService {
     }
 
     /// A service for the connection of the client at `remote`.
-    pub fn for_remote(&self, remote: &Address) -> Self {
+    pub(crate) fn for_remote(&self, remote: &Address) -> Self {
         Self { remote: Some(Arc::new(remote.clone())), ..self.clone() }
     }
 

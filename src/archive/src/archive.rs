@@ -160,7 +160,6 @@ impl Archive {
     }
 
     /// The newest history of a series. It is empty for a series of release 0.3.0 or older.
-    #[doc(hidden)]
     pub async fn history(&self, series: SeriesId) -> Result<History, ArchiveError> {
         let folder = series.histories();
         for name in self.names(&folder, String::new(), |_| false).await?.iter().rev() {
@@ -182,7 +181,6 @@ impl Archive {
     }
 
     /// True if a series of `cluster`, or any series, has a snapshot.
-    #[doc(hidden)]
     pub async fn has_data(mut self, cluster: Option<ClusterId>) -> Result<bool, ArchiveError> {
         self.insists = false;
         let mut all = if cluster.is_none() { self.folders().await? } else { BTreeSet::new() };

@@ -80,11 +80,6 @@ impl Catalog {
         series.sort_by_key(|series| series.id);
         Ok(Self { series })
     }
-
-    /// The highest revision in any series.
-    pub fn highest_revision(&self) -> i64 {
-        self.series.iter().filter_map(Series::reached).map(|end| end.revision).max().unwrap_or(0)
-    }
 }
 
 impl Series {
@@ -180,7 +175,6 @@ impl Series {
     }
 
     /// Says where the times of this series run back, if its names show that.
-    #[doc(hidden)]
     pub fn clock_fault(&self) -> Option<String> {
         let moments = self.moments();
         let [before, after] =
@@ -189,7 +183,6 @@ impl Series {
     }
 
     /// Fails if an entry after `reached`, which is the last one before a later time than `time_ms`, has an earlier time.
-    #[doc(hidden)]
     pub fn check_time(&self, time_ms: u64, reached: Moment) -> Result<(), ArchiveError> {
         let later = self
             .moments()

@@ -45,7 +45,7 @@ pub fn open(name: &str, object: Bytes) -> Result<Bytes, String> {
 ///
 /// # Errors
 /// As [`open`].
-pub fn open_versioned(name: &str, mut object: Bytes) -> Result<(Version, Bytes), String> {
+pub(crate) fn open_versioned(name: &str, mut object: Bytes) -> Result<(Version, Bytes), String> {
     let Some(end) = object.len().checked_sub(size_of::<u32>()).filter(|end| *end >= HEAD_BYTES) else {
         return Err(format!("is cut off after {} bytes", object.len()));
     };
@@ -189,7 +189,7 @@ pub struct Manifest {
 
 impl Manifest {
     /// The length of its encoding.
-    pub const BYTES: usize = 4 + 8 + 8;
+    pub(crate) const BYTES: usize = 4 + 8 + 8;
 
     /// The body of the object.
     pub fn encode(&self) -> Bytes {

@@ -45,7 +45,6 @@ pub use encryption::{Identities, Recipients, is_encrypted};
 pub use error::ArchiveError;
 pub use flaws::Flaw;
 pub use format::{Fingerprint, Record, RecordKind};
-#[doc(hidden)]
 pub use heirs::Heir;
 #[cfg(feature = "s3")]
 pub use keys::Keys;

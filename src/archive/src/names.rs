@@ -130,7 +130,7 @@ impl Stamp {
     }
 
     /// Reads the name of a part. `None` if it is not one of this kind.
-    pub fn parse_part(name: &str) -> Option<(Self, u32)> {
+    pub(crate) fn parse_part(name: &str) -> Option<(Self, u32)> {
         let (snapshot, number) = name.rsplit_once('-')?;
         let (snapshot, number) = (Self::parse(snapshot)?, u32::from_str_radix(number, 16).ok()?);
         (snapshot.part(number) == name).then_some((snapshot, number))
@@ -167,7 +167,7 @@ impl PieceName {
 }
 
 /// A text that sorts before all names with this index or a higher one, and after all others.
-pub fn from_index(index: u64) -> String {
+pub(crate) fn from_index(index: u64) -> String {
     format!("{index:016x}")
 }
 

@@ -148,8 +148,6 @@ fn measure(trial: &mut Trial<'_>, options: &CatchUpOptions, elsewhere: &ServerSe
         "caught_up_secs": took.as_secs_f64(),
         "missed_entries": options.behind,
         "goals": verdicts,
-        // A copy of `goals` for programs that read it by its old name.
-        "marks": verdicts,
     }));
     Ok(outcome)
 }

@@ -252,8 +252,6 @@ fn memory(trial: &mut Trial<'_>, options: &CompareOptions) -> anyhow::Result<Out
 struct Comparison<'a> {
     #[serde(flatten)]
     report: &'a Report,
-    /// A copy of `goals` for programs that read it by its old name.
-    marks: &'a [Verdict],
     medians: Value,
     memory_samples: &'a [Value],
 }
@@ -288,7 +286,7 @@ fn to_json(report: &mut Report, goals: &[(&str, &str, Goal)]) -> serde_json::Res
     });
     let (runs, memory) = (medians(&Vec::from_iter(runs), "workload"), medians(&report.records, "has_v2_keys"));
     let medians = json!({ "runs": runs, "memory": memory });
-    serde_json::to_string_pretty(&Comparison { report, marks: &report.goals, medians, memory_samples: &report.records })
+    serde_json::to_string_pretty(&Comparison { report, medians, memory_samples: &report.records })
 }
 
 /// Merges the samples that have the same server and the same value of `key`. Each number becomes the median of its rounds, but

@@ -23,7 +23,7 @@ pub struct Founder {
 
 impl Founder {
     /// The text that the member registers: `name=url,name=url`.
-    pub fn registration(&self) -> String {
+    pub(crate) fn registration(&self) -> String {
         let pairs: Vec<String> = self.peer_urls.iter().map(|url| format!("{}={url}", self.name)).collect();
         pairs.join(",")
     }

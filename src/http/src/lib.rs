@@ -42,13 +42,3 @@ pub use stream::{HyperStream, ReadTurn, TURN_BYTES};
 pub use timer::Timer;
 pub use upgraded::UpgradedStream;
 pub use write_limit::WriteLimit;
-
-/// The former name of [`ReadTurn`].
-#[deprecated(note = "it is called `ReadTurn` now")]
-pub type Turn = ReadTurn;
-
-/// Returns `authority`.
-#[deprecated(note = "ask the connection's `SentAuthorities`")]
-pub fn sent_authority(authority: &str) -> String {
-    authority.to_owned()
-}

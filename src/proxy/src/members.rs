@@ -153,7 +153,7 @@ impl Members {
     }
 
     /// The endpoints, as the operator or the cluster has written them.
-    pub fn endpoints(&self) -> Vec<String> {
+    pub(crate) fn endpoints(&self) -> Vec<String> {
         self.links().iter().map(|link| link.endpoint.text.clone()).collect()
     }
 
@@ -222,7 +222,7 @@ impl Members {
     }
 
     /// A new stream to a member, for HTTP/1, with the member's authority.
-    pub async fn page_stream(&self) -> io::Result<(BoxStream, String)> {
+    pub(crate) async fn page_stream(&self) -> io::Result<(BoxStream, String)> {
         let links = self.links().clone();
         let turn = self.turn.fetch_add(1, Ordering::Relaxed);
         let mut failed = io::Error::new(io::ErrorKind::NotFound, "there are no endpoints");

@@ -10,13 +10,14 @@ use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use quorate_proxy::v2::cluster::Cluster;
-use quorate_proxy::v2::transport::{TimeLimits, Transport};
+use quorate_proxy::v2::transport::Transport;
 use quorate_proxy::v2::{V2Options, V2Proxy, V2Service};
 use quorate_runtime::clock::timeout;
 use quorate_runtime::net::Address;
 use quorate_runtime::{BoxFuture, Rt};
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_serve::pages::access::Access;
+use quorate_types::TimeLimits;
 use quorate_types::Url;
 
 use super::served::{PATIENCE, open_port};

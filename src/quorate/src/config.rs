@@ -4,7 +4,6 @@
 //! First come etcd's checks, in etcd's order and with etcd's texts. Then each setting that has no effect here gets a
 //! warning.
 
-#[doc(hidden)]
 pub mod desired;
 mod discovery;
 mod features;
@@ -31,13 +30,14 @@ use quorate_serve::server::ServerOptions;
 use quorate_server::tls::TlsConfig;
 use quorate_server::{STOP_GRACE, ServerConfig};
 use quorate_traces::{RATE_MAX, TraceOptions};
+use quorate_types::Url;
 use quorate_types::{GoDuration, Quoted, io_error_text};
 
 use self::proxy::ProxyConfig;
 use crate::flags::table::{self, Support};
 use crate::flags::value::FeatureGate;
 use crate::flags::{Origin, Settings};
-use crate::urls::{self, Url};
+use crate::urls;
 
 const DEFAULT_NAME: &str = "default";
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";

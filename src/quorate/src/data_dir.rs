@@ -129,7 +129,7 @@ pub fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<DataDirContent
 
 /// True if a directory that [`inspect`] refuses is what a loss has left of a member that can mend itself: only the log
 /// on its own volume, or only the second name of the database.
-pub fn is_left_to_mending(member: &MemberConfig) -> bool {
+pub(crate) fn is_left_to_mending(member: &MemberConfig) -> bool {
     let has_peers = member.auto_join || member.initial_cluster.len() > 2;
     let is_log_alone = member.wal_dir.is_some() && member.member_dir().try_exists().is_ok_and(|exists| !exists);
     has_peers && member.auto_repair != AutoRepair::Off && is_log_alone
@@ -143,7 +143,7 @@ fn is_quorates(database: &Path) -> bool {
 
 /// Refuses to found an empty cluster where a restore has probably failed: `member` was moved away, and etcd's tools have
 /// refused the directory, because the originals of a conversion are still in it.
-pub fn check_no_failed_restore(data_dir: &Path) -> Result<(), UnusableDataDir> {
+pub(crate) fn check_no_failed_restore(data_dir: &Path) -> Result<(), UnusableDataDir> {
     let original = ["member.etcd", "member.quorate"]
         .map(|name| data_dir.join(name))
         .into_iter()

@@ -98,7 +98,7 @@ fn daemon() -> ExitReason {
         words.extend(config::desired::flags(settings));
         action = flags::read(&words[1..]);
     }
-    let shown_words = flags::secrets::shown_words(&words);
+    let shown_words = quorate_types::secrets::shown_words(&words);
     match action {
         Ok(ServerAction::Help) => {
             eprintln!("{}", flags::USAGE);
@@ -131,7 +131,7 @@ fn words() -> Result<Vec<String>, String> {
 }
 
 fn wrong_usage(sentence: &str) -> ExitReason {
-    eprintln!("{}\n{}", flags::secrets::without_url_passwords(sentence), flags::USAGE);
+    eprintln!("{}\n{}", quorate_types::secrets::without_url_passwords(sentence), flags::USAGE);
     ExitReason::Status(2)
 }
 

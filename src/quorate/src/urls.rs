@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
-pub use quorate_types::Url;
+use quorate_types::Url;
 
 /// Checks that each URL to listen on has an IP address or `localhost`. Errors have etcd's texts.
-pub fn check_bind(urls: &[Url]) -> Result<(), String> {
+pub(crate) fn check_bind(urls: &[Url]) -> Result<(), String> {
     for url in urls.iter().filter(|url| !url.scheme().is_unix()) {
         let (host, _port) = url.host_port()?;
         if host != "localhost" && host.parse::<IpAddr>().is_err() {

@@ -2,22 +2,22 @@
 //! The log line at the start (`run`) and the metrics use the same constants.
 
 /// The etcd release whose behaviour this version has.
-pub const ETCD_VERSION: &str = quorate_member::SERVER_VERSION;
+pub(crate) const ETCD_VERSION: &str = quorate_member::SERVER_VERSION;
 
 /// The version of Quorate.
-pub const QUORATE_VERSION: &str = env!("CARGO_PKG_VERSION");
+pub(crate) const QUORATE_VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// The commit of the build, if the build was given one.
-pub const GIT_SHA: &str = match option_env!("QUORATE_GIT_SHA") {
+pub(crate) const GIT_SHA: &str = match option_env!("QUORATE_GIT_SHA") {
     Some(sha) => sha,
     None => "Not provided",
 };
 
 /// Shown where etcd shows the version of Go.
-pub const GO_VERSION: &str = "none (written in Rust)";
+pub(crate) const GO_VERSION: &str = "none (written in Rust)";
 
 /// Go's name of the operating system.
-pub const OS: &str = std::env::consts::OS;
+pub(crate) const OS: &str = std::env::consts::OS;
 
 /// Go's name of the architecture.
 pub const ARCH: &str = if cfg!(target_arch = "x86_64") {

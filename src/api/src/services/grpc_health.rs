@@ -23,7 +23,10 @@ const SERVER: &str = "";
 
 impl Api {
     /// Health.Check.
-    pub async fn health_check(self: Arc<Self>, request: HealthCheckRequest) -> Result<HealthCheckResponse, Status> {
+    pub(crate) async fn health_check(
+        self: Arc<Self>,
+        request: HealthCheckRequest,
+    ) -> Result<HealthCheckResponse, Status> {
         if request.service != SERVER {
             return Err(Status::not_found("unknown service"));
         }
@@ -31,7 +34,7 @@ impl Api {
     }
 
     /// Health.List.
-    pub async fn health_list(self: Arc<Self>, _: HealthListRequest) -> Result<HealthListResponse, Status> {
+    pub(crate) async fn health_list(self: Arc<Self>, _: HealthListRequest) -> Result<HealthListResponse, Status> {
         let server = HealthCheckResponse { status: status_of(*self.unwell.borrow()) as i32 };
         Ok(HealthListResponse { statuses: BTreeMap::from([(SERVER.to_owned(), server)]) })
     }

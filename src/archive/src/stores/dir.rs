@@ -119,10 +119,11 @@ impl ObjectStore for DirStore {
         })
     }
 
-    fn list(&self, folder: String, after: String) -> BoxFuture<'_, io::Result<(Vec<String>, bool)>> {
+    /// All names are on the first page.
+    fn page(&self, folder: String, after: String, _token: Option<String>) -> BoxFuture<'_, io::Result<Page>> {
         self.run(&folder, move |rt, folder| match rt.list_dir(folder) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok((Vec::new(), false)),
-            names => Ok((names?.into_iter().filter(|name| *name > after).collect(), false)),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(Page::default()),
+            names => Ok(Page { names: names?.into_iter().filter(|name| *name > after).collect(), next: None }),
         })
     }
 

@@ -31,8 +31,6 @@ pub struct Page {
 
 /// Keeps objects by their paths, such as `series/1-00c0ffee-8e9e`. A call that failed or was dropped may have had its
 /// effect, or may still have it. The error of a store that asks for patience is `ResourceBusy`.
-///
-/// A store implements either `page` or `list`.
 pub trait ObjectStore: Debug + Send + Sync {
     /// Stores an object durably. Readers see all of it or nothing.
     fn put(&self, path: String, object: Bytes) -> BoxFuture<'_, io::Result<()>>;
@@ -46,28 +44,10 @@ pub trait ObjectStore: Debug + Send + Sync {
     }
 
     /// A page of the names in `folder` that sort after `after`: the first one, or the one with this token.
-    fn page(&self, folder: String, after: String, token: Option<String>) -> BoxFuture<'_, io::Result<Page>> {
-        Box::pin(async {
-            let (names, has_more) = self.list(folder, token.unwrap_or(after)).await?;
-            Ok(Page { next: names.last().filter(|_| has_more).cloned(), names })
-        })
-    }
+    fn page(&self, folder: String, after: String, token: Option<String>) -> BoxFuture<'_, io::Result<Page>>;
 
-    /// The first names in `folder` that sort after `after`, in order, with `true` if further ones follow.
-    fn list(&self, folder: String, after: String) -> BoxFuture<'_, io::Result<(Vec<String>, bool)>> {
-        Box::pin(async move {
-            let mut page = self.page(folder.clone(), after.clone(), None).await?;
-            while page.names.is_empty() && page.next.is_some() {
-                page = self.page(folder.clone(), after.clone(), page.next).await?;
-            }
-            Ok((page.names, page.next.is_some()))
-        })
-    }
-
-    /// A page of the folders at the top of the archive. A store that cannot list them has none.
-    fn folders(&self, _token: Option<String>) -> BoxFuture<'_, io::Result<Page>> {
-        Box::pin(async { Ok(Page::default()) })
-    }
+    /// A page of the folders at the top of the archive.
+    fn folders(&self, token: Option<String>) -> BoxFuture<'_, io::Result<Page>>;
 
     /// Removes an object. Succeeds if there is none.
     fn delete(&self, path: String) -> BoxFuture<'_, io::Result<()>>;

@@ -94,10 +94,7 @@ pub trait Source: Send + Sync {
     fn term(&self) -> u64;
 
     /// The history of the member's log, up to about the last applied entry.
-    #[doc(hidden)]
-    fn history(&self) -> History {
-        History::default()
-    }
+    fn history(&self) -> History;
 
     /// True if the cluster has other members.
     fn has_peers(&self) -> bool;

@@ -24,7 +24,7 @@ use super::state::Proxy;
 
 impl Proxy {
     /// Answers a call of a lock or an election. `None` for other methods, and for Election.Observe.
-    pub async fn lock_or_elect(
+    pub(crate) async fn lock_or_elect(
         self: Arc<Self>,
         method: Method,
         caller: &Caller,

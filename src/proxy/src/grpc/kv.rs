@@ -122,7 +122,7 @@ impl Proxy {
     }
 
     /// KV.Txn without a check whether a proxy owns one of its keys (see `leasing`).
-    pub async fn plain_txn(self: Arc<Self>, caller: &Caller, request: Bytes) -> Result<Bytes, Status> {
+    pub(crate) async fn plain_txn(self: Arc<Self>, caller: &Caller, request: Bytes) -> Result<Bytes, Status> {
         let txn: TxnRequest = frame::decode(request.clone())?;
         let mut written = Vec::new();
         written_keys(&txn, &mut written);

@@ -24,7 +24,7 @@ const RENEWALS_AT_ONCE: usize = 1024;
 
 impl Proxy {
     /// Lease.LeaseRevoke.
-    pub async fn revoke_lease(self: Arc<Self>, caller: Caller, request: Bytes) -> Result<Bytes, Status> {
+    pub(crate) async fn revoke_lease(self: Arc<Self>, caller: Caller, request: Bytes) -> Result<Bytes, Status> {
         let revoke: LeaseRevokeRequest = frame::decode(request.clone())?;
         let answer = self.upstream.ask(Method::LeaseRevoke, &caller, request, Repeats::No).await;
         self.renewals.forget(revoke.id);

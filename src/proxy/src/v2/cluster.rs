@@ -87,7 +87,7 @@ impl Cluster {
     }
 
     /// The URLs of all members for clients. Empty if no member answers.
-    pub async fn client_urls(&mut self, rt: &Rt) -> Vec<String> {
+    pub(crate) async fn client_urls(&mut self, rt: &Rt) -> Vec<String> {
         for peer in self.peer_urls.clone() {
             match timeout(&**rt, LIST_LIMIT, self.list(&peer)).await.unwrap_or_else(|_| Err("no answer in time".into()))
             {

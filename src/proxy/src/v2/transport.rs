@@ -19,8 +19,7 @@ use quorate_runtime::dial::dial;
 use quorate_runtime::net::{Address, BoxStream, TlsClient as _};
 use quorate_runtime::{BoxFuture, Rt};
 use quorate_tls::TlsDialer;
-pub use quorate_types::TimeLimits;
-use quorate_types::{Url, io_error_text};
+use quorate_types::{TimeLimits, Url, io_error_text};
 use tonic::Status;
 use tonic::body::Body;
 

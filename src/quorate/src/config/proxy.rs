@@ -13,19 +13,26 @@ const DIAL_LIMIT_DEFAULT: Duration = Duration::from_secs(30);
 /// Whether this process shall be a proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
+    /// It is a member.
     Off,
+    /// It passes on reads only.
     ReadOnly,
+    /// It passes on all requests.
     On,
 }
 
 /// The settings of the proxy for plain HTTP.
 #[derive(Clone, Debug)]
 pub struct ProxyConfig {
+    /// `--proxy`.
     pub mode: Mode,
     /// Whether to run the proxy in place of a member that is too late to found its cluster.
     pub is_fallback: bool,
+    /// How long a member that has failed gets no requests.
     pub failure_wait: Duration,
+    /// The time between two readings of the list of members.
     pub refresh_interval: Duration,
+    /// The time limits of requests to members.
     pub limits: TimeLimits,
 }
 

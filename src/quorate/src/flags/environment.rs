@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 
 use quorate_types::Quoted;
+use quorate_types::secrets::{shown_unknown, shown_value};
 
-use super::secrets::{shown_unknown, shown_value};
 use super::table::{self, Flag};
 use super::{Origin, Settings};
 

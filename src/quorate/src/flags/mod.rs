@@ -25,10 +25,9 @@ use std::fmt::Write as _;
 use clap::builder::ValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Command};
-pub use quorate_types::secrets;
+use quorate_types::Url;
 use quorate_types::{GoDuration, Quoted};
 
-use crate::urls::Url;
 use go_rules::EarlyEnd;
 use table::{Flag, GROUPS, HIDDEN_HEADING};
 use value::{FEATURE_GATES, FeatureGate, FlagType, FlagValue};
@@ -283,7 +282,7 @@ impl Settings {
     }
 
     /// Every feature gate, and whether it is on.
-    pub fn all_gates(&self) -> impl Iterator<Item = (FeatureGate, bool)> {
+    pub(crate) fn all_gates(&self) -> impl Iterator<Item = (FeatureGate, bool)> {
         let given = |gate: &FeatureGate| self.gates().iter().find(|(name, _)| *name == gate.name).map(|(_, on)| *on);
         FEATURE_GATES.into_iter().map(move |gate| (gate, given(&gate).unwrap_or(gate.default)))
     }

@@ -33,7 +33,7 @@ impl Settings {
     }
 
     /// Logs a warning for each old flag that was given, with its replacement.
-    pub fn warn_of_old_names(&self) {
+    pub(crate) fn warn_of_old_names(&self) {
         for old in table::all().filter(|flag| self.is_given(flag.name)) {
             let (name, Some(new)) = (old.name, old.replacement()) else { continue };
             match old.support {

@@ -62,7 +62,7 @@ impl Flag {
     }
 
     /// What to write in place of an old flag, without the first dashes. `None` for other flags.
-    pub fn replacement(&self) -> Option<String> {
+    pub(crate) fn replacement(&self) -> Option<String> {
         match self.support {
             Support::OldName(new) | Support::Replaced(new) => Some(new.to_owned()),
             Support::OldGate(gate) => Some(format!("feature-gates={gate}={}", self.default != "true")),
@@ -71,7 +71,7 @@ impl Flag {
     }
 
     /// The help text. If the flag does not work as in etcd, the text begins by saying so.
-    pub fn description(&self) -> String {
+    pub(crate) fn description(&self) -> String {
         let help = self.help;
         match self.support {
             Support::Works | Support::Dropped => help.to_owned(),
@@ -100,7 +100,7 @@ const fn old_gate(name: &'static str, default: &'static str, gate: &'static str)
 }
 
 /// All groups, in the order of the help text. The last one is hidden.
-pub const GROUPS: &[Group] = &[
+pub(crate) const GROUPS: &[Group] = &[
     Group { heading: "Member", flags: MEMBER },
     Group { heading: "Clustering", flags: CLUSTERING },
     Group { heading: "Self-healing", flags: MENDING },
@@ -118,7 +118,7 @@ pub const GROUPS: &[Group] = &[
 ];
 
 /// The heading of the flags that the help text leaves out.
-pub const HIDDEN_HEADING: &str = "";
+pub(crate) const HIDDEN_HEADING: &str = "";
 
 /// All flags.
 pub fn all() -> impl Iterator<Item = &'static Flag> {
@@ -131,7 +131,7 @@ pub fn find(name: &str) -> Option<&'static Flag> {
 }
 
 /// The feature gate that has no effect here.
-pub const UNUSED_GATE: &str = "TxnModeWriteWithSharedBuffer";
+pub(crate) const UNUSED_GATE: &str = "TxnModeWriteWithSharedBuffer";
 
 const MEMBER: &[Flag] = &[
     flag("name", Text, "default", "Human-readable name of this member."),

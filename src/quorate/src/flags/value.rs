@@ -4,10 +4,9 @@
 
 use std::collections::BTreeMap;
 
+use quorate_types::Url;
+use quorate_types::number::{parse_bool, parse_int, parse_uint};
 use quorate_types::{GoDuration, Quoted};
-
-use crate::go::number::{parse_bool, parse_int, parse_uint};
-use crate::urls::Url;
 
 /// A feature gate of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +35,7 @@ const fn beta(name: &'static str, default: bool) -> FeatureGate {
 }
 
 /// etcd's feature gates, with their defaults in 3.7.
-pub const FEATURE_GATES: [FeatureGate; 11] = [
+pub(crate) const FEATURE_GATES: [FeatureGate; 11] = [
     alpha("AllAlpha"),
     beta("AllBeta", false),
     alpha("CompactHashCheck"),
@@ -106,7 +105,7 @@ pub enum FlagValue {
 
 impl FlagType {
     /// True if the flag can stand without a value. Then the next argument is never its value.
-    pub fn is_bool(self) -> bool {
+    pub(crate) fn is_bool(self) -> bool {
         matches!(self, FlagType::Bool | FlagType::Dropped)
     }
 
@@ -120,8 +119,8 @@ impl FlagType {
             FlagType::Uint32 => parse_uint(text, 32).map(FlagValue::Uint).map_err(|error| {
                 // This type is etcd's own, and shows the error of Go's strconv unchanged.
                 let why = match error {
-                    crate::go::number::Error::Syntax => "invalid syntax",
-                    crate::go::number::Error::Range => "value out of range",
+                    quorate_types::number::Error::Syntax => "invalid syntax",
+                    quorate_types::number::Error::Range => "value out of range",
                 };
                 format!("strconv.ParseUint: parsing {}: {why}", Quoted(text))
             }),

@@ -10,8 +10,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use granit_parser::{Event, Options, Parser, ScalarStyle, Span, StrInput, Tag};
-
-use crate::go::number::{parse_int, parse_uint};
+use quorate_types::number::{parse_int, parse_uint};
 
 /// Highest number of values in a file, with aliases resolved. etcd has far fewer keys. The limit stops aliases that
 /// refer to many other aliases.
@@ -132,7 +131,7 @@ fn decode(file: &[u8]) -> Result<String, String> {
 
 /// Returns the first line, counted from 1, on which a no-break space follows a colon. Some keyboards produce it, and
 /// YAML does not accept it as a space.
-pub fn no_break_space(file: &[u8]) -> Option<usize> {
+pub(crate) fn no_break_space(file: &[u8]) -> Option<usize> {
     let text = decode(file).ok()?;
     text.lines().position(|line| line.contains(":\u{a0}")).map(|index| index + 1)
 }
@@ -308,7 +307,7 @@ fn resolve(text: &str) -> ScalarValue {
 
 impl Scalar {
     /// Returns the text that etcd uses where a text is expected, if it differs from the one in the file.
-    pub fn misread_as(&self) -> Option<String> {
+    pub(crate) fn misread_as(&self) -> Option<String> {
         let read = match self.resolved {
             ScalarValue::Null | ScalarValue::Text => return None,
             ScalarValue::Bool(on) => on.to_string(),

@@ -106,7 +106,7 @@ pub fn start(flags: &Values, words: &[String]) -> Result<ExitReason, Refusal> {
     check(flags)?;
     let _log = start_log(words, flags.get(&DEBUG))?;
     let process = Process {
-        command_line: crate::flags::secrets::shown_words(words),
+        command_line: quorate_types::secrets::shown_words(words),
         profiler: flags.get(&ENABLE_PPROF).then(crate::profiler).flatten(),
         ..Process::default()
     };

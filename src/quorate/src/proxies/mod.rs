@@ -75,7 +75,7 @@ pub fn run(words: &[String]) -> Option<ExitReason> {
 fn start_log(words: &[String], has_details: bool) -> Result<RunningLog, Refusal> {
     let config = if has_details { LogConfig::default().with_details() } else { LogConfig::default() };
     let log = RunningLog::start(config).map_err(|error| format!("cannot start the log: {error}"))?;
-    tracing::info!(args = ?crate::flags::secrets::shown_words(words), "Running: ");
+    tracing::info!(args = ?quorate_types::secrets::shown_words(words), "Running: ");
     crate::version::warn_if_no_release();
     Ok(log)
 }
