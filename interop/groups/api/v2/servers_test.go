@@ -40,7 +40,8 @@ type pair [2]*server
 func both(t *testing.T, flags ...string) pair {
 	t.Helper()
 	ours := daemon.New(t)
-	ours.Flags = flags
+	// etcd allows every origin by default.
+	ours.Flags = append([]string{"--cors=*"}, flags...)
 	ours.Start(t)
 	p := pair{newServer(t, "etcd", startEtcd34(t, flags...)), newServer(t, "quorate", ours.Endpoint)}
 	p.level(t)
