@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use quorate_api::Credentials;
 use quorate_jwt::TokenKind;
+use quorate_member::Credentials;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;
 use quorate_types::{Error, LogIndex};

@@ -1,7 +1,7 @@
 //! Connects hyper, the HTTP library, to a runtime.
 //!
 //! hyper itself uses no sockets, threads or clocks. It reads and writes through [`HyperStream`], starts tasks through
-//! [`Executor`], and waits through [`Timer`]. Servers (`quorate-api`) and clients (`quorate-client`) use these three,
+//! [`Executor`], and waits through [`Timer`]. Servers (`quorate-serve`) and clients (`quorate-client`) use these three,
 //! so the same HTTP code runs over real sockets and in the simulation.
 //!
 //! A server's connections have further layers, each for one kind of client:
@@ -12,7 +12,7 @@
 //!
 //! [`GatheredWrites`] sends many frames of HTTP/2 with one system call.
 //! [`UpgradedStream`] is a connection that has switched from HTTP to another protocol. [`ConnectionLimit`] limits the
-//! connections of listeners, and [`WriteLimit`] the time of a write. [`http1`] opens a client's connection.
+//! connections of listeners, and [`WriteLimit`] the time of a write. [`http1`] is the client for HTTP/1.1.
 //! [`web_pages`] keeps the pages in a visitor's browser away from every listener.
 
 mod authority;
@@ -42,13 +42,3 @@ pub use stream::{HyperStream, ReadTurn, TURN_BYTES};
 pub use timer::Timer;
 pub use upgraded::UpgradedStream;
 pub use write_limit::WriteLimit;
-
-/// The former name of [`ReadTurn`].
-#[deprecated(note = "it is called `ReadTurn` now")]
-pub type Turn = ReadTurn;
-
-/// Returns `authority`.
-#[deprecated(note = "ask the connection's `SentAuthorities`")]
-pub fn sent_authority(authority: &str) -> String {
-    authority.to_owned()
-}

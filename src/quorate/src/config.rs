@@ -4,7 +4,6 @@
 //! First come etcd's checks, in etcd's order and with etcd's texts. Then each setting that has no effect here gets a
 //! warning.
 
-#[doc(hidden)]
 pub mod desired;
 mod discovery;
 mod features;
@@ -18,22 +17,25 @@ use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_api::{Access, ApiOptions, ServerOptions, Traffic};
+use quorate_api::{ApiOptions, Traffic};
 use quorate_archive::{ArchiveSettings, Location};
 use quorate_jwt::{TokenKind, token_kind};
 use quorate_member::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, REQUEST_BYTES_MAX, REVISION_INTERVAL};
 use quorate_raft::transport::{PEER_LIMIT_MIN, PeerLimits};
 use quorate_runtime::net::ListenOptions;
+use quorate_serve::pages::access::Access;
+use quorate_serve::server::ServerOptions;
 use quorate_server::tls::TlsConfig;
 use quorate_server::{STOP_GRACE, ServerConfig};
 use quorate_traces::{RATE_MAX, TraceOptions};
+use quorate_types::Url;
 use quorate_types::{GoDuration, Quoted, io_error_text};
 
 use self::proxy::ProxyConfig;
 use crate::flags::table::{self, Support};
 use crate::flags::value::FeatureGate;
 use crate::flags::{Origin, Settings};
-use crate::urls::{self, Url};
+use crate::urls;
 
 const DEFAULT_NAME: &str = "default";
 const DEFAULT_PEER_URL: &str = "http://localhost:2380";

@@ -46,8 +46,8 @@ use flags::environment::{self, VariableError};
 use flags::{CommandLineError, ServerAction, Settings, protections};
 use lifecycle::ExitReason;
 use log::{LogConfig, RunningLog, fatal};
-use quorate_api::{Process, Profiler};
 use quorate_runtime_tokio::TokioRuntime;
+use quorate_serve::{Process, Profiler};
 #[cfg(feature = "tools")]
 use quorate_settings::server_metrics;
 use quorate_settings::{config, data_dir, descriptors, flags, launch, process, version};
@@ -98,7 +98,7 @@ fn daemon() -> ExitReason {
         words.extend(config::desired::flags(settings));
         action = flags::read(&words[1..]);
     }
-    let shown_words = flags::secrets::shown_words(&words);
+    let shown_words = quorate_types::secrets::shown_words(&words);
     match action {
         Ok(ServerAction::Help) => {
             eprintln!("{}", flags::USAGE);
@@ -131,7 +131,7 @@ fn words() -> Result<Vec<String>, String> {
 }
 
 fn wrong_usage(sentence: &str) -> ExitReason {
-    eprintln!("{}\n{}", flags::secrets::without_url_passwords(sentence), flags::USAGE);
+    eprintln!("{}\n{}", quorate_types::secrets::without_url_passwords(sentence), flags::USAGE);
     ExitReason::Status(2)
 }
 

@@ -11,11 +11,11 @@ use quorate_proto::grpc::health::health_check_response::ServingStatus;
 use quorate_proto::grpc::health::{HealthCheckRequest, HealthCheckResponse, HealthListRequest, HealthListResponse};
 use quorate_runtime::select;
 use quorate_runtime::sync::watch;
+use quorate_serve::grpc::status;
 use quorate_types::Error;
 use tonic::Status;
 
 use crate::calls::messages::{Chunk, Messages};
-use crate::errors::status;
 use crate::state::Api;
 
 /// The name of the server as a whole.
@@ -23,7 +23,10 @@ const SERVER: &str = "";
 
 impl Api {
     /// Health.Check.
-    pub async fn health_check(self: Arc<Self>, request: HealthCheckRequest) -> Result<HealthCheckResponse, Status> {
+    pub(crate) async fn health_check(
+        self: Arc<Self>,
+        request: HealthCheckRequest,
+    ) -> Result<HealthCheckResponse, Status> {
         if request.service != SERVER {
             return Err(Status::not_found("unknown service"));
         }
@@ -31,7 +34,7 @@ impl Api {
     }
 
     /// Health.List.
-    pub async fn health_list(self: Arc<Self>, _: HealthListRequest) -> Result<HealthListResponse, Status> {
+    pub(crate) async fn health_list(self: Arc<Self>, _: HealthListRequest) -> Result<HealthListResponse, Status> {
         let server = HealthCheckResponse { status: status_of(*self.unwell.borrow()) as i32 };
         Ok(HealthListResponse { statuses: BTreeMap::from([(SERVER.to_owned(), server)]) })
     }

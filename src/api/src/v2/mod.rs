@@ -6,7 +6,7 @@
 //!    rights, and the member executes the request. `watch` sends changes to clients that wait for them.
 //! 3. `members`, `machines`, `stats` and `auth` answer the other pages.
 //!
-//! `request_head`, `json` and `error` write responses, `json_syntax` finds mistakes in JSON. Texts, headers and the
+//! `request_head`, `json` and `error` write responses. Texts, headers and the
 //! order of checks are etcd's (`etcdserver/api/v2http`). docs/v2.md has the differences.
 
 mod auth;
@@ -15,7 +15,6 @@ mod form;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
 mod json;
-mod json_syntax;
 mod key_request;
 mod keys;
 mod loose_json;
@@ -32,6 +31,7 @@ use http::header::{CONNECTION, HeaderValue};
 use http::request::Parts;
 use http::{Response, StatusCode};
 use quorate_runtime::net::ClientCertificate;
+use quorate_serve::pages::response::{self, respond};
 use quorate_store::v2::ErrorCode;
 
 use self::auth::access;
@@ -40,7 +40,6 @@ pub use self::path::V2Path;
 use self::request_head::{RequestHead, refuse_method, with_cluster_id};
 use crate::body::ApiBody;
 use crate::calls::request_body::RequestBody;
-use crate::pages::response::{self, respond};
 use crate::state::{Api, ClientAddress};
 use crate::top::viewers;
 

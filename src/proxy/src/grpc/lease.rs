@@ -10,10 +10,10 @@ use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use http_body::Body;
 use prost::Message;
-use quorate_api::Method;
-use quorate_api::grpc::frame::{self, PREFIX_BYTES};
-use quorate_api::grpc::receive::MessageReader;
 use quorate_proto::etcdserverpb::{LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveResponse};
+use quorate_serve::Method;
+use quorate_serve::grpc::frame::{self, PREFIX_BYTES};
+use quorate_serve::grpc::reader::MessageReader;
 use tonic::Status;
 
 use super::call::{Caller, Repeats};
@@ -24,7 +24,7 @@ const RENEWALS_AT_ONCE: usize = 1024;
 
 impl Proxy {
     /// Lease.LeaseRevoke.
-    pub async fn revoke_lease(self: Arc<Self>, caller: Caller, request: Bytes) -> Result<Bytes, Status> {
+    pub(crate) async fn revoke_lease(self: Arc<Self>, caller: Caller, request: Bytes) -> Result<Bytes, Status> {
         let revoke: LeaseRevokeRequest = frame::decode(request.clone())?;
         let answer = self.upstream.ask(Method::LeaseRevoke, &caller, request, Repeats::No).await;
         self.renewals.forget(revoke.id);

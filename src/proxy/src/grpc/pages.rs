@@ -7,18 +7,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
-use http_body_util::{BodyExt as _, Full, Limited};
-use quorate_api::metrics_response;
+use http_body_util::Full;
 use quorate_client::WatchStream;
-use quorate_http::http1;
+use quorate_http::http1::Connection;
 use quorate_proto::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use quorate_runtime::clock::timeout;
+use quorate_serve::pages::metrics::metrics_response;
+use quorate_serve::pages::response::TEXT;
 use quorate_types::Error;
 use tonic::body::Body;
 
 use super::call::Caller;
 use super::state::Proxy;
-use crate::page::{TEXT, error, metrics, page, refuse_method};
+use crate::page::{boxed, error, metrics, page, refuse_method};
 
 /// How long the parts of a health check may take, as in etcd's proxy.
 const READ_LIMIT: Duration = Duration::from_secs(1);
@@ -38,7 +39,7 @@ pub async fn answer(proxy: &Arc<Proxy>, method: &Method, uri: &Uri, headers: &He
         "/health" => health(check_members(proxy).await),
         "/proxy/health" => health(check_proxy(proxy).await),
         "/metrics" => match members_metrics(proxy).await {
-            Ok(text) => metrics_response(text, headers).map(Body::new),
+            Ok(text) => boxed(metrics_response(text, headers)),
             Err(reason) => {
                 tracing::warn!(error = reason, "cannot read the metrics of a member");
                 error(StatusCode::INTERNAL_SERVER_ERROR, "Internal server error")
@@ -102,10 +103,8 @@ async fn members_metrics(proxy: &Proxy) -> Result<Bytes, String> {
         let (stream, host) = proxy.upstream.members.page_stream().await.map_err(|error| error.to_string())?;
         let request = Request::get("/metrics").header(http::header::HOST, host).body(Full::<Bytes>::default());
         let request = request.map_err(|error| error.to_string())?;
-        let mut sender = http1::connect(rt, stream).await.map_err(|error| error.to_string())?;
-        let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
-        let body = Limited::new(response.into_body(), METRICS_BYTES_MAX);
-        Ok(body.collect().await.map_err(|error| error.to_string())?.to_bytes())
+        let response = Connection::fetch(stream, request, METRICS_BYTES_MAX).await;
+        Ok(response.map_err(|error| error.to_string())?.into_body())
     };
     timeout(&**rt, METRICS_LIMIT, reading).await.unwrap_or_else(|_| Err("no answer in time".into()))
 }

@@ -6,7 +6,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::{Process, ServerOptions, serve_each};
 use quorate_cli::command::{Body, Command, Section};
 use quorate_cli::flag::{Flag, Values};
 use quorate_client::{Endpoint, Pings, Secure};
@@ -16,6 +15,8 @@ use quorate_runtime::net::{Address, ListenOptions, Listener};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, join};
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
+use quorate_serve::Process;
+use quorate_serve::server::{ServerOptions, serve_each};
 use quorate_tls::{Port, Protocol, TlsDialer, TlsListener, TlsServer, TlsSettings, common_name, generated};
 use quorate_types::{GoDuration, Url, io_error_text};
 
@@ -104,7 +105,7 @@ pub fn start(flags: &Values, words: &[String]) -> Result<ExitReason, Refusal> {
     check(flags)?;
     let _log = start_log(words, flags.get(&DEBUG))?;
     let process = Process {
-        command_line: crate::flags::secrets::shown_words(words),
+        command_line: quorate_types::secrets::shown_words(words),
         profiler: flags.get(&ENABLE_PPROF).then(crate::profiler).flatten(),
         ..Process::default()
     };
