@@ -62,7 +62,7 @@ spec:
                 - name: backup
                   mountPath: /backup
             - name: save
-              image: quorate:0.4.0
+              image: quorate:0.5.0
               # The name of the pod contains the time.
               command: [quoratectl, --endpoints=quorate:2379, snapshot, save, --keep-last, /backup/$(NAME).db]
               env: &name
@@ -82,7 +82,7 @@ spec:
                 - {name: backup, mountPath: /backup}
                 - {name: root, mountPath: /etc/quorate/root, readOnly: true}
             - name: check
-              image: quorate:0.4.0
+              image: quorate:0.5.0
               command: [quorateutl, snapshot, status, /backup/$(NAME).db, --write-out=table]
               env: *name
               securityContext: *restricted

@@ -107,7 +107,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: quorate
-          image: quorate:0.4.0
+          image: quorate:0.5.0
           env:
             - name: NAME
               valueFrom:

@@ -46,7 +46,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: shard
-          image: quorate-sim:0.4.0
+          image: quorate-sim:0.5.0
           env:
             - name: SHARDS
               value: "8"
@@ -97,7 +97,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: merge
-          image: quorate-sim:0.4.0
+          image: quorate-sim:0.5.0
           # A shard that has no result after 6 hours counts as missing.
           command: [quorate-sim, merge, /results, --wait=360, --reports=/results/all, --junit=/results/all/junit.xml]
           securityContext:

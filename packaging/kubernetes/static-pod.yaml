@@ -36,7 +36,7 @@ spec:
         - --snapshot-count=10000
         - --trusted-ca-file=/etc/kubernetes/pki/etcd/ca.crt
         - --watch-progress-notify-interval=5s
-      image: quorate:0.4.0
+      image: quorate:0.5.0
       imagePullPolicy: IfNotPresent
       livenessProbe:
         failureThreshold: 8

@@ -21,8 +21,6 @@ from harness.node import REGISTRY, Node, booted
 from harness.report import Report
 
 CHART = PACKAGING / "helm" / "quorate"
-# Release 0.3.0, whose chart has hooks.
-OLD_CHART = "88630715480152bce37eb4f60c33cc2edfe8a503"
 STORIES = [chart_page.page, chart_stories.template, chart_stories.upgrade, chart_stories.sizes, chart_page.dependency, chart_stories.passwords]
 # Values that the chart must refuse, with a part of its reason.
 REFUSED = {
@@ -82,8 +80,8 @@ def furnish(node: Node, server: Path) -> None:
 
 def furnish_old(node: Node) -> None:
     home = node.root / "root"
-    shutil.copytree(install.previous_sources(OLD_CHART) / "packaging/helm/quorate", home / "old-chart")
-    install.run([str(PACKAGING / "image.py"), str(install.previous_quorate(OLD_CHART)), str(home)], "image.py", env={**os.environ, "VERSION": "old"})
+    shutil.copytree(install.previous_sources() / "packaging/helm/quorate", home / "old-chart")
+    install.run([str(PACKAGING / "image.py"), str(install.previous_quorate()), str(home)], "image.py", env={**os.environ, "VERSION": "old"})
     node.load("quorate-old-image.tar", f"{REGISTRY}/quorate:old")
 
 

@@ -1,4 +1,4 @@
-"""What else happens to releases of the chart: an upgrade from 0.3.0, mistakes, and a tool that applies the same output again and again."""
+"""What else happens to releases of the chart: an upgrade from the previous release, mistakes, and a tool that applies the same output again and again."""
 
 import json
 import time
@@ -20,7 +20,7 @@ def upgrade(release: Release) -> None:
     release.install(f"image.tag=old,{users},archive.claim=archive,monitoring.enabled=true", "./old-chart")
     release.copy_certificates()
     release.user, founders = "shop", release.voters()
-    with release.step("from the chart and the image of 0.3.0"):
+    with release.step("from the chart and the image of the previous release"):
         release.run(f"helm upgrade quorate {CHART} --reuse-values --set image.tag=new")
     release.check("the members are the same", release.voters() == founders)
     release.check("the archive is whole", *release.attempt("kubectl exec quorate-0 -- quorateutl archive verify /var/lib/quorate-archive"))

@@ -59,6 +59,8 @@ SERVER_DIFFERENCES = {
 # password while it is typed.
 IGNORED = re.compile(r"^(?:   import .*|stty: .*)\n", re.M)
 MASKS = [
+    # Each program reports malformed JSON in the words of its parser.
+    (re.compile(r"invalid character .* after top-level value|invalid JSON \(.*\): does the endpoint serve the v2 API\?"), "<no JSON>"),
     (re.compile(r'"ttl":\d+'), '"ttl":*'),
     (re.compile(r"^TTL: [1-9]\d*$", re.M), "TTL: *"),
     (re.compile(r'"expiration":"[^"]*"'), '"expiration":*'),
