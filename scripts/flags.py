@@ -22,7 +22,9 @@ You can set each flag in three ways, as in etcd. The table shows them for `--lis
 |---|---|
 | command line | `--listen-client-urls http://10.0.0.1:2379`, or with one dash |
 | environment variable, which the service reads from `/etc/quorate/quorate.conf` | `ETCD_LISTEN_CLIENT_URLS=http://10.0.0.1:2379` |
-| configuration file (`--config-file`) | `listen-client-urls: http://10.0.0.1:2379`. All other flags and environment variables are then ignored, and [must not ask for a protection](security.md#settings-that-stop-the-start) that the file lacks |
+| configuration file (`--config-file`) | `listen-client-urls: http://10.0.0.1:2379`. All other flags and environment variables are then ignored |
+
+Beside a configuration file, flags and variables [must not ask for a protection](security.md#settings-that-stop-the-start) that the file lacks.
 
 In the configuration file, the durations that etcd also has are numbers of nanoseconds, as in etcd. `scrub-interval` and the durations of the
 archive take a unit, such as `archive-retention: 72h`. For these keys, the member refuses a plain number that would mean less than one second
