@@ -116,7 +116,7 @@ fn servers_are_compared() {
     // Four workloads (put, get, serializable-get, put-one-client) on two servers in two rounds.
     assert_eq!(compared["samples"].as_array().unwrap().len(), 16);
     assert_eq!(compared["medians"]["runs"].as_array().unwrap().len(), 8);
-    assert_keys(&compared, "cores goals marks medians samples memory_samples");
+    assert_keys(&compared, "cores goals medians samples memory_samples");
     assert_keys(&compared["samples"][0], "server round workload per_second latency refused");
     let median = &compared["medians"]["runs"][0];
     assert_keys(
@@ -162,7 +162,7 @@ fn the_json_keeps_its_released_keys() {
     assert_keys(&steps[2]["catch_up"], "secs leader_memory_bytes learner_memory_bytes");
 
     let caught_up = run("catch-up --key-count 10 --behind 10 --clients 2 --duration 200ms --warmup 0s");
-    assert_keys(&caught_up, "server highest quiet catching_up caught_up_secs missed_entries goals marks");
+    assert_keys(&caught_up, "server highest quiet catching_up caught_up_secs missed_entries goals");
     assert_keys(&caught_up["goals"][0], "name quorate other limit measured passed");
     assert_eq!(caught_up["goals"][0]["name"], "p99 of the leader's puts ≤ 2 × quiet");
     assert_eq!(caught_up["goals"][1]["limit"], 100e6);

@@ -37,10 +37,9 @@ impl PemFile {
         let mut found = PemFile::default();
         // The block that has begun, and its base64 so far.
         let mut open: Option<(Block, String)> = None;
-        for line in file.split(|byte| matches!(byte, b'\n' | b'\r')) {
-            // Editors of Windows begin a file with a byte order mark, and files may have been joined.
-            let (line, _) = encoding_rs::UTF_8.decode_with_bom_removal(line);
-            let line = line.trim_end();
+        for line in encoding_rs::UTF_8.decode(file).0.split(['\n', '\r']) {
+            // Files that were joined may each have begun with a byte order mark.
+            let line = line.trim_start_matches('\u{feff}').trim_end();
             if let Some(label) = line.strip_prefix("-----BEGIN ") {
                 let label = label.trim_end_matches('-').to_owned();
                 let block = Block { is_encrypted: label.starts_with("ENCRYPTED "), label, der: Vec::new() };

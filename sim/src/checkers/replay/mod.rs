@@ -148,7 +148,7 @@ impl<'a> Replay<'a> {
         let last = claimed.keys().chain(raises.values()).copied().fold(last_tapped, i64::max);
         let mut model = Model::with_leases(lease::granted(&evidence.leases));
         let mut claims: Vec<(i64, Option<MadeRevision>)> = Vec::new();
-        let mut gaps = UnclaimedRevisions::new(evidence);
+        let mut gaps = UnclaimedRevisions::new(evidence, last);
         while model.revision() < last {
             let revision = model.revision() + 1;
             if let Some(&to) = raises.get(&model.revision()) {
@@ -286,13 +286,13 @@ enum MakerCandidate {
 }
 
 impl<'a> UnclaimedRevisions<'a> {
-    fn new(evidence: &'a Evidence) -> Self {
+    fn new(evidence: &'a Evidence, last: i64) -> Self {
         let operations = &evidence.operations;
         let mut grants: BTreeMap<i64, usize> = BTreeMap::new();
         lease::grants(&evidence.leases).for_each(|lease| *grants.entry(lease).or_default() += 1);
         let unknown = operations.iter().filter(|operation| operation.outcome == Outcome::Unknown).collect();
         let mut seen = BTreeMap::new();
-        for (revision, at) in evidence.sightings() {
+        for (revision, at) in evidence.sightings().filter(|(revision, _)| *revision <= last) {
             seen.entry(revision).and_modify(|earliest| *earliest = at.min(*earliest)).or_insert(at);
         }
         seen.values_mut().rev().fold(SimTime::NEVER, |later, at| {

@@ -175,6 +175,7 @@ fn take(rt: &Rt, step: Step, config: &MemberConfig) -> Outcome {
         Step::RemoveDataDir => discard(rt, data_dir),
         Step::MoveCopy => {
             if rt.exists(new_dir)? {
+                keep_revisions(rt, &MemberConfig::single("", new_dir, "", ""))?;
                 rt.rename(new_dir, data_dir)?;
             }
             Ok(rt.sync_dir(&parent_dir(data_dir))?)
@@ -197,6 +198,17 @@ fn take(rt: &Rt, step: Step, config: &MemberConfig) -> Outcome {
         Step::RemoveSnapshot => discard(rt, Path::new(SNAPSHOT)),
         Step::RemoveNewDir => discard(rt, new_dir),
     }
+}
+
+/// The original has not run since `copy` was made, so its only voter has nothing to skip. Other members must raise nothing
+/// by themselves.
+fn keep_revisions(rt: &Rt, copy: &MemberConfig) -> Outcome {
+    let members = holdings::look(rt, copy)?.store.membership();
+    if members.members().iter().filter(|member| !member.is_learner).count() == 1 {
+        remove_all(&**rt, &offline::copy_marker(copy))?;
+        rt.sync_dir(&copy.member_dir())?;
+    }
+    Ok(())
 }
 
 const NEVER_WAITS: &str = "a command waits only for locks and for other members";

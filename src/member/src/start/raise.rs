@@ -6,7 +6,7 @@
 //!
 //! The new revision comes from the clock, because nothing else tells two restores of one backup apart.
 //!
-//! etcd cannot apply the entry. It is withheld from members of etcd, which get a snapshot in its place.
+//! etcd and older releases cannot apply the entry. It is withheld from them, and they get a snapshot in its place.
 
 use std::path::PathBuf;
 use std::time::Duration;

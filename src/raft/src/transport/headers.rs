@@ -34,8 +34,8 @@ pub const QUORATE: HeaderName = HeaderName::from_static("x-quorate");
 pub(super) const HISTORY: HeaderName = HeaderName::from_static("x-quorate-history");
 /// Tells release 0.4.0 that the reader of a stream also reads packed snapshots.
 const READS_PACKED: HeaderName = HeaderName::from_static("x-quorate-reads-packed");
-/// Tells release 0.4.0 that the reader of a stream applies the entry that raises the revision.
-const READS_RAISES: HeaderName = HeaderName::from_static("x-quorate-reads-raises");
+/// Says that the reader of a stream applies the entry that raises the revision.
+pub(super) const READS_RAISES: HeaderName = HeaderName::from_static("x-quorate-reads-raises");
 
 /// The header with which a member asks at `/version` whether another one can read entries about v2 keys. If it can, its
 /// answer has the same header.

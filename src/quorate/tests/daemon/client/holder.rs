@@ -174,7 +174,7 @@ fn a_pause_or_a_silent_endpoint_ends_no_holder() {
     let site = Site::new();
     let ((first, is_cut), (second, is_shut)) = (relay(&site.address), relay(&site.address));
     is_shut.store(true, Ordering::Relaxed);
-    let mut holder = site.holder(&format!("{first},{second}"), "lock a", WAITS);
+    let holder = site.holder(&format!("{first},{second}"), "lock a", WAITS);
     site.daemon.signal("-STOP");
     thread::sleep(Duration::from_secs(3));
     is_shut.store(false, Ordering::Relaxed);
@@ -182,7 +182,9 @@ fn a_pause_or_a_silent_endpoint_ends_no_holder() {
     site.daemon.signal("-CONT");
     thread::sleep(Duration::from_secs(8));
     fs::write(site.dir.path().join("done"), "").unwrap();
-    assert!(holder.wait().unwrap().success());
+    let output = holder.wait_with_output().unwrap();
+    site.daemon.signal("-TERM");
+    assert!(output.status.success(), "{output:?}\n{:?}", site.daemon.wait());
 }
 
 #[test]
