@@ -64,7 +64,7 @@ def check(report, tools, work):
         with tools.server("quorate", copy, ["--force-new-cluster"]).start() as server:
             # Without a snapshot, the copy lacks the changes of members, and the indexes are lower.
             shown = dict if "--snapshot-count=10" in flags else without_indexes
-            compare(report, f"v2 keys in the backup of an etcd that was {title}", shown(read_keys(server)), shown(expected))
+            compare(report, f"v2 keys in the backup of an etcd that was {title}", shown(read_keys(server)), shown(expected), is_restored=True)
             server.kill()
     check_to_v3(report, tools, work)
     check_cluster(report, tools, work)
@@ -225,12 +225,14 @@ def read_keys(server):
     return found
 
 
-def compare(report, title, found, expected):
+def compare(report, title, found, expected, is_restored=False):
     names = ["answers", "nodes"]
     differences = [f"{name}\n  found    {found[name]}\n  expected {expected[name]}" for name in names if found[name] != expected[name]]
     report.check(f"{title}: the same answers", not differences and found["nodes"] > 100, "\n".join(differences))
     # A member that starts writes its own URLs and the cluster's version, which take an index each.
-    report.check(f"{title}: the index goes on", 0 <= found["index"] - expected["index"] <= CHANGES_OF_MEMBERS_MAX, f"{found['index']} {expected['index']}")
+    rise = found["index"] - expected["index"]
+    is_right = rise >= 10**9 if is_restored else 0 <= rise <= CHANGES_OF_MEMBERS_MAX
+    report.check(f"{title}: the index {'is raised' if is_restored else 'goes on'}", is_right, f"{found['index']} {expected['index']}")
     left = {key: expected["times"][key] - found["times"].get(key, -1) for key in expected["times"]}
     report.check(f"{title}: keys expire after the time that was left", len(left) == 2 and all(-1 <= lost < 60 for lost in left.values()), left)
 
