@@ -175,7 +175,7 @@ def whole_journal(host: Machine) -> str:
     return host.run("journalctl", "--unit", "quorate", "--no-pager", "--output", "cat")
 
 
-def restore(host: Machine, number: int, source: str = "--mark-compacted", more: str = "") -> str:
+def restore(host: Machine, number: int, source: str = "restore /backup/monday.db", more: str = "") -> str:
     """Runs the first two steps of the manual, with the command that contains `source`. Returns what they print."""
     commands = block("recovery.md", "systemctl stop quorate") + block("recovery.md", source).replace("/backup/", "/root/").rstrip() + more
     return host.run("sh", "-ec", commands.replace("--name infra1", f"--name infra{number}").replace("-urls http://10.0.0.1", f"-urls http://10.0.0.{number}"))

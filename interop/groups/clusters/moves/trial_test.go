@@ -33,6 +33,8 @@ type trial struct {
 	// content describes the keys at `revision`, the leases and the users.
 	content  string
 	revision int64
+	// isRaised is true after a restore to Quorate, which compacts `revision`.
+	isRaised bool
 	// ids are those of the cluster and its members; empty after a way that changes them.
 	ids string
 	// reason is the output of the last program that has refused something.
@@ -90,7 +92,11 @@ func (c *trial) remember() {
 }
 
 func (c *trial) describe(ctx context.Context, client *clientv3.Client) (string, error) {
-	keys, err := client.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(c.revision))
+	before := clientv3.WithRev(c.revision)
+	if c.isRaised {
+		before = clientv3.WithMaxCreateRev(c.revision)
+	}
+	keys, err := client.Get(ctx, "", clientv3.WithPrefix(), before)
 	if err != nil {
 		return "", err
 	}

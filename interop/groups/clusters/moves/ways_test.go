@@ -172,6 +172,7 @@ func (c *trial) restore(tool, to cluster.Kind) string {
 	c.endLoad()
 	c.Stop()
 	c.ledger, c.ids = &ledger{keys: saved}, ""
+	c.isRaised = c.isRaised || to == cluster.Quorate
 	c.Restore(file, tool)
 	for _, m := range c.Members {
 		c.Become(m, to)
