@@ -100,7 +100,13 @@ func (c *trial) describe(ctx context.Context, client *clientv3.Client) (string, 
 	if err != nil {
 		return "", err
 	}
-	lines := []string{fmt.Sprint(keys.Kvs)}
+	var lines []string
+	for _, kv := range keys.Kvs {
+		// Each comparison of hashes writes this key again.
+		if string(kv.Key) != "hash-marker" {
+			lines = append(lines, fmt.Sprint(kv))
+		}
+	}
 	leases, err := client.Leases(ctx)
 	if err != nil {
 		return "", err

@@ -208,9 +208,7 @@ fn the_program_keeps_its_terminal_and_may_leave_a_daemon() {
 #[test]
 fn a_program_that_fails_leaves_no_process() {
     let site = Site::new();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_quorate"));
-    command.args(["quoratectl", "--endpoints", &site.address, "lock", "a", "--", "sh", "-c"]);
-    let status = command.arg("sleep 90 & echo $! >pid; exit 143").current_dir(&site.dir).status().unwrap();
+    let status = run(&mut site.command(&site.address, "lock a", "sleep 90 & echo $! >pid; exit 143")).status;
     assert_eq!(status.code(), Some(143));
     assert!(site.is_gone());
 }
