@@ -64,7 +64,7 @@ def check(report, tools, work):
         with tools.server("quorate", copy, ["--force-new-cluster"]).start() as server:
             # Without a snapshot, the copy lacks the changes of members, and the indexes are lower.
             shown = dict if "--snapshot-count=10" in flags else without_indexes
-            # A backup without a snapshot is a log from the bootstrap on, which the member does not take for a restore.
+            # Without a snapshot, `shown` leaves the index out.
             compare(report, f"v2 keys in the backup of an etcd that was {title}", shown(read_keys(server)), shown(expected), is_restored="snapshots" in title)
             server.kill()
     check_to_v3(report, tools, work)
