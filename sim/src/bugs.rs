@@ -46,8 +46,6 @@ macro_rules! bugs {
 pub const ALL: &[Bug] = bugs! {
     "reactor-reads-the-file", service::BYSTANDER, "found here: on real processes":
         "a list, a comparison or a previous value is read from the file on the reactor, which holds up all other calls";
-    "stalled-commits-admit-all-writes", service::OVERLOAD, "found here: on real processes":
-        "while syncs stall under overload, the member looks idle and lets all waiting writes into the log";
     "watch-reads-on-its-reactor", service::BYSTANDER, "found here: on real processes":
         "a watch from an old revision reads the file on its reactor";
     "full-minority-raises-the-alarm", service::BYSTANDER, "found here: on real processes":
@@ -76,8 +74,6 @@ pub const ALL: &[Bug] = bugs! {
         "a member that has stepped aside or is far behind keeps its watches open and silent";
     "streams-wait-for-a-hanging-read", service::STREAMS, "found here: by a service run":
         "watches stay open and silent while a read for them hangs, because their member still applies in memory";
-    "fastest-member-sets-the-rate", service::OVERLOAD, "found here: by a service run":
-        "under overload a somewhat slower voter falls ever further behind, and its clients wait long after the load";
     "lease-known-by-its-id", service::LEASE_TIMES, "found here: on real processes":
         "after a hand-over a lease gets the remaining time of an earlier lease with its id";
     "expiry-strikes-the-next-lease", service::LEASE_TIMES, "found here: by reading":
@@ -86,14 +82,8 @@ pub const ALL: &[Bug] = bugs! {
         "a follower needs a request to its leader for each renewal";
     "renewals-end-at-a-lagging-follower", service::LEASE_TIMES, "found here: in review":
         "a follower that applies late ends its keep-alive streams, although it could pass them on";
-    "writes-of-all-callers-in-one-line", service::OVERLOAD, "found here: in review":
-        "the writes of a quiet client wait behind the flood of another one";
-    "fresh-work-passes-a-quiet-caller", service::OVERLOAD, "found here: by the simulator":
-        "a call that seems late is passed over for ever by the fresh calls of a flood";
     "writes-enter-the-log-at-any-lag", service::OVERLOAD, "found here: by reading":
         "an overloaded member fills its log with writes whose callers give up";
-    "oldest-write-always-goes-first", service::OVERLOAD, "found here: by reading":
-        "an overloaded member admits each call without a deadline just before its caller gives up";
     "ack-before-fsync", "durable_acks", "Raft thesis 3.8":
         "the log is written but not synced before clients are answered";
     "failed-fsync-ignored", EXPECT, "F-50":
@@ -478,8 +468,6 @@ pub const ALL: &[Bug] = bugs! {
         "an answer that is being sent goes on with a state in which its rows are compacted";
     "memory-given-in-order", EXAM, "found here: in review":
         "a large put waits for memory behind all puts of a flood";
-    "bursts-enter-the-log-whole", EXAM, "found here: in review":
-        "hundreds of slow transactions are in the log before the write queue opens";
     "heartbeats-count-as-commits", EXAM, "found here: in review":
         "a follower that gets only heartbeats takes itself for current, and its watches stay silent";
     "calls-held-at-a-cut-off-member", EXAM, "found here: in review":
@@ -492,8 +480,6 @@ pub const ALL: &[Bug] = bugs! {
         "clients that do not read keep the turns for which other lists wait";
     "work-begun-too-late", EXAM, "found here: on real processes":
         "a list gets its turn just before its client gives up";
-    "small-work-waits-behind-large", EXAM, "found here: on real processes":
-        "a short list waits behind all long ones";
     "one-caller-fills-the-queue", EXAM, "found here: in review":
         "the many lists of one client all go before the one list of another";
     "hub-reads-all-previous-values", EXAM, "found here: on real processes":

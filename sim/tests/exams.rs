@@ -9,11 +9,9 @@ const OF_CROWDS: &[&str] = &[
     "answer-outlives-its-rows",
     "no-share-for-modest-answers",
     "memory-given-in-order",
-    "bursts-enter-the-log-whole",
     "large-answers-all-at-once",
     "slow-reader-keeps-its-turn",
     "work-begun-too-late",
-    "small-work-waits-behind-large",
     "one-caller-fills-the-queue",
     "hub-reads-all-previous-values",
 ];

@@ -89,7 +89,6 @@ pub(crate) const MARKS: &[&str] = &[
     "renewal_waits_for_the_end",
     "renewals_passed_on_together",
     "repair_overtakes_the_log",
-    "rested_for_a_slower_voter",
     "rollback_noticed_at_the_start",
     "row_cut_into_blocks",
     "row_imported_with_its_base",
@@ -128,13 +127,8 @@ pub(crate) const MARKS: &[&str] = &[
     "watchers_wait_for_a_read",
     "write_lost_with_its_leader",
     "write_waits_for_its_prefix",
+    "write_waits_for_places",
 ];
-
-/// The mark of a seed whose options rule out service runs and the other presets.
-pub(super) const WITHOUT_PRESETS: &str = "seed_without_presets";
-
-/// The marks that only service runs reach.
-const MARKS_OF_PRESETS: [&str; 1] = ["rested_for_a_slower_voter"];
 
 /// A sweep of at least this many runs must have crashes that lose unsynced bytes, and a torn tail of the log.
 pub const RUNS_FOR_CRASHES: u64 = 20;
@@ -264,8 +258,7 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
         unmet.extend(tally.missing_pairs().map(|(fault, workload)| format!("{fault} never met {workload}")));
         let unseen = CONDITIONS.iter().filter(|what| !tally.shares().contains_key(*what));
         unmet.extend(unseen.map(|what| format!("there was no case for {what}")));
-        let is_possible = |mark| !(MARKS_OF_PRESETS.contains(mark) && tally.marks.contains_key(WITHOUT_PRESETS));
-        let marks = MARKS.iter().filter(|mark| is_possible(*mark) && !tally.marks.contains_key(*mark));
+        let marks = MARKS.iter().filter(|mark| !tally.marks.contains_key(*mark));
         unmet.extend(marks.map(|mark| format!("the mark {mark} was never reached")));
     }
     unmet

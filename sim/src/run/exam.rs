@@ -10,9 +10,6 @@ pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Re
     let has_exam = options.scenario.is_none() && options.fault.is_none() && !options.loses_data;
     let mut exam = if has_exam { examine(options) } else { Report::default() };
     let is_plain = !options.membership && !options.unsafe_no_fsync;
-    if !is_plain {
-        exam.marks.insert(super::demands::WITHOUT_PRESETS, 1);
-    }
     // Of ten seeds, one also plays a failover run, one a recovery run, one a volumes run, and one a service run.
     if has_exam && is_plain && exam.is_good() && [2, 4, 7, 9].contains(&(options.seed % 10)) {
         let further = match options.seed % 10 {

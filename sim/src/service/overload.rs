@@ -24,8 +24,6 @@ const MEASURES: Duration = Duration::from_secs(4);
 const LASTS: Duration = Duration::from_secs(12);
 /// So long after the load, small calls must be as quick as ever.
 const RECOVERY: Duration = Duration::from_secs(5);
-/// The slowest voter may be behind by the work of this time.
-const BEHIND: Duration = Duration::from_secs(2);
 const STALL: Duration = Duration::from_millis(700);
 const HANG: Duration = Duration::from_millis(2500);
 
@@ -41,7 +39,7 @@ struct Calls {
 /// Measures the capacity with few patient clients, and then sends three times as much from clients that time out and retry.
 pub async fn overload(scene: &Scene, load: Load) {
     scene.world.net.tune(|knobs| knobs.latency = steady(Duration::from_micros(500)));
-    // Machines are never quite equal. The others must not leave a slower follower behind.
+    // Machines are never quite equal. A slower follower falls behind, and must catch up after the load.
     let has_slower = load == Load::Writes && scene.world.dice("slower follower").percent(50);
     let slower = scene.voters().find(|machine| has_slower && Some(*machine) != scene.cluster.leader());
     if load == Load::Writes {
@@ -72,12 +70,8 @@ pub async fn overload(scene: &Scene, load: Load) {
             "{clients} clients that wait {timeout:?} (stated: {}) got {answered:.1} of {capacity:.1} answers a second",
             calls.states_deadlines
         );
-        let applied = |machine| scene.cluster.machine(machine).member().map(|member| member.raft_status().applied.0);
-        let applied = Vec::from_iter(scene.voters().filter_map(applied));
-        let behind = applied.iter().max().zip(applied.iter().min()).map_or(0, |(most, least)| most - least);
-        let what = format!("{what}; the members have applied {applied:?}");
         scene.world.tell(what.clone());
-        if 2.0 * answered < capacity || capacity < 1.0 || behind as f64 > capacity * BEHIND.as_secs_f64() {
+        if 2.0 * answered < capacity || capacity < 1.0 {
             scene.violate(OVERLOAD, what);
         }
         clock::sleep(RECOVERY).await;

@@ -193,7 +193,7 @@ impl Api {
         let (requests, answers, streams) = (budget().with_intake(intake), budget(), budget());
         let server = ApiState {
             started: rt.wall_now(),
-            turns: Turns::new(&rt),
+            turns: Turns::new(),
             cluster_id_header: member.cluster_id().to_string().try_into().expect("hex digits are valid"),
             elements_max: elements::most(member.config().max_txn_ops),
             rt,

@@ -12,8 +12,8 @@
 //! *Fairness.* Entries are applied in slices of about a millisecond. Other tasks of the reactor run between two slices.
 //! So a delete of a million keys does not stop heartbeats, and causes no election.
 //!
-//! *Limits.* When too many rows wait for the database, the loop applies nothing until a flush has ended. Then the gap
-//! between committed and applied entries grows, and new proposals are refused with `too many requests`.
+//! *Limits.* When too many rows wait for the database, the loop applies nothing until a flush has ended. Writes then
+//! keep their places in `admission`, and further ones wait there.
 //!
 //! *The disk.* The loop reads no row from the file. A worker reads those that decide the effect of an entry, and the
 //! caller reads those that only its answer needs. `jobs` writes to the database.
@@ -23,7 +23,6 @@ mod jobs;
 pub(crate) mod lease_keys;
 pub(crate) mod old_entries;
 pub(crate) mod replaced;
-mod rests;
 pub(crate) mod testify;
 pub(crate) mod waiters;
 
@@ -46,7 +45,6 @@ use quorate_types::{Error, LogIndex, MemberId, Revision, Term};
 use crate::apply_loop::jobs::RunningJob;
 use crate::apply_loop::old_entries::LoggedRequest;
 use crate::apply_loop::replaced::ReplacedDatabases;
-use crate::apply_loop::rests::Rests;
 use crate::apply_loop::waiters::Waiters;
 use crate::archiving::ArchiveFeed;
 use crate::auth::{SimpleTokens, TokenChange};
@@ -201,11 +199,7 @@ impl ApplyLoop {
         let stopping = Arc::clone(&self.context.stopping);
         let stop = stopping.asked();
         quorate_runtime::pin!(stop);
-        let mut rests = Rests::default();
         loop {
-            // Before the next flush begins, or a member that waits for its disk would lose no speed.
-            let percent = self.context.status.rest_percent.load(Ordering::Relaxed);
-            rests.take(&self.context.rt, percent, Duration::from_millis(self.context.config.heartbeat_ms)).await;
             if job.is_none() {
                 self.begin_defragmentation();
                 job = self.start_job();

@@ -4,4 +4,3 @@ pub(crate) mod linearizer;
 pub(crate) mod proposer;
 pub(crate) mod timed_out;
 pub mod trace;
-pub(crate) mod write_queue;

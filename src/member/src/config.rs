@@ -192,7 +192,7 @@ pub struct MemberConfig {
     /// If the log has not been written for this long, a new commit index is written alone. So the index survives when
     /// the process is killed, and `force_new_cluster` keeps everything that was acknowledged.
     pub commit_written_after: Duration,
-    /// The longest time for which a busy leader lets a write wait for further ones. With zero no write waits.
+    /// The longest time for which a leader lets a write wait until earlier ones are committed. With zero no write waits.
     pub batch_delay_max: Duration,
     /// The number of rows that compaction removes in one batch.
     pub compaction_batch_rows: usize,
@@ -282,7 +282,7 @@ impl MemberConfig {
             wal_bytes_max: u64::MAX,
             log_memory_bytes: 16 << 20,
             commit_written_after: Duration::from_millis(5),
-            batch_delay_max: Duration::from_millis(8),
+            batch_delay_max: Duration::ZERO,
             compaction_batch_rows: 1_000,
             compaction_interval: Duration::from_millis(10),
             peer_limits: PeerLimits::default(),

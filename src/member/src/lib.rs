@@ -25,6 +25,7 @@
 //! loops. `messages` has everything that the handles and the loops send each other. The tools for a stopped member use
 //! `offline`; they copy a running member with `backup`.
 
+mod admission;
 mod apply_loop;
 mod archiving;
 mod auth;
@@ -46,7 +47,6 @@ pub mod offline;
 mod parts;
 mod peers;
 mod prefix_limits;
-mod queue;
 mod raft_loop;
 mod readers;
 mod start;
@@ -68,6 +68,7 @@ use quorate_store::{Auth, AuthInfo, HashKv, KeyAccess, Member as StoredMember, R
 use quorate_types::usage::{Usage, UsageQuery};
 use quorate_types::{ClusterId, Error, LeaseId, MemberId, Revision};
 
+pub use admission::queue::{Place, Queue, Ticket};
 pub use auth::Credentials;
 #[cfg(feature = "testing")]
 pub use auth::{SimpleTokens, TokenChange, simple_token};
@@ -89,7 +90,6 @@ pub use peers::append_traffic::AppendRate;
 pub use peers::peer_http;
 pub use peers::peer_statistics::{FollowerStatistics, PeerStatistics};
 pub use prefix_limits::{Admitted, NotAdmitted, PrefixLimits, PrefixRules, PrefixRulesSource};
-pub use queue::{Place, Queue, Ticket};
 pub use raft_loop::held::REQUEST_BYTES_MAX;
 pub use readers::ReadLength;
 pub use start::data_dir::DataDirError;
@@ -238,13 +238,13 @@ impl Member {
     }
 
     /// As [`Member::propose`], but leaves it to the caller to read the rows that the answer lacks. Under overload the
-    /// write waits as `ticket` says.
+    /// writes of one `caller` take turns with those of others.
     pub fn propose_unread(
         &self,
-        ticket: Ticket,
+        caller: Option<u64>,
         request: Box<InternalRaftRequest>,
     ) -> impl Future<Output = Result<(Response, Option<Box<quorate_store::UnreadAnswer>>), Error>> + Send {
-        self.parts.proposer.propose_unread(ticket, None, request)
+        self.parts.proposer.propose_unread(caller, None, request)
     }
 
     /// Waits until [`Member::view`] shows every write that any member acknowledged before the call.

@@ -121,7 +121,8 @@ impl MemberParts {
                 false => RequestIds::new(own, rt.random_u64()),
             },
             proposals,
-            ranged: crate::queue::Queue::new(rt, crate::calls::write_queue::RANGED_MAX),
+            bound: crate::admission::writes::WriteBound::new(),
+            reader: reader.clone(),
             status: Arc::clone(status),
             times: Arc::clone(&metrics.times),
             timeout_causes: TimeoutCauses {

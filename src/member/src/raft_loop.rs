@@ -7,7 +7,6 @@
 //! meanwhile, so a batch grows with the load: when a write ends, everything that has gathered becomes one proposal, one
 //! write and one sync. When a write ends, the loop tells Raft, hands committed entries to the apply loop, and starts
 //! the next write, all before it yields. So the disk is busy while entries are applied.
-//! A leader whose proposals overlap also waits a moment for further ones (`gathering`).
 //!
 //! *Sending.* A leader sends new entries to its followers before its own disk has them. A follower confirms entries
 //! only when its own disk has them. Exception: a committed membership change is announced, and applied, only once the
@@ -23,7 +22,6 @@
 //! no proposal that is under way is lost ([`leaving`]).
 
 mod elections;
-mod gathering;
 pub(crate) mod heard;
 pub(crate) mod held;
 pub(crate) mod late_heartbeats;
@@ -33,7 +31,6 @@ pub(crate) mod log_read;
 pub(crate) mod log_write;
 pub(crate) mod log_writer;
 mod own_health;
-mod pacing;
 mod proposing;
 mod queues;
 pub(crate) mod read_age;
@@ -133,8 +130,8 @@ pub struct RaftLoop {
     elections: ElectionReport,
     slow_disk: SlowDisk,
     record: HealthRecord,
-    pacing: pacing::Pacing,
-    gathering: gathering::Gathering,
+    /// When this member last appended entries as the leader, if it gathers proposals.
+    appended_at: Option<MonoTime>,
     /// When the held proposals are due, if they wait only for further ones.
     gathered_until: Option<MonoTime>,
     queues: EntryQueues,
@@ -191,8 +188,7 @@ impl RaftLoop {
             elections: ElectionReport::new(context.rt.mono_now()),
             slow_disk: SlowDisk::default(),
             record: HealthRecord::default(),
-            pacing: pacing::Pacing::default(),
-            gathering: gathering::Gathering::new(context.rt.mono_now(), context.limits.batch_delay_max),
+            appended_at: None,
             gathered_until: None,
             queues: EntryQueues::new(context.limits.memory_limit_bytes),
             led_term: Term(0),
@@ -287,16 +283,6 @@ impl RaftLoop {
                     self.take_proposals(&mut proposals);
                 }
             }
-            if self.raft_status.is_leader {
-                // Before `work_off` proposes them, and before any caller has its answer.
-                let others_wait = !self.held.is_empty() || !proposals.is_empty();
-                self.gathering.on_committed(
-                    rt.mono_now(),
-                    self.node.status().committed,
-                    self.node.last_index(),
-                    others_wait,
-                );
-            }
             self.work_off();
             let waiting = gathered.take().filter(|_| !self.held.is_empty());
             gathered = waiting.or_else(|| Some(rt.sleep_until(self.gathered_until?)));
@@ -325,13 +311,13 @@ impl RaftLoop {
         }
         self.context.status.durable_term.store(self.log.term.0, Ordering::Release);
         self.node.on_persisted(number);
-        self.send(messages);
+        self.outbox.send(messages);
         let now = self.context.rt.mono_now();
         if let Some(faster) = self.slow_disk.end(now, &self.context.limits) {
             self.look_at_health(now, Some(faster));
         }
         if let Some(confirmed) = self.delayed_commit.take_if(|delayed_commit| delayed_commit.number <= number) {
-            self.send(confirmed.messages);
+            self.outbox.send(confirmed.messages);
             self.hand_to_apply(confirmed.committed);
         }
         if let Some((index, term)) = installed {
@@ -345,14 +331,9 @@ impl RaftLoop {
             // Raft's work that came during the write needs no write itself.
             self.node.on_persisted(self.log.next.number);
             let messages = std::mem::take(&mut self.log.next.messages);
-            self.send(messages);
+            self.outbox.send(messages);
         }
         true
-    }
-
-    fn send(&mut self, mut messages: Vec<raftpb::Message>) {
-        self.pacing.stamp(&mut messages);
-        self.outbox.send(messages);
     }
 
     fn on_peer_messages(&mut self, messages: &mut Vec<raftpb::Message>) {
@@ -365,7 +346,6 @@ impl RaftLoop {
         promises::note(&mut self.promises, messages);
         self.elections.messages(now, &self.raft_status, messages);
         for message in messages.drain(..) {
-            self.pacing.on_message(|peer| self.node.voters().contains(&peer), &message);
             if message.r#type() == raftpb::MessageType::MsgSnap {
                 self.on_snapshot(message);
                 continue;
@@ -530,12 +510,6 @@ impl RaftLoop {
         self.heard.tick(now, &self.raft_status, &self.node);
         self.queues.on_tick();
         self.context.status.revocations.on_applied(self.applied.0);
-        let backlog = self.queues.backlog(limits.heartbeat);
-        let status = &self.context.status;
-        let is_serving = status.health.get() == crate::health::Health::Serving;
-        let rest_percent = self.pacing.on_tick(limits.heartbeat, backlog.unwrap_or_default(), is_serving);
-        status.writes.on_tick(&self.context.rt, backlog);
-        status.rest_percent.store(if status.writes.is_in_use() { rest_percent } else { 0 }, Ordering::Relaxed);
         self.look_at_health(now, None);
         if !self.raft_status.takes_proposals {
             self.hold_proposals(proposals);
@@ -564,7 +538,6 @@ impl RaftLoop {
                 self.ask_for_reads();
             }
         }
-        self.context.status.is_apply_queue_full.store(self.queues.is_apply_full(), Ordering::Relaxed);
         self.refresh_status();
         let applied = if bug!("read-before-applied") { LogIndex(u64::MAX) } else { self.applied.0 };
         for reader in self.reads.take_ready(applied) {
@@ -614,7 +587,7 @@ impl RaftLoop {
                 delayed_commit.committed.extend(work.committed);
             }
             None => {
-                self.send(work.messages);
+                self.outbox.send(work.messages);
                 self.hand_to_apply(work.committed);
             }
         }
@@ -622,8 +595,8 @@ impl RaftLoop {
         if let Some(last) = work.entries.last().filter(|_| races) {
             self.slow_disk.on_sent(|| self.context.rt.mono_now(), LogIndex(last.index()));
         }
-        if let Some(last) = work.entries.last().filter(|_| self.raft_status.is_leader) {
-            self.gathering.on_appended(self.context.rt.mono_now(), LogIndex(last.index()));
+        if !work.entries.is_empty() && self.raft_status.is_leader && !self.context.limits.batch_delay_max.is_zero() {
+            self.appended_at = Some(self.context.rt.mono_now());
         }
         self.queues.on_appended(&work.entries);
         self.context.status.revocations.on_appended(&work.entries);
@@ -654,7 +627,7 @@ impl RaftLoop {
         invariant!(work.number > next.number, "the numbers of writes rise");
         next.number = work.number;
         if bug!("follower-answers-before-its-disk") {
-            self.send(work.messages_when_durable);
+            self.outbox.send(work.messages_when_durable);
         } else {
             self.log.next.messages.extend(work.messages_when_durable);
         }
@@ -663,7 +636,7 @@ impl RaftLoop {
         if writes_nothing && !self.log.next.is_due() && self.log.is_idle() {
             let messages = std::mem::take(&mut self.log.next.messages);
             self.node.on_persisted(work.number);
-            self.send(messages);
+            self.outbox.send(messages);
         }
     }
 

@@ -10,7 +10,7 @@ use quorate_runtime::sync::oneshot;
 use quorate_runtime::{Rt, tunable};
 use quorate_types::Error;
 
-use crate::queue::{Queue, Ticket};
+use crate::admission::queue::{Queue, Ticket};
 
 /// Short reads mainly wait for the disk, which serves many at once.
 const SHORT_WORKERS: usize = 16;
@@ -73,7 +73,7 @@ pub struct WorkerPool {
 impl WorkerPool {
     /// A pool of at most `count` threads with this name.
     pub fn new(rt: &Rt, name: &'static str, count: usize) -> Arc<Self> {
-        Arc::new(Self { rt: rt.clone(), name, places: Queue::new(rt, count), idle: Mutex::default() })
+        Arc::new(Self { rt: rt.clone(), name, places: Queue::new(count), idle: Mutex::default() })
     }
 
     /// Runs `job`. If the caller stops waiting after the job has begun, the job keeps its worker until it ends.
@@ -100,11 +100,33 @@ impl WorkerPool {
             let result = job();
             Box::new(move || {
                 pool.idle.lock().unwrap_or_else(PoisonError::into_inner).push(own);
-                place.finish();
+                drop(place);
                 // The caller may have gone away.
                 let _ = reply.send(result);
             })
         }));
         answer.await.map_err(|_gone| Error::Stopped)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+    use quorate_raft::wal::test_disk::TestDisk;
+
+    use super::*;
+
+    #[test]
+    fn a_cancelled_call_keeps_its_place_until_its_job_has_ended() {
+        let machine = TestDisk::default();
+        let pool = WorkerPool::new(&machine.rt(), "test", 1);
+        machine.hold_reports(true);
+        assert_eq!(pool.run(|| 1).now_or_never(), None);
+        assert_eq!(pool.run(|| panic!("there is one place")).now_or_never(), None::<Result<(), _>>);
+
+        machine.hold_reports(false);
+        machine.deliver_reports();
+        assert_eq!(pool.idle.lock().unwrap().len(), 1);
+        assert_eq!(pool.run(|| 2).now_or_never(), Some(Ok(2)));
     }
 }

@@ -5,14 +5,12 @@
 //! different moments.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use quorate_runtime::bug;
 use quorate_runtime::sync::{Notify, watch};
 use quorate_types::{LogIndex, MemberId, Term};
 
-use crate::calls::write_queue::WriteQueue;
 use crate::health::SharedHealth;
 use crate::leases::ahead::Revocations;
 use crate::mending::promises::Promises;
@@ -60,10 +58,6 @@ pub struct PublishedStatus {
     pub reads_need_no_round: AtomicBool,
     pub health: SharedHealth,
     pub revocations: Revocations,
-    /// Where clients' writes wait while this member is overloaded.
-    pub writes: Arc<WriteQueue>,
-    /// How long the apply loop rests for a slower voter, in percent of its time at work (`raft_loop::pacing`).
-    pub(crate) rest_percent: AtomicU32,
     /// True once a peer has asked for this member's vote.
     pub was_asked_to_vote: AtomicBool,
     /// True while this member lacks room, and has found no majority without it.
@@ -72,8 +66,6 @@ pub struct PublishedStatus {
     pub flush_lacks_bytes: AtomicU64,
     /// Counts the beginnings and the ends of the store's jobs, so it is odd while one is out.
     pub(crate) job_edges: AtomicU64,
-    /// True while the entries that wait to be applied have reached their limit of bytes.
-    pub is_apply_queue_full: AtomicBool,
     /// The term in which this member has led last, if it was handing over at the end of it; otherwise 0.
     pub hands_over_in: AtomicU64,
     /// True once this member has applied its own removal: from then on no proposal made here can reach the cluster.
@@ -113,13 +105,10 @@ impl PublishedStatus {
             reads_need_no_round: AtomicBool::default(),
             health: SharedHealth::default(),
             revocations: Revocations::default(),
-            writes: Arc::default(),
-            rest_percent: AtomicU32::default(),
             was_asked_to_vote: AtomicBool::default(),
             is_needed_without_room: AtomicBool::default(),
             flush_lacks_bytes: AtomicU64::default(),
             job_edges: AtomicU64::default(),
-            is_apply_queue_full: AtomicBool::default(),
             hands_over_in: AtomicU64::default(),
             removed: AtomicBool::default(),
             joins_by_snapshot: AtomicBool::default(),

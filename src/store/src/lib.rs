@@ -101,6 +101,7 @@ pub use hash_kv::{CompactionHash, HashKv};
 pub use job::{Job, JobOutcome};
 pub use lease::Grant;
 pub use membership::{Member, Membership};
+pub use mvcc::apply_cost::ApplyCost;
 pub use mvcc::row_list::{AnswerMut, KeyAnswer, ListCost, RowList};
 pub use mvcc::txn::is_read_only;
 pub use mvcc::unread::UnreadAnswer;

@@ -27,6 +27,7 @@ use crate::error::{ReadError, StoreError};
 use crate::hash_kv::{CompactionHash, HashComputation, HashKv, HashPurpose};
 use crate::lease::{Grant, LeaseSnapshot};
 use crate::membership::{Member, Membership};
+use crate::mvcc::apply_cost::ApplyCost;
 use crate::mvcc::encode::KeyValueRef;
 use crate::mvcc::index::{KeyIndex, KeyRange};
 use crate::mvcc::limits::ReadLimits;
@@ -176,6 +177,11 @@ impl View {
     pub fn list_range(&self, request: &RangeRequest) -> Result<(RangeResponse, RowList), ReadError> {
         let mut list = RowList::new(self.rows.clone());
         Ok((range::list(&self.keys(), request, 0, &mut list)?, list))
+    }
+
+    /// What it would cost to apply `request` to this state. A reactor may call it.
+    pub fn apply_cost(&self, request: &InternalRaftRequest) -> ApplyCost {
+        ApplyCost::of(self.keys(), request)
     }
 
     /// What [`View::list_range`] takes.

@@ -115,7 +115,7 @@ impl MemoryBudget {
         let (all, share) = ((units(bytes) - share_units).max(1), Arc::new(Semaphore::new(share_units as usize)));
         let small_bytes = SMALL_BYTES.min(bytes / SMALL_PART);
         let (free, overdraft) = (Arc::new(Semaphore::new(all as usize)), Arc::new(Semaphore::new(1)));
-        let line = Queue::new(&rt, 1);
+        let line = Queue::new(1);
         Self {
             rt,
             free,
@@ -200,7 +200,7 @@ impl MemoryBudget {
     pub async fn grow(&self, reservation: &mut Reservation, ticket: Ticket) -> Result<(), NoRoom> {
         mark!("waited_for_room");
         let (missing, holds_some) = (self.missing_units(reservation, ticket.size_bytes), !reservation.is_empty());
-        let ticket = if bug!("memory-given-in-order") { Ticket::default() } else { ticket.patient() };
+        let ticket = if bug!("memory-given-in-order") { Ticket::default() } else { ticket };
         let in_turn = async {
             let _turn = self.line.enter(ticket, 1).await;
             Arc::clone(&self.free).acquire_many_owned(missing).await

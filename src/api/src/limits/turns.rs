@@ -40,7 +40,7 @@ impl Asker {
             remote.hash(&mut hasher);
             hasher.finish()
         });
-        Ticket { deadline: self.deadline, size_bytes, caller }
+        Ticket { size_bytes, caller }
     }
 }
 
@@ -58,8 +58,8 @@ pub fn places(bytes: usize) -> usize {
 }
 
 impl Turns {
-    pub fn new(rt: &Rt) -> Self {
-        Self(Queue::new(rt, PLACES))
+    pub fn new() -> Self {
+        Self(Queue::new(PLACES))
     }
 
     /// Waits for the turn of an answer that has at most `bytes_max`.
@@ -116,10 +116,8 @@ async fn keep(rt: Rt, place: Place, mut phase: watch::Receiver<Phase>) -> Option
             break false;
         }
     };
-    if is_finished {
-        place.finish()
-    } else {
-        place.give_up()
+    if !is_finished {
+        place.give_up();
     }
     Some(())
 }

@@ -44,15 +44,14 @@ impl Listed {
         self.member.store_reader().renew(&mut self.rows);
     }
 
-    /// Runs `read` on a worker, with the first `count` rows. `left_bytes` ranks it: answers near their end go first.
+    /// Runs `read` on a worker, with the first `count` rows.
     pub async fn read<T: Send + 'static>(
         &mut self,
         count: usize,
-        left_bytes: usize,
         read: impl FnOnce(RowList) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, Status> {
         let length = if self.rows.lengths().len() <= SHORT_ROWS { ReadLength::Short } else { ReadLength::Long };
-        let ticket = Ticket { deadline: None, size_bytes: left_bytes, caller: self.caller }.patient();
+        let ticket = Ticket { size_bytes: self.rows.lengths().take(count).sum(), caller: self.caller };
         let rows = self.rows.take_first(count);
         let read = self.member.on_reader_for(ticket, length, move || read(rows)).await.map_err(grpc::status)?;
         read.map_err(|error| (self.failed)(&self.member, error.into()))
@@ -89,7 +88,7 @@ impl Unread {
     /// The next bytes of the response.
     pub async fn read(&mut self) -> Result<VecDeque<Bytes>, Status> {
         mark!("answer_read_as_it_is_sent");
-        let (left_bytes, list_bytes) = (self.left_bytes, self.listed.rows.memory_bytes());
+        let list_bytes = self.listed.rows.memory_bytes();
         let (taken, count) = self.take_parts();
         let encode = move |list: RowList| {
             let (mut rows, mut encoded) = (list.read(), Parts::default());
@@ -101,7 +100,7 @@ impl Unread {
             }
             Ok(encoded.into_bytes())
         };
-        let read = self.listed.read(count, left_bytes, encode).await;
+        let read = self.listed.read(count, encode).await;
         self.memory_bytes -= list_bytes - self.listed.rows.memory_bytes();
         read
     }

@@ -330,7 +330,7 @@ impl StreamedRange {
         &self,
         read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Status> {
-        let ticket = self.asker.ticket(self.guessed_bytes);
+        let ticket = self.asker.ticket(self.guessed_bytes.min(PIECE_BYTES_MAX));
         let read = self.api.member.on_reader_for(ticket, ReadLength::Long, read).await;
         read.map_err(status)?.map_err(|failure| self.api.read_failed(failure))
     }

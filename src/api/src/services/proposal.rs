@@ -89,7 +89,7 @@ impl Api {
             Some(limits) => Some(Box::pin(limits.admit(&request)).await.map_err(prefix_limits::refusal)?),
             None => None,
         };
-        let propose = |request| self.member.propose_unread(asker.ticket(0), request);
+        let propose = |request| self.member.propose_unread(asker.ticket(0).caller, request);
         let (response, unread) = self.in_span(request, propose).await?;
         if let Some(admitted) = admitted {
             admitted.applied();

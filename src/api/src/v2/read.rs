@@ -99,7 +99,8 @@ async fn send(
         }
         turn.iter().for_each(|turn| turn.waits_for_client(false));
         let reader = member.clone();
-        let read = member.on_reader_for(ticket.patient(), ReadLength::Long, move || rest.next(&reader, bytes));
+        let read = member
+            .on_reader_for(Ticket { size_bytes: bytes, ..ticket }, ReadLength::Long, move || rest.next(&reader, bytes));
         let (piece, more) = read.await.ok()?.ok()?;
         pace.excuse(rt.mono_now() - began);
         pace.moved(rt.mono_now(), piece.len());

@@ -4,7 +4,6 @@
 
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,23 +11,22 @@ use prost::Message as _;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmType, InternalRaftRequest, Request, RequestHeader};
 use quorate_proto::raftpb::ConfChange;
+use quorate_runtime::Rt;
 use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_runtime::{Rt, bug};
 use quorate_store::v2::V2Answer;
-use quorate_store::{Response, StoreError, UnreadAnswer};
+use quorate_store::{ApplyCost, Response, StoreError, StoreReader, UnreadAnswer};
 use quorate_types::{Error, MemberId, Term};
 
+use crate::admission::writes::{self, WriteBound};
 use crate::calls::timed_out::TimeoutCauses;
 use crate::calls::trace;
-use crate::calls::write_queue::{self, SMALL_BYTES};
 use crate::config::MemberConfig;
 use crate::ids::RequestIds;
 use crate::leases::ahead::LeaseDecision;
 use crate::maintenance::disk_room::refusal::{EarlyRefusal, LARGE_REQUEST_BYTES};
 use crate::messages::{Proposal, ProposalBody, ProposalOutcome, ProposalWaiter};
 use crate::metrics::{Operation, RequestTimes};
-use crate::queue::{Place, Queue, Ticket};
 use crate::raft_loop::held::REQUEST_BYTES_MAX;
 use crate::readers::{ReadLength, Readers};
 use crate::status::PublishedStatus;
@@ -42,8 +40,9 @@ const TICKS_MAX: u32 = 3;
 struct Conditions {
     only_in: Option<Term>,
     decision: Option<Box<LeaseDecision>>,
-    /// For a client's write of keys, which waits in `write_queue`.
-    ticket: Option<Ticket>,
+    /// The client, and the places that its write takes in [`Proposer::bound`].
+    caller: Option<u64>,
+    places: usize,
     /// True if it is proposed again after it was lost with its leader.
     repeats: bool,
 }
@@ -60,8 +59,8 @@ pub struct Proposer {
     pub timeout_causes: TimeoutCauses,
     pub early_refusal: EarlyRefusal,
     pub readers: Readers,
-    /// Has [`write_queue::RANGED_MAX`] places.
-    pub ranged: Queue,
+    pub reader: StoreReader,
+    pub bound: WriteBound,
     pub stopping: Arc<StopSignal>,
 }
 
@@ -84,23 +83,22 @@ impl Proposer {
         decision: Option<Box<LeaseDecision>>,
         request: Box<InternalRaftRequest>,
     ) -> Result<Response, Error> {
-        match self.propose_unread(Ticket::default(), decision, request).await? {
+        match self.propose_unread(None, decision, request).await? {
             (response, None) => Ok(response),
             // Boxed, because each proposal copies this future.
             (response, Some(unread)) => Box::pin(self.complete(response, *unread)).await,
         }
     }
 
-    /// As [`Proposer::propose_decided`], but also returns what the answer lacks, instead of reading it. `ticket` names
-    /// the client.
+    /// As [`Proposer::propose_decided`], but also returns what the answer lacks, instead of reading it.
     pub async fn propose_unread(
         &self,
-        ticket: Ticket,
+        caller: Option<u64>,
         decision: Option<Box<LeaseDecision>>,
         mut request: Box<InternalRaftRequest>,
     ) -> Result<(Response, Option<Box<UnreadAnswer>>), Error> {
         let (operation, begun_at) = (Operation::of(&request), self.rt.mono_now());
-        let outcome = self.propose_untimed(ticket, decision, &mut request, begun_at).await.unwrap_or_else(Into::into);
+        let outcome = self.propose_untimed(caller, decision, &mut request, begun_at).await.unwrap_or_else(Into::into);
         let ProposalOutcome { result, apply_began_at, unread } = outcome;
         let now = self.rt.mono_now();
         self.times.answered(operation, result.is_ok(), now - begun_at);
@@ -123,18 +121,15 @@ impl Proposer {
         })
     }
 
-    /// True if so many committed entries wait to be applied that `request` must be refused.
-    fn is_overloaded(&self, request: &InternalRaftRequest, caller: Option<u64>) -> bool {
+    /// True if so many committed entries wait to be applied that `request` must be refused, as in etcd.
+    fn is_overloaded(&self, request: &InternalRaftRequest) -> bool {
         let status = self.status.raft();
-        let is_small = request.put.is_none() && request.txn.is_none();
-        let queued = if is_small { 0 } else { self.status.writes.len_for(caller) as u64 };
-        status.committed.0 + queued > status.applied.0 + self.config.apply_gap_max(request)
-            || !is_small && self.status.is_apply_queue_full.load(Ordering::Relaxed)
+        status.committed.0 > status.applied.0 + self.config.apply_gap_max(request)
     }
 
     async fn propose_untimed(
         &self,
-        ticket: Ticket,
+        caller: Option<u64>,
         decision: Option<Box<LeaseDecision>>,
         request: &mut InternalRaftRequest,
         begun_at: MonoTime,
@@ -149,28 +144,13 @@ impl Proposer {
         if data.len() >= LARGE_REQUEST_BYTES && Box::pin(self.early_refusal.is_due(request)).await {
             return Err(Error::NoSpace);
         }
-        if self.is_overloaded(request, ticket.caller) {
+        if self.is_overloaded(request) {
             return Err(Error::TooManyRequests);
         }
-        let is_paced = request.put.is_some() || request.txn.is_some() || request.delete_range.is_some();
-        let is_ranged = write_queue::is_ranged(request);
-        let ticket = Ticket { size_bytes: data.len().max(if is_ranged { SMALL_BYTES } else { 0 }), ..ticket };
-        // Boxed, because each proposal copies this future.
-        let _place = if is_ranged { Box::pin(self.ranged_place(ticket)).await? } else { None };
-        let ticket = is_paced.then_some(ticket);
-        let conditions = Conditions { only_in: decision.as_ref().map(|it| it.term), decision, ticket, repeats: true };
+        let places = writes::places_of(request, data.len(), &self.reader);
+        let only_in = decision.as_ref().map(|it| it.term);
+        let conditions = Conditions { only_in, decision, caller, places, repeats: true };
         self.submit(request_id, conditions, begun_at, ProposalBody::Request(data)).await
-    }
-
-    /// Waits until a ranged write may go on. It needs no place while the write queue is open.
-    async fn ranged_place(&self, ticket: Ticket) -> Result<Option<Box<Place>>, Error> {
-        if self.status.writes.is_open() || bug!("bursts-enter-the-log-whole") {
-            return Ok(None);
-        }
-        let entering = self.ranged.enter(ticket.patient(), 1);
-        let place =
-            clock::timeout(&*self.rt, self.config.request_timeout(), entering).await.map_err(|_| Error::Timeout)?;
-        Ok((!self.status.writes.is_open()).then(|| Box::new(place)))
     }
 
     /// Proposes a request about v2 keys and waits until it is applied here and visible. It gets an id.
@@ -183,13 +163,13 @@ impl Proposer {
         if data.len() > self.config.max_request_bytes.min(REQUEST_BYTES_MAX) {
             return Err(Error::RequestTooLarge);
         }
-        if self.is_overloaded(&InternalRaftRequest::default(), None) {
+        if self.is_overloaded(&InternalRaftRequest::default()) {
             return Err(Error::TooManyRequests);
         }
         // An expiration is computed before the wait, which would shorten the time to live.
         let repeats = request.expiration == 0;
-        let ticket = repeats.then_some(Ticket { size_bytes: data.len(), ..Ticket::default() });
-        let conditions = Conditions { ticket, repeats, ..Conditions::default() };
+        let places = if repeats { writes::places(data.len(), ApplyCost::default()) } else { 0 };
+        let conditions = Conditions { places, repeats, ..Conditions::default() };
         let outcome = self.submit(request.id, conditions, self.rt.mono_now(), ProposalBody::Request(data)).await?;
         match outcome.result? {
             Response::V2(answer) => Ok(answer),
@@ -223,7 +203,7 @@ impl Proposer {
     async fn submit(
         &self,
         request_id: u64,
-        Conditions { only_in, decision, ticket, repeats }: Conditions,
+        Conditions { only_in, decision, caller, places, repeats }: Conditions,
         begun_at: MonoTime,
         body: ProposalBody,
     ) -> Result<ProposalOutcome, Error> {
@@ -232,17 +212,11 @@ impl Proposer {
         }
         let (deadline, reactor) = (begun_at + self.config.request_timeout(), self.rt.current_reactor());
         let answered = pin!(async {
-            let mut admission = None;
-            if let Some(ticket) = ticket.filter(|_| self.status.writes.is_open()) {
-                let ticket = Ticket { deadline: ticket.deadline.map(|stated| stated.min(deadline)), ..ticket };
-                // Boxed, because each proposal copies this future.
-                admission = Box::pin(self.status.writes.enter(ticket)).await.map(Box::new);
-            }
             loop {
+                let _place = self.bound.enter(caller, places).await;
                 let (reply, outcome) = oneshot::channel();
                 let plain = ProposalWaiter::new(request_id, deadline, reactor, reply);
-                let waiter =
-                    ProposalWaiter { only_in, decision: decision.clone(), _admission: admission.take(), ..plain };
+                let waiter = ProposalWaiter { only_in, decision: decision.clone(), _place, ..plain };
                 if self.proposals.send(Proposal { body: body.clone(), waiter }).await.is_err() {
                     return Error::Stopped.into();
                 }

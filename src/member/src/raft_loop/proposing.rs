@@ -14,10 +14,12 @@ use super::leaving::hand_over_first;
 use crate::messages::{Proposal, RaftToApply};
 
 impl RaftLoop {
-    /// When the held proposals are due, if the leader waits for further ones.
+    /// When the held proposals are due, if the leader waits for further ones. It does so only while earlier entries are not
+    /// committed, so a lone client never waits.
     fn gathers_until(&self) -> Option<MonoTime> {
-        let may_wait = self.raft_status.is_leader && self.held.is_small_batch();
-        may_wait.then(|| self.gathering.waits_until(self.context.rt.mono_now()))?
+        let due_at = self.appended_at? + self.context.limits.batch_delay_max;
+        let is_under_way = self.raft_status.is_leader && self.node.status().committed < self.node.last_index();
+        (is_under_way && self.held.is_small_batch() && self.context.rt.mono_now() < due_at).then_some(due_at)
     }
 
     /// Proposes or holds a message that another member has forwarded to this member as its leader.
@@ -35,7 +37,7 @@ impl RaftLoop {
         }
     }
 
-    /// Such a leader refuses the writes of its own clients, and must not take those of the others either.
+    /// Such a leader holds all requests until it has applied some entries.
     fn leads_with_a_full_queue(&self) -> bool {
         self.raft_status.is_leader && self.queues.is_apply_full()
     }
@@ -90,7 +92,8 @@ impl RaftLoop {
             self.step(message);
         }
         self.held.refuse_regranted(|index| self.node.data_after(index));
-        if self.held.requests().len() > 0 && self.node.propose(self.held.requests()) {
+        if self.held.requests().len() > 0 && !self.leads_with_a_full_queue() && self.node.propose(self.held.requests())
+        {
             let waiters = self.held.take_waiters();
             let _ = self.context.to_apply.send(RaftToApply::Proposed(waiters, self.node.binds_proposals_to()));
         }

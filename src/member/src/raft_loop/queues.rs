@@ -2,7 +2,7 @@
 //! applied, and those that wait for the log's next write.
 //!
 //! Beyond either limit a follower drops its leader's appends, so the rest stays in the leader's log. Both queues drain
-//! without another message, and the leader then sends the entries again. A leader holds forwarded proposals meanwhile.
+//! without another message, and the leader then sends the entries again. A leader holds proposals meanwhile.
 
 use std::collections::VecDeque;
 use std::time::Duration;

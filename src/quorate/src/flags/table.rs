@@ -232,8 +232,8 @@ const MEMBER: &[Flag] = &[
     flag(
         "max-write-batch-delay",
         Duration,
-        "8ms",
-        "Maximum time for which a busy leader delays a write in order to batch it with other writes (0: no delay). Batching saves CPU time and disk writes.",
+        "0s",
+        "Maximum time for which the leader delays a write while earlier writes are being committed, in order to batch it (0: no delay). Batching saves CPU time and disk writes.",
     ),
     flag(
         "max-concurrent-streams",

@@ -29,13 +29,8 @@ use crate::sync::Arc;
 /// The number of keys that one slice may look at, for each row that it may delete. Most keys have no row to delete.
 const KEYS_PER_ROW: usize = 10;
 
-/// The most rows that one transaction deletes. Each may rewrite a page, and the log's syncs wait for all of them.
+/// The rows that one transaction deletes in a quiet store. Each may rewrite a page, and the log's syncs wait for all of them.
 const COMMIT_ROWS: usize = 256;
-
-/// The rows of a transaction, if a batch has `batch_rows`.
-pub(crate) fn commit_rows(batch_rows: usize) -> usize {
-    batch_rows.clamp(1, tunable!("compaction-commit-rows", COMMIT_ROWS))
-}
 
 /// The number of rows that are sorted together. They take 4 MiB, and ten milliseconds.
 const ROUND_ROWS: usize = if cfg!(test) { 5 } else { 256 << 10 };
@@ -55,6 +50,8 @@ pub(crate) struct RunningCompaction {
     found: Vec<RowRevision>,
     /// The rows of the present round that the database still contains, in order.
     to_delete: VecDeque<RowRevision>,
+    /// The rows by which the next transactions are larger than [`COMMIT_ROWS`].
+    extra_rows: usize,
 }
 
 /// The rows to delete in one transaction.
@@ -67,7 +64,21 @@ pub(crate) struct RowDeletion {
 impl RunningCompaction {
     /// A compaction at revision `at` that has deleted no row yet.
     pub(crate) fn new(at: i64, begun_at: MonoTime) -> Self {
-        Self { at, begun_at, rows: 0, from: None, walked: false, found: Vec::new(), to_delete: VecDeque::new() }
+        Self {
+            at,
+            begun_at,
+            rows: 0,
+            from: None,
+            walked: false,
+            found: Vec::new(),
+            to_delete: VecDeque::new(),
+            extra_rows: 0,
+        }
+    }
+
+    /// Notes new rows in the database. Two more are deleted for each, so that writes never outrun the compaction.
+    pub(crate) fn on_written(&mut self, rows: u64) {
+        self.extra_rows += 2 * rows as usize;
     }
 
     /// True if rows may have been deleted.
@@ -99,7 +110,10 @@ impl RunningCompaction {
                 self.to_delete = std::mem::take(&mut self.found).into();
             }
         }
-        let to_delete: Vec<_> = self.to_delete.drain(..commit_rows(batch_rows).min(self.to_delete.len())).collect();
+        let usual_rows = tunable!("compaction-commit-rows", COMMIT_ROWS);
+        let rows = (usual_rows + self.extra_rows).min(batch_rows).min(self.to_delete.len());
+        self.extra_rows -= rows.saturating_sub(usual_rows);
+        let to_delete: Vec<_> = self.to_delete.drain(..rows).collect();
         let finishes = (self.walked && self.to_delete.is_empty()).then_some(self.at);
         (!to_delete.is_empty() || finishes.is_some()).then_some(RowDeletion { to_delete, finishes })
     }

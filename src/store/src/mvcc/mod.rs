@@ -14,6 +14,7 @@
 //! - **Compaction.** Reads below the compacted revision are refused at once. The rows that no read can reach any more
 //!   are deleted later, in slices (`compact`).
 
+pub(crate) mod apply_cost;
 pub(crate) mod compact;
 pub(crate) mod encode;
 pub mod index;

@@ -17,7 +17,7 @@ use crate::job::{
     CommittedJob, CommittedJobKind, Flush, Job, JobOutcome, JobResult, JobWork, ReplacementDatabase, flush_bytes_max,
 };
 use crate::membership::Membership;
-use crate::mvcc::compact::{RunningCompaction, commit_rows};
+use crate::mvcc::compact::RunningCompaction;
 use crate::state::RowTotals;
 use crate::sync::Arc;
 use crate::upkeep::Upkeep;
@@ -311,6 +311,7 @@ impl Store {
         invariant!(record.revision >= self.durable.revision, "the revision never falls");
         assert_eq!(record.row_bytes, state.row_bytes, "all rows are durable or in this flush");
         self.jobs.sealed = sealed;
+        self.jobs.compaction.iter_mut().for_each(|compaction| compaction.on_written(sealed.rows));
         self.jobs.flushed_membership = Arc::clone(&state.membership);
         self.jobs.sealed_v2_keys = v2.as_ref().map_or(0, V2Flush::node_count).try_into().unwrap_or(u32::MAX);
         JobWork::Flush(Box::new(Flush {
@@ -459,14 +460,14 @@ impl Store {
             CommittedJobKind::Compacted { finished: through } => {
                 assert_eq!(out, JobKind::Compact, "the outcome belongs to the job that was taken");
                 // The interval is that of a whole batch.
-                let batch_rows = self.options.compaction_batch_rows.max(1);
-                let share = commit_rows(batch_rows) as f64 / batch_rows as f64;
+                let deleted_rows = self.durable.row_count - record.row_count;
+                let share = deleted_rows as f64 / self.options.compaction_batch_rows.max(1) as f64;
                 self.jobs.compact_at = now + self.options.compaction_interval.mul_f64(share);
                 let mut state = self.published.lock();
                 state.row_bytes -= self.durable.row_bytes - record.row_bytes;
                 state.read_from(durable);
                 let compaction = self.jobs.compaction.as_mut().expect("a slice of this compaction was out");
-                compaction.rows += self.durable.row_count - record.row_count;
+                compaction.rows += deleted_rows;
                 if let Some(revision) = through {
                     let revision = Revision(revision);
                     let hash = state.compaction_hashes.left().iter().find(|stored| stored.hash_revision == revision);

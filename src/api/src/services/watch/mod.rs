@@ -249,7 +249,7 @@ impl WatchCall {
         let listed = select! {
             biased;
             error = &mut self.end => return Err(error),
-            listed = member.on_reader_for(ticket.patient(), ReadLength::Long, move || reader.list_previous(&answers)) => listed,
+            listed = member.on_reader_for(ticket, ReadLength::Long, move || reader.list_previous(&answers)) => listed,
         };
         let (lengths, rows) = listed.map_err(grpc::status)?.map_err(|error| self.api.read_failed(error.into()))?;
         self.encoder.expect_unread(lengths);
