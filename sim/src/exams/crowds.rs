@@ -29,7 +29,10 @@ pub async fn sit(mut bench: Bench) -> Verdict {
         2 => list_together(&mut bench).await,
         3 => read_a_large_directory(&bench).await,
         4 => put_together(&mut bench).await,
-        5 => write_in_a_burst(&mut bench).await,
+        5 => {
+            lock_in_a_burst(&bench).await?;
+            write_in_a_burst(&mut bench).await
+        }
         _ => want_previous_values(&mut bench).await,
     }
 }
@@ -112,6 +115,25 @@ async fn put_together(bench: &mut Bench) -> Verdict {
     };
     let (_, before) = quorate_runtime::try_join!(try_join_all(flood), passing)?;
     demand(before < 36, &format!("another client's put has waited for {before} of 40 puts"))
+}
+
+/// Hundreds of locks are taken at once while a commit takes 200 ms. They are cheap to apply, so they share their commits.
+async fn lock_in_a_burst(bench: &Bench) -> Verdict {
+    let (examiner, mut usual) = (bench.examiner(0), None);
+    let sync = Latency { base_ns: 200_000_000, spread_ns: 0, tail_per_million: 0, tail_ns: 0 };
+    bench.disk(0).tune(|knobs| usual = Some(std::mem::replace(&mut knobs.sync, sync)));
+    let lock = async |number: usize| {
+        let [prefix, key, end] = ["/", "/1", "0"].map(|tail| base64(format!("lock/{number}{tail}")));
+        let owner = json!({"request_range": {"key": prefix, "range_end": end, "limit": 1, "sort_target": "CREATE"}});
+        let compare = json!({"key": key, "target": "CREATE", "create_revision": 0});
+        examiner
+            .ask(Method::Txn, &json!({"compare": [compare], "success": [{"request_put": {"key": key}}, owner]}))
+            .await
+    };
+    let began = clock::now();
+    try_join_all((0..400).map(lock)).await?;
+    bench.disk(0).tune(|knobs| knobs.sync = usual.unwrap_or(sync));
+    took("a burst of locks", began, 0..=1200)
 }
 
 /// Hundreds of slow transactions come at once. Most of them wait in front of the log, so another client's put passes them.

@@ -1,16 +1,21 @@
 //! A running member: one Raft node, one store, and the two loops between them. The program (`quorate`) and the
 //! simulator start it. The API (`quorate_api`) serves clients through its handle, `Member`.
 //!
-//! Follow a put from the socket to disk and back:
+//! Follow a put from the socket to disk and back. Each place where it can **wait** or be **refused** is marked.
 //!
-//! 1. The API decodes and checks the request, and calls [`Member::propose`] in the connection's task. There
-//!    (`proposer`) the request gets an id that is unique in the cluster, is encoded once, and goes into the raft loop's
-//!    queue with a channel for the outcome.
-//! 2. The raft loop (`raft_loop`) takes everything that has gathered in its queue, and proposes it as one message. Raft
-//!    makes entries of it. The log writes them on a worker thread, and syncs once (`log_writer`).
-//! 3. When a quorum has the entries on disk, Raft commits them, and they go to the apply loop (`apply_loop`). That
-//!    decodes each entry, applies it to the store in memory, publishes one view for the whole batch, and then wakes the
-//!    callers that wait for these entries.
+//! 1. The API receives the request. A large one **waits** for memory (`quorate_api::limits`). The API decodes and checks
+//!    it, **refuses** it beyond a quota or a prefix's rate (`prefix_limits`), and calls [`Member::propose`] in the
+//!    connection's task. There (`proposer`) the request gets an id that is unique in the cluster, and is encoded once. As
+//!    in etcd, it is **refused** while 5,000 committed entries are not applied. It **waits** for its share of the bound on
+//!    writes (`admission`), and goes into the raft loop's queue with a channel for the outcome.
+//! 2. There it **waits** for the end of the log's last write. The raft loop (`raft_loop`) takes everything that has
+//!    gathered, and proposes it as one message. The batch **waits** (`held`) while there is no leader, while the leader's
+//!    memory for unapplied entries is full (`queues`), and up to `--max-write-batch-delay`. Raft makes entries of it. The
+//!    log writes them on a worker thread, and syncs once (`log_writer`).
+//! 3. When a quorum has the entries on disk, Raft commits them, and they go to the apply loop (`apply_loop`), where they
+//!    **wait** behind earlier entries, and for a flush if too many rows are pending. The loop decodes each entry, applies
+//!    it to the store in memory, publishes one view for the whole batch, and then wakes the callers that wait for these
+//!    entries.
 //! 4. The connection's task gets the response and writes it out. About a hundred milliseconds later the store's rows go
 //!    to the database in one large transaction. After that the log up to there may be deleted.
 //!

@@ -267,7 +267,8 @@ func pileUp(s *stage) {
 	// These requests must arrive before the others. In the middle of them they could be so late that their wait would be
 	// too short.
 	time.Sleep(beat)
-	s.ask("the backlog", waitingMax+momentCalls, write(0))
+	// One member of Quorate proposes fewer writes at a time.
+	s.ask("the backlog", waitingMax+momentCalls, func(number int) Request { return write(number % len(s.Members))(number) })
 	s.Eventually("too many entries wait to be applied, or none any more", func(ctx context.Context) error {
 		status, err := leader.Status(ctx)
 		if err != nil {

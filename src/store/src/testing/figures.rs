@@ -1,5 +1,7 @@
 //! The numbers that the store provides for metrics: operations, compactions, and open reads.
 
+use std::time::Duration;
+
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::*;
 use quorate_types::Revision;
@@ -87,4 +89,44 @@ fn a_read_transaction_is_open_until_its_last_view_is_dropped() {
     drop(held);
     assert_eq!(bench.store.open_reads(), newest);
     assert_eq!(bench.store.reader().view().key_count(), 1);
+}
+
+/// Each job takes 25 ms, as two syncs do on a network volume. Meanwhile 10,000 rows a second replace older ones.
+#[test]
+fn a_compaction_deletes_faster_than_writes_add_rows() {
+    let mut bench = TestBench::new(StoreOptions::default());
+    let write = |bench: &mut TestBench, rows| (0..rows).for_each(|_| drop(bench.apply(puts("k", "v", 0))));
+    write(&mut bench, 10_000);
+    let compaction = CompactionRequest { revision: 10_000, physical: false };
+    bench.apply(entry(|request| request.compaction = Some(compaction)));
+    let mut written = 0;
+    while bench.store.reader().view().finished_compact_revision() < Revision(10_000) {
+        let job = bench.store.take_job(bench.now);
+        let (outcome, millis) = job.map_or((None, 1), |job| (Some(job.run(&bench.disk)), 25));
+        write(&mut bench, 10 * millis);
+        (written, bench.now) = (written + 10 * millis, bench.now + Duration::from_millis(millis));
+        outcome
+            .into_iter()
+            .for_each(|outcome| drop(bench.store.finish_job(outcome, bench.now).expect("a healthy disk")));
+    }
+    assert!(written < 8000, "{written} rows were written while 10,000 were deleted");
+}
+
+#[test]
+fn only_comparisons_of_many_keys_and_deletions_cost_more_than_their_bytes() {
+    let mut bench = TestBench::new(StoreOptions::default());
+    for key in ["a", "b", "c", "d", "e", "f", "g", "h", "i", "j"] {
+        bench.apply(puts(key, "v", 0));
+    }
+    let cost = |compared_end: &'static str, operation| {
+        let compare = Compare { key: "a".into(), range_end: compared_end.into(), ..Compare::default() };
+        let compare = Compare { result: compare::CompareResult::NotEqual as i32, ..compare };
+        let txn = Some(TxnRequest { compare: vec![compare], ..txn(vec![operation]) });
+        let cost = bench.store.reader().view().apply_cost(&InternalRaftRequest { txn, ..Default::default() });
+        (cost.awaited_keys, cost.deleted_keys)
+    };
+    let list = || Request::RequestRange(RangeRequest { key: "a".into(), range_end: "z".into(), ..Default::default() });
+    let delete = DeleteRangeRequest { key: "a".into(), range_end: "f".into(), prev_kv: false };
+    assert_eq!([cost("", list()), cost("z", list())], [(0, 0), (10, 0)]);
+    assert_eq!(cost("", Request::RequestDeleteRange(delete)), (0, 5));
 }
