@@ -144,7 +144,7 @@ pub const ALL: &[Threshold] = &[
     of_member("watch-previous-reads", 0, 8),
     of_member("watch-requests-at-once", 1, 16),
     of_member("watch-shared-bytes", 100, 4 << 10),
-    of_member("write-places", 64, 480),
+    of_member("write-places", 64, 960),
 ];
 
 /// The odds, in percent, that a threshold differs from production. Each run picks one entry of this list.

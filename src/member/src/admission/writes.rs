@@ -11,14 +11,14 @@ use super::queue::{Place, Queue, Ticket};
 
 /// A small put takes one place. So a member's own writes stay below etcd's limit of 5,000 unapplied entries.
 const PLACES: usize = 4096;
-/// The most places of one write. Eight of these leave room for small writes.
-const PLACES_EACH_MAX: usize = 480;
+/// The most places of one write. Four of these leave room for small writes. More would be too many if all members have them.
+const PLACES_EACH_MAX: usize = 960;
 
 /// What takes a further place.
 const PLACE_BYTES: usize = 16 << 10;
 const PLACE_DELETED_KEYS: usize = 16;
 /// The places for a key that the apply loop has to wait for.
-const AWAITED_KEY_PLACES: usize = 48;
+const AWAITED_KEY_PLACES: usize = 96;
 
 /// The places for writes.
 pub struct WriteBound(Queue);
