@@ -25,7 +25,7 @@ from itertools import chain
 from pathlib import Path
 
 from groups.api import compare, concurrency, gateway, lease, maintenance, traces, v2, watch
-from groups.clusters import bootstrap, bystanders, chaos, cluster, discovery, mending, mixed, moves, outages, procfile, proxies
+from groups.clusters import bootstrap, bystanders, chaos, cluster, discovery, judge, judge_rules, mending, mixed, moves, outages, procfile, proxies
 from groups.files import bolt, durability, syscalls, wal
 from groups.libraries import clients, embed, logins, postgres
 from groups.packaging import chart, packages, take_over, upgrade
@@ -84,6 +84,8 @@ GROUPS = {
     "programs": ("users' programs in the ready scenarios", programs.check),
     "outages": ("how long clients wait after a fault", outages.check),
     "bystanders": ("one member's or client's trouble stays its own", bystanders.check),
+    "judge": ("drawn cases: no client is worse off than on etcd or the previous release", judge.check),
+    "judge-rules": ("the rules by which drawn cases are judged", judge_rules.check),
     "mending": ("members with damaged, lost or rolled-back data mend themselves", mending.check),
     "doctor": ("quoratectl doctor, du and reclaim in staged troubles", doctor.check),
     "procfile": ("the cluster of the Procfile", procfile.check),
@@ -109,6 +111,7 @@ PARTS = {
     "moves": ["moves"],
     "chaos": ["chaos"],
     "outages": ["outages"],
+    "judge": ["judge-rules", "judge"],
     "simulator": ["browser", "sim-manual", "soak-job", "player", "real"],
     "incidents": ["incidents", "cures", "programs"],
     "packages": ["packages", "upgrade", "take-over"],
@@ -118,7 +121,7 @@ assert sorted(chain(*PARTS.values())) == sorted(GROUPS), "each group is in one p
 # Each of these is one story, whose checks need those before them. So --test cannot divide it.
 UNDIVIDED = {
     "ctl", "ctl2", "python", "go", "python-asyncio", "node", "rust", "embed", "tonic", "java", "v2-clients", "v2-guides", "browser", "sim-manual", "soak-job",
-    "patroni", "logins", "syscalls", "player", "procfile", "durability", "upgrade",
+    "patroni", "logins", "syscalls", "player", "procfile", "durability", "upgrade", "judge",
 }
 # The data of the largest group. It is mainly segments of logs, of 64 MB each.
 ROOM_BYTES = 8 * 10**9
@@ -152,6 +155,7 @@ def parse_options():
     parser.add_argument("--full", action="store_true", help="run the full form, with more kills, rounds and data")
     durability.add_options(parser)
     moves.add_options(parser)
+    judge.add_options(parser)
     options = parser.parse_args()
     if options.list_parts:
         print(*PARTS)
@@ -188,8 +192,9 @@ def main():
         "ctl": ["ctl", "ctl2", "doctor", "top", "traces", "recovery", "bystanders", "mending"],
         "utl": ["utl", "moves", "incidents", "doctor", "recovery", "chart", "mending"], "server_with_bugs": ["flaws", "real"],
     }
+    needed |= dict.fromkeys(["wal_dump", "bolt_copy", "snapshot_copy", "many_calls"], set(GROUPS) - {"judge", "judge-rules"})
     needed = [name for name, groups in needed.items() if set(groups) & set(options.only)]
-    for name in ["server", "wal_dump", "bolt_copy", "snapshot_copy", "many_calls", *needed]:
+    for name in ["server", *needed]:
         # The tools are links to the server, which acts by their names. So links stay.
         path = getattr(options, name).absolute()
         if not path.is_file():

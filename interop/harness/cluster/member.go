@@ -43,6 +43,8 @@ var (
 	// Etcd3516 still has a promoted learner as a learner in its database.
 	Etcd3516 = Kind{"etcd 3.5.16", "QUORATE_ETCD3516"}
 	Etcd34   = Kind{"etcd 3.4", "QUORATE_ETCD34"}
+	// Previous is the previous release of quorate.
+	Previous = Kind{"the previous release", "QUORATE_PREVIOUS"}
 )
 
 // Program returns the path of a program from an environment variable.
@@ -66,6 +68,9 @@ type Member struct {
 	DataDir                string
 	// Flags are added after all others.
 	Flags []string
+	// HasSession starts the process in a session of its own. Linux shares the CPU between sessions, whatever their
+	// numbers of threads.
+	HasSession bool
 
 	program        string
 	initialCluster string
@@ -119,7 +124,7 @@ func (m *Member) Spawn() error {
 		}
 	}
 	// A test that exceeds its time limit runs no cleanup. The kernel then kills its members.
-	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	process.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: m.HasSession}
 	m.mutex.Lock()
 	defer m.mutex.Unlock()
 	if m.process != nil {

@@ -1,0 +1,173 @@
+"""Plays drawn cases on etcd 3.7, on the previous release and on this build. No client may be worse off on this build.
+
+judge_cases.py draws a case, judge/ plays it on the three programs at the same time, and judge_verdict.py has the rules.
+Timing and elections are partly luck. So a case with a finding is played again, and fails only if each of three plays
+has the same finding.
+"""
+
+import argparse
+import json
+import os
+import shlex
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from concurrent.futures import ThreadPoolExecutor, as_completed
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+
+from groups.clusters.judge_cases import Case, draw
+from groups.clusters.judge_verdict import Figures, Finding, findings
+from harness import gotests, install
+from harness.report import Report
+
+CASES_SHORT, CASES_FULL = 20, 200
+PLAYS = 3
+PLAY_TIMEOUT_SECS = 240
+PROGRAMS = {"etcd": "etcd 3.7", "previous": install.PREVIOUS_VERSION, "this": "this build"}
+# Each case has a network of its own, so it shares no port with another one. That needs no root.
+OWN_NETWORK = ["unshare", "--map-root-user", "--net", "sh", "-c", '"$0" link set lo up && exec "$@"']
+# A JVM that starts with little CPU time.
+JAVA_FLAGS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xss512k"]
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    group = parser.add_argument_group("the group judge")
+    group.add_argument("--cases", type=int, metavar="N", help=f"number of cases ({CASES_SHORT}, with --full {CASES_FULL})")
+    group.add_argument("--first-seed", type=int, default=1, metavar="N", help="seed of the first case (%(default)s)")
+    group.add_argument("--case", type=int, nargs="+", metavar="SEED", help="play only the cases of these seeds, and print their figures")
+    group.add_argument("--cases-at-a-time", type=int, default=4, metavar="N", help="number of cases that are played in parallel (%(default)s)")
+    group.add_argument("--previous", type=Path, help="an optimised build of the previous release (default: it is built from the history)")
+
+
+def worker(library: str) -> list[str]:
+    """The command that makes calls with a library other than Go's."""
+    if library == "node":
+        return ["node", str(install.node_with("etcd3") / "judged.js")]
+    if library == "java":
+        return [*install.java_build("java"), *JAVA_FLAGS, "Judged"]
+    return [str(install.python_with(library)), str(install.CLIENTS / "python" / "judged.py"), library]
+
+
+@dataclass
+class Outcome:
+    case: Case
+    # The figures of each play that came to its end, and the output of the others.
+    plays: list[dict[str, list[Figures]]] = field(default_factory=list)
+    broken: list[str] = field(default_factory=list)
+    # The findings of the first play, and those that all plays have.
+    suspected: set[Finding] = field(default_factory=set)
+    repeated: set[Finding] = field(default_factory=set)
+    secs: float = 0
+    cpu_secs: float = 0
+
+    @property
+    def replays(self) -> int:
+        return len(self.plays) + len(self.broken) - 1
+
+    @property
+    def is_good(self) -> bool:
+        return len(self.broken) < PLAYS and not self.repeated
+
+    def headline(self) -> str:
+        case = self.case
+        clients = ", ".join(f"{client.library} {client.pace} {client.verb}" for client in case.clients)
+        notes = [f"{self.secs:.0f} s, {self.cpu_secs:.1f} CPU s"] + [f"{self.replays} replayed"] * bool(self.replays)
+        if self.broken:
+            notes.append(f"{len(self.broken)} not played to the end")
+        if passing := self.suspected - self.repeated:
+            notes.append(f"not repeated: {listed(passing)}")
+        return f"seed {case.seed}: {case.condition.name}; {clients} ({'; '.join(notes)})"
+
+    def story(self) -> str:
+        lines = [f"worse off in each of {PLAYS} plays: {listed(self.repeated)}"] * bool(self.repeated) + [str(self.case)]
+        for n in range(len(self.case.clients)):
+            for number, figures in enumerate(self.plays, 1):
+                lines.append(f"client {n + 1} in play {number}:")
+                lines += [f"    {title:10}  {figures[name][n]}" for name, title in PROGRAMS.items()]
+        return "\n".join(lines + self.broken[-1:])
+
+
+def listed(found: set[Finding]) -> str:
+    return ", ".join(map(str, sorted(found)))
+
+
+class Stage:
+    """The programs that play the cases."""
+
+    def __init__(self, options: argparse.Namespace, work: Path, cases: list[Case]) -> None:
+        self.work, self.is_stopped = work, False
+        self.players: list[subprocess.Popen] = []
+        self.previous = options.previous.absolute() if options.previous else install.measured_release("dist")
+        self.environment = os.environ | gotests.with_both_servers(options, work) | {"QUORATE_PREVIOUS": str(self.previous)}
+        self.workers = {name: worker(name) for name in {client.library for case in cases for client in case.clients} - {"go"}}
+        player = install.cache_dir() / "bin" / "judge.test"
+        install.run([install.go(), "test", "-c", "-o", str(player), "."], "building the judge", cwd=install.GROUPS / "clusters/judge")
+        self.command = [*OWN_NETWORK, install.debian_tool("ip", "iproute2"), str(player), f"-test.timeout={PLAY_TIMEOUT_SECS}s"]
+
+    def play(self, outcome: Outcome) -> dict[str, list[Figures]] | None:
+        """Plays the case once. Its logs stay in the work folder."""
+        case = outcome.case
+        folder = self.work / f"{case.seed}-{outcome.replays + 2}"
+        (folder / "data").mkdir(parents=True)
+        workers = {name: command for name, command in self.workers.items() if any(client.library == name for client in case.clients)}
+        (folder / "case.json").write_text(json.dumps({"case": asdict(case), "workers": workers}))
+        environment = self.environment | {"QUORATE_CASE": str(folder), "TMPDIR": str(folder / "data")}
+        # In its own session the player gets its own share of the CPU, and no Ctrl-C.
+        with open(folder / "output.log", "w") as output:
+            player = subprocess.Popen(self.command, stdin=subprocess.DEVNULL, stdout=output, stderr=output, env=environment, start_new_session=True)
+        self.players.append(player)
+        _, player.returncode, usage = os.wait4(player.pid, 0)
+        outcome.cpu_secs += usage.ru_utime + usage.ru_stime
+        shutil.rmtree(folder / "data", ignore_errors=True)
+        if player.returncode != 0:
+            lines = (folder / "output.log").read_text(errors="replace").splitlines()
+            # The members' log lines would hide the cause.
+            outcome.broken.append("\n".join([f"from {folder}/output.log:", *[line for line in lines if not line.lstrip().startswith("{")][:25]]))
+            return None
+        figures = {name: [Figures(**each) for each in clients] for name, clients in json.loads((folder / "figures.json").read_text()).items()}
+        outcome.plays.append(figures)
+        return figures
+
+    def judge(self, case: Case) -> Outcome:
+        outcome, began = Outcome(case), time.monotonic()
+        while len(outcome.plays) < PLAYS and len(outcome.broken) < PLAYS and not self.is_stopped:
+            if figures := self.play(outcome):
+                found = findings(case, figures)
+                if len(outcome.plays) == 1:
+                    outcome.suspected = outcome.repeated = found
+                outcome.repeated = outcome.repeated & found
+                if not outcome.repeated:
+                    break
+        outcome.secs = time.monotonic() - began
+        return outcome
+
+    def stop(self) -> None:
+        """Kills the players that still run. Their members and workers end with them."""
+        self.is_stopped = True
+        for player in self.players:
+            if player.returncode is None:
+                os.kill(player.pid, signal.SIGKILL)
+
+
+def check(report: Report, options: argparse.Namespace, work: Path) -> None:
+    count = options.cases if options.cases is not None else CASES_FULL if options.full else CASES_SHORT
+    cases = [draw(seed) for seed in dict.fromkeys(options.case or range(options.first_seed, options.first_seed + count))]
+    stage, outcomes = Stage(options, work, cases), []
+    again = [sys.argv[0], "--only", "judge", "--server", str(options.server), "--previous", str(stage.previous), "--case"]
+    pool = ThreadPoolExecutor(options.cases_at_a_time)
+    try:
+        for ended in as_completed([pool.submit(stage.judge, case) for case in cases]):
+            outcomes.append(outcome := ended.result())
+            why = f"{outcome.story()}\nto play it again: {shlex.join(again)} {outcome.case.seed}"
+            if report.check(f"{len(outcomes)}/{len(cases)} {outcome.headline()}", outcome.is_good, why) and options.case:
+                print("      " + outcome.story().replace("\n", "\n      "), flush=True)
+    finally:
+        # After Ctrl-C, no case must go on or begin.
+        stage.stop()
+        pool.shutdown(cancel_futures=True)
+    failed = sorted(outcome.case.seed for outcome in outcomes if not outcome.is_good)
+    replays, cpu_secs = [outcome.replays for outcome in outcomes if outcome.replays], sum(outcome.cpu_secs for outcome in outcomes)
+    print(f"      {len(cases)} cases, {sum(replays)} replays of {len(replays)} of them, {cpu_secs:.0f} CPU s; failed seeds: {failed or 'none'}", flush=True)

@@ -1,0 +1,292 @@
+"""Draws a case of the group `judge` from a seed, and says it in words. judge/ plays it. All times are in milliseconds.
+
+The first client is of a kind that the condition is likely to hurt, and the second often competes with the first. Sizes
+and rates are drawn on a logarithmic scale, so most cases are light. Any change here gives the seeds other cases.
+"""
+
+import math
+import random
+from collections.abc import Callable
+from dataclasses import dataclass, field, replace
+
+MEMBERS = ("the leader", "follower 1", "follower 2")
+# The conditions that begin and end during the play.
+OUTAGES = ("pause", "others-pause", "cut", "all-cut")
+# The weight of each library, and its verbs. Go's has all of them.
+LIBRARIES = {
+    "go": (12, None),
+    "etcd3": (2, {"put", "get", "list", "lock", "renew", "watch"}),
+    "aetcd": (2, {"put", "get", "list", "lock", "renew", "watch"}),
+    "etcd3gw": (2, {"put", "get", "list", "lock", "renew", "watch"}),
+    "node": (2, {"put", "get", "list", "lock", "watch"}),
+    "java": (1, {"put", "get", "list", "lock", "renew", "watch"}),
+}
+TAKE_SEVERAL_ENDPOINTS = ("go", "node", "java")
+
+
+@dataclass(frozen=True)
+class Condition:
+    name: str
+    member: int = 0
+    delay: float = 0
+    start: float = 0
+    lasts: float = 0
+
+    def __str__(self) -> str:
+        member, span = MEMBERS[self.member], f"for {self.lasts / 1000:.1f} s after {self.start / 1000:.1f} s"
+        return {
+            "none": "no trouble",
+            "distance": f"the members are {self.delay:.0f} ms apart",
+            "slow-syncs": f"the syncs of {member} take {self.delay:.0f} ms",
+            "slow-reads": f"{member} has restarted, and its disk reads take {self.delay:.0f} ms",
+            "throttle": f"{member} is stopped for {self.delay:.0f} ms of each 100, as under a CPU limit",
+            "pause": f"{member} pauses {span}",
+            "others-pause": f"all but {member} pause {span}",
+            "cut": f"{member} is cut off {span}",
+            "all-cut": f"all members are cut off from each other {span}",
+        }[self.name]
+
+
+@dataclass(frozen=True)
+class Client:
+    # loop: each connection calls once a period, or without a pause if that is 0. rate: a call begins each period.
+    # burst: `count` calls at once each period. watch: `count` watches of a key that is written each period, and at the end.
+    # standby: one call that waits for a lock until the end.
+    pace: str
+    verb: str
+    period: float = 0
+    connections: int = 1
+    # For the verbs `batch` and `page`, the keys of one call.
+    count: int = 1
+    # The bytes of a value.
+    size: int = 0
+    # The rows that are stored beforehand for this client to read.
+    rows: int = 0
+    # For the verb `compare`: how many revisions it lets the slow member fall behind.
+    behind: int = 0
+    timeout: float = 30_000
+    library: str = "go"
+    # member: it knows only `member`. all: it knows all members. service: it knows a Service, which tries `member` first.
+    route: str = "member"
+    member: int = 0
+
+    @property
+    def is_greedy(self) -> bool:
+        """Whether the client takes all the capacity that it can get."""
+        return self.pace == "burst" or self.pace == "loop" and self.period == 0
+
+    def __str__(self) -> str:
+        rows, member = f"{self.rows} rows of {self.size} B", MEMBERS[self.member]
+        what = {
+            "put": f"a put of {self.size} B",
+            "batch": f"a Txn with {self.count} puts of {self.size} B",
+            "get": "a get",
+            "list": f"a list of {rows}",
+            "keys": f"a list of the keys of {rows}",
+            "stream": f"a RangeStream of {rows}",
+            "page": f"a page of {self.count} of {rows}",
+            "compare": f"a Txn that reads a cold row, while the slow member is at most {self.behind} behind",
+            "renew": "the renewal of a lease",
+            "lock": "a free lock",
+            "mutex": "a shared mutex",
+            "login": "a login",
+            "compact": "a compaction",
+            "campaign": "an election",
+            "lock-service": "a lock of the Lock service",
+            "watch": "watches",
+            "watch-leader": "watches that require a leader",
+        }[self.verb]
+        often, limit = f"every {self.period:.0f} ms", f"timeout {self.timeout / 1000:.0f} s"
+        how = {
+            "loop": f"in sequence, {often if self.period else 'without a pause'}, {what}; {limit}",
+            "rate": f"{often}, without waiting for the last, {what}; {limit}",
+            "burst": f"{often}, {self.count} times at once, {what}; {limit}",
+            "watch": f"{self.count} {what}, with prev_kv, of {self.size} B that change {often if self.period else 'only at the end'}",
+            "standby": f"waits until the end for {what}",
+        }[self.pace]
+        where = {"member": member, "all": "all members", "service": f"a Service that begins with {member}"}[self.route]
+        return f"{self.library} with {self.connections} connection{'s' * (self.connections > 1)} to {where}: {how}"
+
+
+@dataclass
+class Case:
+    seed: int
+    condition: Condition
+    length: float
+    # The time of a sync on all members.
+    sync: float
+    members: int = 3
+    flags: list[str] = field(default_factory=list)
+    has_login: bool = False
+    # Whether other keys are written and the history is compacted, after the watches have begun and before the play.
+    is_compacted: bool = False
+    clients: list[Client] = field(default_factory=list)
+
+    def __str__(self) -> str:
+        cluster = [f"{self.members} member{'s' * (self.members > 1)} for {self.length / 1000:.0f} s", f"syncs of {self.sync:.0f} ms", *self.flags]
+        cluster += ["with authentication"] * self.has_login + ["just compacted"] * self.is_compacted
+        return "\n".join([f"{', '.join(cluster)}: {self.condition}", *(f"client {n}: {client}" for n, client in enumerate(self.clients, 1))])
+
+
+class Dice(random.Random):
+    def scale(self, low: float, high: float) -> int:
+        return round(math.exp(self.uniform(math.log(low), math.log(high))))
+
+    def weighted(self, weights: dict[str, int]) -> str:
+        return self.choices(list(weights), list(weights.values()))[0]
+
+
+def sequential(dice: Dice, _: Case) -> Client:
+    verb = dice.weighted({"put": 5, "get": 2, "renew": 2, "lock": 1})
+    return Client("loop", verb, dice.scale(10, 300), size=dice.scale(10, 10_000))
+
+
+def steady(dice: Dice, case: Case) -> Client:
+    # In an outage the calls pile up, and each of them is repeated.
+    period = dice.scale(50, 200) if case.condition.name in OUTAGES else dice.scale(2, 40)
+    return Client("rate", dice.weighted({"put": 4, "get": 1}), period, dice.randint(1, 5), size=dice.scale(10, 2000))
+
+
+def bursts(dice: Dice, case: Case) -> Client:
+    verb, count = dice.weighted({"lock": 3, "put": 2, "get": 1}), dice.scale(10, 100) if case.condition.name in OUTAGES else dice.scale(100, 2000)
+    return Client("burst", verb, max(1500, 6 * count), dice.scale(1, 20), count, dice.scale(10, 3000))
+
+
+def locks(dice: Dice, _: Case) -> Client:
+    return Client("loop", "mutex", dice.scale(100, 600), dice.randint(2, 6))
+
+
+def stored(dice: Dice, case: Case, low: float, high: float) -> int:
+    """Draws the bytes that a client lists. Even a slow disk can read them within a client's timeout."""
+    most = 4096 * 1000 / case.condition.delay if case.condition.name == "slow-reads" else high
+    return min(dice.scale(low, high), int(most))
+
+
+def lists(dice: Dice, case: Case) -> Client:
+    size, total = dice.scale(300, 10_000), stored(dice, case, 20e3, 1e6)
+    return Client("loop", dice.weighted({"list": 3, "stream": 3, "keys": 1}), dice.scale(200, 800), size=size, rows=1 + total // size)
+
+
+def large_lists(dice: Dice, case: Case) -> Client:
+    size, total = dice.scale(2000, 30_000), stored(dice, case, 3e6, 25e6)
+    return Client("loop", dice.weighted({"list": 3, "stream": 1}), dice.scale(1500, 3000), size=size, rows=1 + total // size)
+
+
+def pages(dice: Dice, case: Case) -> Client:
+    size = dice.scale(30, 200)
+    rows = stored(dice, case, 5000 * size, 20_000 * size) // size
+    # Only a throttled member can be saturated without saturating the machine.
+    if case.condition.name == "throttle":
+        return Client("loop", "page", 0, dice.randint(16, 64), dice.scale(500, 2000), size, rows)
+    connections = dice.scale(2, 48)
+    return Client("loop", "page", connections * dice.scale(40, 200), connections, dice.scale(100, 1500), size, rows)
+
+
+def watchers(dice: Dice, _: Case) -> Client:
+    count, size = dice.choice([1, dice.scale(2, 60)]), dice.scale(10, 30_000)
+    period = dice.choice([0, max(dice.scale(40, 500), count * size // 1000)])
+    return Client("watch", dice.weighted({"watch": 5, "watch-leader": 1}), period, dice.scale(1, min(count, 8)), count, size)
+
+
+def standby(dice: Dice, _: Case) -> Client:
+    return Client("standby", dice.choice(["campaign", "mutex", "lock-service"]))
+
+
+def renewals(dice: Dice, _: Case) -> Client:
+    return Client("loop", "renew", dice.scale(200, 1500))
+
+
+def logins(dice: Dice, case: Case) -> Client:
+    if not case.has_login:
+        case.has_login = True
+        case.flags.append(f"--bcrypt-cost={dice.randint(4, 7)}")
+    return Client("burst", "login", 5000, dice.randint(1, 8), dice.scale(5, 150))
+
+
+def compactions(dice: Dice, _: Case) -> Client:
+    return Client("loop", "compact", dice.scale(1000, 3000))
+
+
+def batches(dice: Dice, _: Case) -> Client:
+    return Client("rate", "batch", dice.scale(10, 60), 1, dice.randint(40, 128), dice.scale(100, 500))
+
+
+def comparisons(dice: Dice, case: Case) -> Client:
+    read = case.condition.delay
+    return Client("loop", "compare", read / 2, size=3700, rows=min(3000, int(2 * case.length / read)), behind=round(dice.scale(250, 1200) / read))
+
+
+Kind = Callable[[Dice, Case], Client]
+ANY: list[Kind] = [sequential, sequential, steady, bursts, locks, lists, pages, watchers, watchers, standby, renewals, logins, compactions]
+WAITING: list[Kind] = [watchers, watchers, watchers, standby, standby, renewals, sequential, lists, locks]
+# The weight of each condition, and the kinds from which its first client is drawn.
+CONDITIONS: dict[str, tuple[int, list[Kind]]] = {
+    "none": (16, [steady, steady, steady, batches, batches, bursts, large_lists, logins, watchers]),
+    "distance": (12, [bursts, bursts, bursts, locks, steady, renewals]),
+    "slow-syncs": (8, [steady, bursts, batches, locks]),
+    "slow-reads": (8, [comparisons, comparisons, comparisons, lists, pages]),
+    "throttle": (8, [pages, pages, pages, logins, bursts]),
+    "pause": (12, WAITING),
+    "cut": (18, WAITING),
+    "others-pause": (8, WAITING),
+    "all-cut": (4, WAITING),
+}
+# The kinds that compete with a kind.
+RIVALS: dict[Kind, list[Kind]] = {
+    steady: [sequential],
+    bursts: [sequential, locks, watchers],
+    pages: [large_lists, large_lists, sequential],
+    large_lists: [sequential, pages, watchers],
+    batches: [compactions],
+    comparisons: [steady, steady, sequential],
+    logins: [sequential],
+}
+
+
+def draw_condition(dice: Dice) -> Condition:
+    name, member = dice.weighted({name: weight for name, (weight, _) in CONDITIONS.items()}), dice.randrange(3)
+    if name in OUTAGES:
+        return Condition(name, member, start=dice.scale(1500, 7000), lasts=dice.choice([dice.scale(500, 6000), dice.scale(7000, 20_000), dice.scale(7000, 12_000)]))
+    low, high = {"none": (1, 1), "distance": (15, 150), "slow-syncs": (10, 200), "slow-reads": (4, 30), "throttle": (70, 88)}[name]
+    return Condition(name, member, dice.scale(low, high))
+
+
+def place(dice: Dice, case: Case, client: Client, member: int) -> Client:
+    """Gives the client a library that can do its work without being the bottleneck, a way to the cluster, and a timeout."""
+    is_light = client.rows * client.size < 1e6 and client.count <= 200 and (client.pace != "rate" or client.period >= 20)
+    able = {name: weight for name, (weight, verbs) in LIBRARIES.items() if verbs is None or is_light and client.verb in verbs}
+    if case.has_login:
+        # This library cannot log in.
+        able.pop("etcd3gw", None)
+    library = dice.weighted(able)
+    if library != "go":
+        client = replace(client, connections=1, count=min(client.count, 20 if client.pace == "burst" else 4), period=client.period and max(client.period, 50))
+    route = dice.weighted({"member": 6, "service": 2, "all": 2 * (library in TAKE_SEVERAL_ENDPOINTS)})
+    timeout = dice.choice([2000, 5000, 10_000, 30_000])
+    return replace(client, library=library, route=route, member=member, timeout=timeout)
+
+
+def draw(seed: int) -> Case:
+    dice = Dice(seed)
+    condition = draw_condition(dice)
+    kinds = [dice.choice(CONDITIONS[condition.name][1])]
+    others = WAITING + ANY if condition.name in OUTAGES else ANY
+    kinds.append(dice.choice(RIVALS[kinds[0]] if kinds[0] in RIVALS and dice.random() < 0.8 else others))
+    kinds += [dice.choice(others)] * (dice.random() < 0.5)
+
+    length = condition.start + condition.lasts + 3000 if condition.name in OUTAGES else dice.randint(4000, 7000)
+    # A backlog needs time to grow beyond a timeout or a quota.
+    if kinds[0] in (comparisons, batches):
+        length = dice.randint(12_000, 20_000)
+    case = Case(seed, condition, length, sync=dice.choice([0, 0, 1, 2, dice.scale(3, 15)]), is_compacted=dice.random() < 0.5)
+    if condition.name in ("none", "throttle") and (batches in kinds or pages in kinds or dice.random() < 0.2):
+        case.members, case.condition = 1, replace(condition, member=0)
+
+    clients = [kind(dice, case) for kind in kinds]
+    if kinds[:2] == [batches, compactions]:
+        written = clients[0].count * (clients[0].size + 100) * clients[1].period / clients[0].period
+        case.flags.append(f"--quota-backend-bytes={int(4e6 + dice.uniform(3, 6) * written)}")
+    for kind, client in zip(kinds, clients, strict=True):
+        member = case.condition.member if dice.random() < 0.7 else dice.randrange(case.members)
+        case.clients.append(place(dice, case, client, (case.condition.member + 1) % 3 if kind is comparisons else member))
+    return case
