@@ -38,7 +38,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 
 # Three groups run at a time. The longest come first, so that all end together. Groups that mainly wait alternate with those
 # that keep a core busy.
-SHORT := mixed utl http watch compare packages maintenance tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls
+SHORT := mixed utl http watch compare packages maintenance tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls judge-rules
 CLUSTERS := browser sim-manual soak-job top traces v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration player real incidents cures programs doctor bystanders mending moves recovery take-over chaos flaws
 
 .PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit hunts sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-compare bench-members bench-catch-up growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs coverage mutants same-trace nightly clean
@@ -248,6 +248,10 @@ bench: ## compare with etcd 3.7 and the previous release, for hours; a part is b
 
 measured-before: measured
 	"$(BEFORE_PROGRAM)" --version
+
+# The judge compares times, so both releases have the same profile.
+interop-full-judge: measured-before
+	python3 interop/interop.py --full --part judge --server $(TARGET)/$(PROFILE)/quorate --previous "$(BEFORE_PROGRAM)" $(OPTIONS)
 
 # A row of `quorate-bench costs`, or a group of rows.
 bench-%: measured-before

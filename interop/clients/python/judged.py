@@ -22,8 +22,8 @@ def address(url):
 
 
 class Etcd3:
-    def __init__(self, url, timeout, user=None, password=None):
-        self.client = library.client(**address(url), timeout=timeout, user=user, password=password)
+    def __init__(self, url, timeout):
+        self.client = library.client(**address(url), timeout=timeout)
 
     def put(self, key, size):
         self.client.put(key, os.urandom(int(size)))

@@ -28,7 +28,11 @@ PLAYS = 3
 PLAY_TIMEOUT_SECS = 240
 PROGRAMS = {"etcd": "etcd 3.7", "previous": install.PREVIOUS_VERSION, "this": "this build"}
 # Each case has a network of its own, so it shares no port with another one. That needs no root.
-OWN_NETWORK = ["unshare", "--map-root-user", "--net", "sh", "-c", '"$0" link set lo up && exec "$@"']
+# The relays read its table of sockets for each connection. An outer network makes that table small, and the read quick.
+OWN_NETWORK = [
+    "unshare", *["--map-root-user"] * (os.geteuid() != 0), "--net", "sh", "-c", 'echo 4096 >/proc/sys/net/ipv4/tcp_child_ehash_entries; exec "$0" "$@"',
+    "unshare", "--net", "sh", "-c", '"$0" link set lo up && exec "$@"',
+]
 # A JVM that starts with little CPU time.
 JAVA_FLAGS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData", "-Xss512k"]
 

@@ -22,6 +22,7 @@ LIBRARIES = {
     "java": (1, {"put", "get", "list", "lock", "renew", "watch"}),
 }
 TAKE_SEVERAL_ENDPOINTS = ("go", "node", "java")
+LOG_IN_WITHOUT_TLS = ("go", "aetcd", "node", "java")
 
 
 @dataclass(frozen=True)
@@ -246,7 +247,8 @@ RIVALS: dict[Kind, list[Kind]] = {
 def draw_condition(dice: Dice) -> Condition:
     name, member = dice.weighted({name: weight for name, (weight, _) in CONDITIONS.items()}), dice.randrange(3)
     if name in OUTAGES:
-        return Condition(name, member, start=dice.scale(1500, 7000), lasts=dice.choice([dice.scale(500, 6000), dice.scale(7000, 20_000), dice.scale(7000, 12_000)]))
+        spans = [dice.scale(500, 7000), dice.scale(7000, 12_000), dice.scale(7000, 20_000)]
+        return Condition(name, member, start=dice.scale(1500, 7000), lasts=dice.choice(spans))
     low, high = {"none": (1, 1), "distance": (15, 150), "slow-syncs": (10, 200), "slow-reads": (4, 30), "throttle": (70, 88)}[name]
     return Condition(name, member, dice.scale(low, high))
 
@@ -255,10 +257,7 @@ def place(dice: Dice, case: Case, client: Client, member: int) -> Client:
     """Gives the client a library that can do its work without being the bottleneck, a way to the cluster, and a timeout."""
     is_light = client.rows * client.size < 1e6 and client.count <= 200 and (client.pace != "rate" or client.period >= 20)
     able = {name: weight for name, (weight, verbs) in LIBRARIES.items() if verbs is None or is_light and client.verb in verbs}
-    if case.has_login:
-        # This library cannot log in.
-        able.pop("etcd3gw", None)
-    library = dice.weighted(able)
+    library = dice.weighted({name: weight for name, weight in able.items() if not case.has_login or name in LOG_IN_WITHOUT_TLS})
     if library != "go":
         client = replace(client, connections=1, count=min(client.count, 20 if client.pace == "burst" else 4), period=client.period and max(client.period, 50))
     route = dice.weighted({"member": 6, "service": 2, "all": 2 * (library in TAKE_SEVERAL_ENDPOINTS)})

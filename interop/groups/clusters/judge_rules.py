@@ -8,8 +8,8 @@ from groups.clusters.judge_cases import CONDITIONS, LIBRARIES, Case, Client, Con
 from groups.clusters.judge_verdict import Figures, findings, worse
 from harness.report import Report
 
-GOOD = Figures(calls=500, attempts=500, requests=500, timed=500, usual=2, longest=50)
-SLOW, FAILING, LOST = replace(GOOD, usual=6), replace(GOOD, failed=1), replace(GOOD, lost="compacted")
+GOOD = Figures(calls=500, attempts=500, requests=500, timed=500, median=2, mean=2, longest=50)
+SLOW, FAILING, LOST = replace(GOOD, median=6, mean=6), replace(GOOD, failed=1), replace(GOOD, lost="compacted")
 PACED, GREEDY = Client("loop", "put", period=10), Client("loop", "page")
 
 
@@ -25,9 +25,10 @@ def check_ways(report: Report) -> None:
         ("requests that the library repeats", replace(GOOD, requests=2000), GOOD, {"spins"}),
         ("requests that the program asks for", replace(GOOD, requests=2000, attempts=2000), GOOD, set()),
         ("a watcher that spins", Figures(requests=300), Figures(requests=2), {"spins"}),
-        ("twice the usual time", replace(GOOD, usual=4), GOOD, set()),
+        ("twice the usual time", replace(GOOD, median=4, mean=4), GOOD, set()),
         ("three times the usual time", SLOW, GOOD, {"slow"}),
         ("three times the usual time of five calls", replace(SLOW, timed=5), GOOD, set()),
+        ("a mean that an outage has raised", replace(GOOD, mean=60), GOOD, set()),
         ("a hiccup", replace(GOOD, longest=900), GOOD, set()),
         ("a stall", replace(GOOD, longest=1500), GOOD, {"stalls"}),
     ]:

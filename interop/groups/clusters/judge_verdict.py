@@ -6,8 +6,9 @@ than waiting. A client is worse off here than on another program in any of these
 - errors: calls fail here and none there. If some fail there too: more than twice as many, plus a tenth of all calls.
 - lost: a watch or the wait for a lock ends or misses a value here, and not there.
 - spins: its library sends more than twice as many requests for each attempt of the program, plus 200.
-- slow: its usual time, the mean without the slowest tenth, is more than twice as long, plus 1 ms, plus 250 ms divided
-  by the number of times. The last part keeps one hiccup of the machine from deciding among a few calls.
+- slow: both its median time and its mean without the slowest tenth are more than twice as long, plus 1 ms, plus 250 ms
+  divided by the number of times. The last part keeps one hiccup of the machine from deciding among a few calls. Either
+  figure alone jumps if some calls wait for an outage and the others do not.
 - stalls: its longest time is more than twice as long, plus 1 s, which is the range of an election's random timeout.
 
 Times are not compared in three cases. Errors, losses and spinning always are.
@@ -46,11 +47,12 @@ class Figures:
     requests: int = 0
     # The number of times, in milliseconds: of calls, of whole bursts, or from a write to its event.
     timed: int = 0
-    usual: float = 0
+    median: float = 0
+    mean: float = 0
     longest: float = 0
 
     def __str__(self) -> str:
-        parts = [f"usually {self.usual:.1f} ms, at most {self.longest:.0f} ms, of {self.timed} times", f"{self.requests} requests"]
+        parts = [f"{self.timed} times: median {self.median:.1f}, mean {self.mean:.1f}, longest {self.longest:.0f} ms", f"{self.requests} requests"]
         if self.calls:
             parts.append(f"{self.failed} of {self.calls} calls failed" + f" ({self.error[:160]})" * bool(self.error))
         return "; ".join(parts + [f"LOST: {self.lost[:200]}"] * bool(self.lost))
@@ -70,11 +72,12 @@ def worse(here: Figures, there: Figures) -> set[str]:
     """The ways in which a client is worse off `here`."""
     are_timed = not here.lost and not there.lost and there.timed > 0
     more_attempts = max(1, here.attempts / there.attempts) if there.attempts else 1
+    allowance = USUAL_ALLOWANCE_MS + HICCUP_MS / max(1, here.timed)
     ways = {
         "errors": here.failed > (FACTOR * there.failed + here.calls / 10 if there.failed else 0),
         "lost": here.lost and not there.lost,
         "spins": here.requests > FACTOR * there.requests * more_attempts + REQUESTS_ALLOWANCE,
-        "slow": are_timed and here.usual > FACTOR * there.usual + USUAL_ALLOWANCE_MS + HICCUP_MS / max(1, here.timed),
+        "slow": are_timed and here.median > FACTOR * there.median + allowance and here.mean > FACTOR * there.mean + allowance,
         "stalls": are_timed and here.longest > FACTOR * there.longest + LONGEST_ALLOWANCE_MS,
     }
     return {way for way, holds in ways.items() if holds}

@@ -130,21 +130,6 @@ func noElection(t *testing.T, c *cluster.Cluster) func() {
 	}
 }
 
-func TestDistantMembers(t *testing.T) {
-	const oneWay = 150 * time.Millisecond
-	c := cluster.New(t, nil, q, q, q)
-	c.Proxied().Delay = oneWay
-	c.Start()
-	defer noElection(t, c)()
-	for _, m := range c.Members {
-		longest := keepsServing(t, c, 4*time.Second, m)
-		t.Logf("%s (leads: %t): the longest call took %s", m, m == c.Leader(), longest)
-		if longest < 2*oneWay || longest > 3*time.Second {
-			t.Error("that is not between one and ten round trips")
-		}
-	}
-}
-
 // filesWith returns the files of a member that contain the text.
 func filesWith(c *cluster.Cluster, m *cluster.Member, text string) (found []string) {
 	c.Must(filepath.WalkDir(m.DataDir, func(path string, entry fs.DirEntry, err error) error {

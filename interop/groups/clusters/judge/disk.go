@@ -67,6 +67,9 @@ func (d *disk) spawn(m *cluster.Member, withReads bool) error {
 			go d.serve(listener)
 			err = m.Spawn()
 		}
+		if err == nil {
+			prefer(m.Pid())
+		}
 		started <- err
 		// The end of a thread kills the processes that it has started.
 		select {}

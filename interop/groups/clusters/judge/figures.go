@@ -15,7 +15,8 @@ type Figures struct {
 	Attempts int     `json:"attempts"`
 	Requests int     `json:"requests"`
 	Timed    int     `json:"timed"`
-	Usual    float64 `json:"usual"`
+	Median   float64 `json:"median"`
+	Mean     float64 `json:"mean"`
 	Longest  float64 `json:"longest"`
 }
 
@@ -66,8 +67,9 @@ func (t *tally) result() Figures {
 		slices.Sort(t.waits)
 		usual := t.waits[:f.Timed-f.Timed/10]
 		for _, wait := range usual {
-			f.Usual += 1000 * wait.Seconds() / float64(len(usual))
+			f.Mean += 1000 * wait.Seconds() / float64(len(usual))
 		}
+		f.Median = 1000 * t.waits[(f.Timed-1)/2].Seconds()
 		f.Longest = 1000 * t.waits[f.Timed-1].Seconds()
 	}
 	return f

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"testing"
 	"time"
@@ -36,6 +37,10 @@ type play struct {
 	// patience ends `grace` after the play.
 	patience context.Context
 }
+
+// prefer lets the session of a process run before other work, such as a build. Only root can do that. Without it a
+// busy machine adds its delays to all plays, which hides small differences.
+func prefer(pid int) { os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte("-15"), 0) }
 
 // setUp starts the cluster, stores the data and connects the clients.
 func (p *play) setUp(kind cluster.Kind) {

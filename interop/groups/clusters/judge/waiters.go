@@ -108,6 +108,8 @@ func (c *actor) standby() (act func()) {
 		}
 		return err
 	})
+	// The standby looks for the holder, and then begins to watch it. A compaction in between would end its wait.
+	time.Sleep(10*lookPeriod + 4*p.Condition.Delay.duration())
 	return func() {
 		context.AfterFunc(p.patience, cancel)
 		p.sleepUntil(p.Length)
