@@ -42,7 +42,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     group.add_argument("--cases", type=int, metavar="N", help=f"number of cases ({CASES_SHORT}, with --full {CASES_FULL})")
     group.add_argument("--first-seed", type=int, default=1, metavar="N", help="seed of the first case (%(default)s)")
     group.add_argument("--case", type=int, nargs="+", metavar="SEED", help="play only the cases of these seeds, and print their figures")
-    group.add_argument("--cases-at-a-time", type=int, default=4, metavar="N", help="number of cases that are played in parallel (%(default)s)")
+    group.add_argument("--cases-at-a-time", type=int, default=4, metavar="N", help="number of cases that are played in parallel, one of them heavy (%(default)s)")
     group.add_argument("--previous", type=Path, help="an optimised build of the previous release (default: it is built from the history)")
 
 
@@ -161,9 +161,12 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     cases = [draw(seed) for seed in dict.fromkeys(options.case or range(options.first_seed, options.first_seed + count))]
     stage, outcomes = Stage(options, work, cases), []
     again = [sys.argv[0], "--only", "judge", "--server", str(options.server), "--previous", str(stage.previous), "--case"]
-    pool = ThreadPoolExecutor(options.cases_at_a_time)
+    # Heavy cases take turns. Together they would saturate the machine, and hide the differences between the programs.
+    heavy = ThreadPoolExecutor(1)
+    light = ThreadPoolExecutor(options.cases_at_a_time - 1) if options.cases_at_a_time > 1 else heavy
     try:
-        for ended in as_completed([pool.submit(stage.judge, case) for case in cases]):
+        begun = [(heavy if any(client.is_heavy for client in case.clients) else light).submit(stage.judge, case) for case in cases]
+        for ended in as_completed(begun):
             outcomes.append(outcome := ended.result())
             why = f"{outcome.story()}\nto play it again: {shlex.join(again)} {outcome.case.seed}"
             if report.check(f"{len(outcomes)}/{len(cases)} {outcome.headline()}", outcome.is_good, why) and options.case:
@@ -171,7 +174,8 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     finally:
         # After Ctrl-C, no case must go on or begin.
         stage.stop()
-        pool.shutdown(cancel_futures=True)
+        for pool in (heavy, light):
+            pool.shutdown(cancel_futures=True)
     failed = sorted(outcome.case.seed for outcome in outcomes if not outcome.is_good)
     replays, cpu_secs = [outcome.replays for outcome in outcomes if outcome.replays], sum(outcome.cpu_secs for outcome in outcomes)
     print(f"      {len(cases)} cases, {sum(replays)} replays of {len(replays)} of them, {cpu_secs:.0f} CPU s; failed seeds: {failed or 'none'}", flush=True)

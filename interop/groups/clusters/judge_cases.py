@@ -76,6 +76,11 @@ class Client:
         """Whether the client takes all the capacity that it can get."""
         return self.pace == "burst" or self.pace == "loop" and self.period == 0
 
+    @property
+    def is_heavy(self) -> bool:
+        """Whether the client keeps the machine busy."""
+        return self.verb == "batch" or self.count >= 500 or self.rows * self.size > 3e6 and self.verb != "compare" or self.pace == "rate" and self.period < 5
+
     def __str__(self) -> str:
         rows, member = f"{self.rows} rows of {self.size} B", MEMBERS[self.member]
         what = {
@@ -144,7 +149,7 @@ def sequential(dice: Dice, _: Case) -> Client:
 
 def steady(dice: Dice, case: Case) -> Client:
     # In an outage the calls pile up, and each of them is repeated.
-    period = dice.scale(50, 200) if case.condition.name in OUTAGES else dice.scale(2, 40)
+    period = dice.scale(50, 200) if case.condition.name in OUTAGES else dice.scale(1.5, 8) if case.condition.name == "none" else dice.scale(5, 40)
     return Client("rate", dice.weighted({"put": 4, "get": 1}), period, dice.randint(1, 5), size=dice.scale(10, 2000))
 
 
@@ -262,6 +267,9 @@ def place(dice: Dice, case: Case, client: Client, member: int) -> Client:
         client = replace(client, connections=1, count=min(client.count, 20 if client.pace == "burst" else 4), period=client.period and max(client.period, 50))
     route = dice.weighted({"member": 6, "service": 2, "all": 2 * (library in TAKE_SEVERAL_ENDPOINTS)})
     timeout = dice.choice([2000, 5000, 10_000, 30_000])
+    if case.condition.name == "throttle" and client.rows:
+        # Otherwise these reads would time out on every program.
+        timeout = max(timeout, 10_000)
     return replace(client, library=library, route=route, member=member, timeout=timeout)
 
 
