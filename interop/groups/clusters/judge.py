@@ -1,8 +1,8 @@
 """Plays drawn cases on etcd 3.7, on the previous release and on this build. No client may be worse off on this build.
 
 judge_cases.py draws a case, judge/ plays it on the three programs at the same time, and judge_verdict.py has the rules.
-Timing and elections are partly luck. So a case with a finding is played again, and fails only if each of three plays
-has the same finding.
+Timing and elections are partly luck. So a case with a finding is played again, and fails only if in each of three plays
+the same client is worse off than on the same program. The way may differ: a call that is slow once can time out next.
 """
 
 import argparse
@@ -19,7 +19,7 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from groups.clusters.judge_cases import Case, draw
-from groups.clusters.judge_verdict import Figures, Finding, findings
+from groups.clusters.judge_verdict import Figures, Finding, findings, repeated
 from harness import gotests, install
 from harness.report import Report
 
@@ -61,7 +61,7 @@ class Outcome:
     # The figures of each play that came to its end, and the output of the others.
     plays: list[dict[str, list[Figures]]] = field(default_factory=list)
     broken: list[str] = field(default_factory=list)
-    # The findings of the first play, and those that all plays have.
+    # The findings of the first play, and those whose client and program each play has named.
     suspected: set[Finding] = field(default_factory=set)
     repeated: set[Finding] = field(default_factory=set)
     secs: float = 0
@@ -142,7 +142,7 @@ class Stage:
                 found = findings(case, figures)
                 if len(outcome.plays) == 1:
                     outcome.suspected = outcome.repeated = found
-                outcome.repeated = outcome.repeated & found
+                outcome.repeated = repeated(outcome.repeated, found)
                 if not outcome.repeated:
                     break
         outcome.secs = time.monotonic() - began

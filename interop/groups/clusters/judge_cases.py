@@ -149,7 +149,7 @@ def sequential(dice: Dice, _: Case) -> Client:
 
 def steady(dice: Dice, case: Case) -> Client:
     # In an outage the calls pile up, and each of them is repeated.
-    period = dice.scale(50, 200) if case.condition.name in OUTAGES else dice.scale(1.5, 8) if case.condition.name == "none" else dice.scale(5, 40)
+    period = dice.scale(50, 200) if case.condition.name in OUTAGES else dice.scale(1.5, 8) if case.condition.name == "none" else dice.scale(20, 60)
     return Client("rate", dice.weighted({"put": 4, "get": 1}), period, dice.randint(1, 5), size=dice.scale(10, 2000))
 
 
@@ -214,7 +214,7 @@ def compactions(dice: Dice, _: Case) -> Client:
 
 
 def batches(dice: Dice, _: Case) -> Client:
-    return Client("rate", "batch", dice.scale(10, 60), 1, dice.randint(40, 128), dice.scale(100, 500))
+    return Client("rate", "batch", dice.scale(14, 70), 1, dice.randint(40, 128), dice.scale(100, 500))
 
 
 def comparisons(dice: Dice, case: Case) -> Client:
@@ -254,7 +254,7 @@ def draw_condition(dice: Dice) -> Condition:
     if name in OUTAGES:
         spans = [dice.scale(500, 7000), dice.scale(7000, 12_000), dice.scale(7000, 20_000)]
         return Condition(name, member, start=dice.scale(1500, 7000), lasts=dice.choice(spans))
-    low, high = {"none": (1, 1), "distance": (15, 150), "slow-syncs": (10, 200), "slow-reads": (4, 30), "throttle": (70, 88)}[name]
+    low, high = {"none": (1, 1), "distance": (15, 150), "slow-syncs": (10, 200), "slow-reads": (12, 40), "throttle": (70, 88)}[name]
     return Condition(name, member, dice.scale(low, high))
 
 
@@ -284,9 +284,10 @@ def draw(seed: int) -> Case:
     length = condition.start + condition.lasts + 3000 if condition.name in OUTAGES else dice.randint(4000, 7000)
     # A backlog needs time to grow beyond a timeout or a quota.
     if kinds[0] in (comparisons, batches):
-        length = dice.randint(12_000, 20_000)
-    case = Case(seed, condition, length, sync=dice.choice([0, 0, 1, 2, dice.scale(3, 15)]), is_compacted=dice.random() < 0.5)
-    if condition.name in ("none", "throttle") and (batches in kinds or pages in kinds or dice.random() < 0.2):
+        length = dice.randint(12_000, 18_000)
+    case = Case(seed, condition, length, sync=dice.choice([0, 0, 0, 2, dice.scale(3, 15)]), is_compacted=dice.random() < 0.5)
+    # Three members would need too much CPU time for the heaviest kinds.
+    if batches in kinds or condition.name in ("none", "throttle") and (pages in kinds or dice.random() < 0.2):
         case.members, case.condition = 1, replace(condition, member=0)
 
     clients = [kind(dice, case) for kind in kinds]

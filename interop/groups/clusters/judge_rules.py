@@ -5,7 +5,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from groups.clusters.judge_cases import CONDITIONS, LIBRARIES, Case, Client, Condition, draw
-from groups.clusters.judge_verdict import Figures, findings, worse
+from groups.clusters.judge_verdict import Figures, Finding, findings, repeated, worse
 from harness.report import Report
 
 GOOD = Figures(calls=500, attempts=500, requests=500, timed=500, median=2, mean=2, longest=50)
@@ -51,6 +51,12 @@ def check_excuses(report: Report) -> None:
         report.check(name, found == expected, found)
 
 
+def check_replays(report: Report) -> None:
+    slow, failing = Finding(0, "slow", "etcd"), Finding(0, "errors", "etcd")
+    report.check("a finding may repeat in another way", repeated({slow}, {failing}) == {slow, failing})
+    report.check("another client or program is no repeat", not repeated({slow}, {Finding(1, "slow", "etcd"), Finding(0, "slow", "previous")}))
+
+
 def check_draws(report: Report) -> None:
     cases = [draw(seed) for seed in range(1, 201)]
     report.check("a seed always gives the same case", [str(draw(case.seed)) for case in cases] == list(map(str, cases)))
@@ -60,5 +66,5 @@ def check_draws(report: Report) -> None:
 
 
 def check(report: Report, _options: argparse.Namespace, _work: Path) -> None:
-    for test in (check_ways, check_excuses, check_draws):
+    for test in (check_ways, check_excuses, check_replays, check_draws):
         report.test(test)

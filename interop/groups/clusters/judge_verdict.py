@@ -95,3 +95,9 @@ def findings(case: Case, figures: dict[str, list[Figures]]) -> set[Finding]:
                 ways -= {"slow", "stalls"}
             found |= {Finding(n, way, other) for way in ways}
     return found
+
+
+def repeated(earlier: set[Finding], now: set[Finding]) -> set[Finding]:
+    """The findings of both sets in which the same client is worse off than on the same program."""
+    both = {(each.client, each.other) for each in earlier} & {(each.client, each.other) for each in now}
+    return {each for each in earlier | now if (each.client, each.other) in both}

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// retryPause is the time after which a program repeats a failed call.
+	// retryPause is the time after which a program first repeats a failed call. Later pauses are up to five times as long.
 	retryPause = 200 * time.Millisecond
 	rowsFolder = "rows/"
 	// keysWritten is the number of keys that a writer overwrites in turn.
@@ -129,7 +129,7 @@ func (c *actor) persist(connection library) {
 			c.tally.called(attempts, first)
 			return
 		}
-		time.Sleep(retryPause)
+		time.Sleep(retryPause * time.Duration(min(attempts, 5)))
 	}
 }
 

@@ -52,23 +52,29 @@ func (d *disk) slow(sync, read time.Duration) {
 	d.sync, d.read, d.cached = sync, read, map[page]bool{}
 }
 
-// spawn starts the member on this disk. Reads cost more even while they are not slow, so they are filtered only on demand.
-func (d *disk) spawn(m *cluster.Member, withReads bool) error {
-	calls := []uint32{unix.SYS_FSYNC, unix.SYS_FDATASYNC}
-	if withReads {
-		calls = append(calls, unix.SYS_PREAD64, unix.SYS_PREADV2, unix.SYS_PWRITE64)
+// spawn starts the member on this disk. Asking the disk costs CPU time, so only calls that will be slow do so.
+func (d *disk) spawn(m *cluster.Member, hasSlowSyncs, hasSlowReads bool) error {
+	// The error number 0 is a success.
+	actions := map[uint32]uint32{unix.SYS_FSYNC: unix.SECCOMP_RET_ERRNO, unix.SYS_FDATASYNC: unix.SECCOMP_RET_ERRNO}
+	for call, isSlow := range map[uint32]bool{
+		unix.SYS_FSYNC: hasSlowSyncs, unix.SYS_FDATASYNC: hasSlowSyncs,
+		unix.SYS_PREAD64: hasSlowReads, unix.SYS_PREADV2: hasSlowReads, unix.SYS_PWRITE64: hasSlowReads,
+	} {
+		if isSlow {
+			actions[call] = unix.SECCOMP_RET_USER_NOTIF
+		}
 	}
 	started := make(chan error)
 	go func() {
 		// The member inherits the filter of this thread, so no other goroutine may use the thread.
 		runtime.LockOSThread()
-		listener, err := filter(calls)
+		listener, err := filter(actions)
 		if err == nil {
 			go d.serve(listener)
 			err = m.Spawn()
 		}
 		if err == nil {
-			prefer(m.Pid())
+			prefer(m.Pid(), othersNice)
 		}
 		started <- err
 		// The end of a thread kills the processes that it has started.
@@ -77,12 +83,12 @@ func (d *disk) spawn(m *cluster.Member, withReads bool) error {
 	return <-started
 }
 
-// filter makes these system calls of the current thread wait for a reply at the returned descriptor.
-func filter(calls []uint32) (uintptr, error) {
+// filter sets the actions for system calls of the current thread. Notices arrive at the returned descriptor.
+func filter(actions map[uint32]uint32) (uintptr, error) {
 	steps := []unix.SockFilter{{Code: unix.BPF_LD | unix.BPF_W | unix.BPF_ABS}}
-	for _, call := range calls {
+	for call, action := range actions {
 		steps = append(steps, unix.SockFilter{Code: unix.BPF_JMP | unix.BPF_JEQ, K: call, Jf: 1},
-			unix.SockFilter{Code: unix.BPF_RET, K: unix.SECCOMP_RET_USER_NOTIF})
+			unix.SockFilter{Code: unix.BPF_RET, K: action})
 	}
 	steps = append(steps, unix.SockFilter{Code: unix.BPF_RET, K: unix.SECCOMP_RET_ALLOW})
 	if err := unix.Prctl(unix.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0); err != nil {
@@ -94,11 +100,20 @@ func filter(calls []uint32) (uintptr, error) {
 	if errno != 0 {
 		return 0, fmt.Errorf("no seccomp filter, which needs Linux 5.19 or newer: %w", errno)
 	}
-	return listener, nil
+	return listener, unix.SetNonblock(int(listener), true)
 }
 
 func (d *disk) serve(listener uintptr) {
-	for {
+	// A goroutine that blocked in the kernel would hold up the clients, so this one waits in Go's poller.
+	poller, err := os.NewFile(listener, "seccomp").SyscallConn()
+	hasNotice := func(uintptr) bool {
+		for {
+			if count, err := unix.Poll([]unix.PollFd{{Fd: int32(listener), Events: unix.POLLIN}}, 0); err != unix.EINTR {
+				return count > 0
+			}
+		}
+	}
+	for err == nil && poller.Read(hasNotice) == nil {
 		var asked notice
 		// This fails if a signal interrupts either side. The member then repeats its call.
 		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&asked))); errno != 0 {

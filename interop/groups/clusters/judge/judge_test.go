@@ -29,7 +29,7 @@ func TestCase(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	prefer(os.Getpid())
+	prefer(os.Getpid(), ownNice)
 	workers := map[string]*worker{}
 	for name, command := range order.Workers {
 		workers[name] = startWorker(t, command)

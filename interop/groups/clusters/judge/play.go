@@ -21,6 +21,8 @@ const (
 	// throttlePeriod is the period of a container's CPU limit.
 	throttlePeriod = 100 * time.Millisecond
 	user, password = "root", "secret"
+	// This process is the disks, the network and the clients of all plays, so it must not wait for a member.
+	ownNice, othersNice = "-20", "-10"
 )
 
 // play is a case on one program. Member 0 leads at its start.
@@ -40,7 +42,9 @@ type play struct {
 
 // prefer lets the session of a process run before other work, such as a build. Only root can do that. Without it a
 // busy machine adds its delays to all plays, which hides small differences.
-func prefer(pid int) { os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte("-15"), 0) }
+func prefer(pid int, nice string) {
+	os.WriteFile(fmt.Sprintf("/proc/%d/autogroup", pid), []byte(nice), 0)
+}
 
 // setUp starts the cluster, stores the data and connects the clients.
 func (p *play) setUp(kind cluster.Kind) {
@@ -55,7 +59,7 @@ func (p *play) setUp(kind cluster.Kind) {
 	for n, m := range c.Members {
 		m.HasSession = true
 		p.disks = append(p.disks, &disk{})
-		c.Must(p.disks[n].spawn(m, false))
+		c.Must(p.disks[n].spawn(m, p.syncTime(n) > 0, false))
 	}
 	c.AwaitReady()
 	c.MoveLeader(c.Members[0])
@@ -68,7 +72,7 @@ func (p *play) setUp(kind cluster.Kind) {
 		slow := c.Members[p.Condition.Member]
 		c.AwaitReady()
 		c.Must(slow.Stop())
-		c.Must(p.disks[p.Condition.Member].spawn(slow, true))
+		c.Must(p.disks[p.Condition.Member].spawn(slow, p.Sync > 0, true))
 		c.AwaitReady()
 		c.MoveLeader(c.Members[0])
 	}
@@ -138,6 +142,13 @@ func (p *play) insist(call func(context.Context) error) {
 	}
 }
 
+func (p *play) syncTime(member int) time.Duration {
+	if p.Condition.Name == "slow-syncs" && member == p.Condition.Member {
+		return p.Condition.Delay.duration()
+	}
+	return p.Sync.duration()
+}
+
 func (p *play) sleepUntil(at Millis) { time.Sleep(time.Until(p.began.Add(at.duration()))) }
 
 // run plays the case from the given time on, and returns the figures of each client.
@@ -146,14 +157,11 @@ func (p *play) run(began time.Time) (figures []Figures) {
 	defer cancel()
 	p.began, p.patience = began, patience
 	for n, d := range p.disks {
-		sync, read, is := p.Sync.duration(), time.Duration(0), p.Condition
-		switch {
-		case is.Name == "slow-syncs" && n == is.Member:
-			sync = is.Delay.duration()
-		case is.Name == "slow-reads" && n == is.Member:
-			read = is.Delay.duration()
+		var read time.Duration
+		if p.Condition.Name == "slow-reads" && n == p.Condition.Member {
+			read = p.Condition.Delay.duration()
 		}
-		d.slow(sync, read)
+		d.slow(p.syncTime(n), read)
 	}
 	go p.trouble()
 	together(len(p.acts), func(n int) { p.acts[n]() })

@@ -38,7 +38,7 @@ func startWorker(t *testing.T, command []string) *worker {
 	if err := errors.Join(inErr, outErr, process.Start()); err != nil {
 		t.Fatal(err)
 	}
-	prefer(process.Process.Pid)
+	prefer(process.Process.Pid, othersNice)
 	w := &worker{orders: orders, waiting: map[int]func(string, string){}}
 	ended := make(chan struct{})
 	t.Cleanup(func() {
