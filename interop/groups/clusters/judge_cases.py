@@ -144,12 +144,12 @@ class Dice(random.Random):
 
 def sequential(dice: Dice, _: Case) -> Client:
     verb = dice.weighted({"put": 5, "get": 2, "renew": 2, "lock": 1})
-    return Client("loop", verb, dice.scale(10, 300), size=dice.scale(10, 10_000))
+    return Client("loop", verb, dice.scale(20, 300), size=dice.scale(10, 10_000))
 
 
 def steady(dice: Dice, case: Case) -> Client:
     # In an outage the calls pile up, and each of them is repeated.
-    period = dice.scale(50, 200) if case.condition.name in OUTAGES else dice.scale(1.5, 8) if case.condition.name == "none" else dice.scale(20, 60)
+    period = dice.scale(50, 200) if case.condition.name in OUTAGES else dice.scale(2, 20) if case.condition.name == "none" else dice.scale(20, 60)
     return Client("rate", dice.weighted({"put": 4, "get": 1}), period, dice.randint(1, 5), size=dice.scale(10, 2000))
 
 
@@ -190,7 +190,7 @@ def pages(dice: Dice, case: Case) -> Client:
 
 def watchers(dice: Dice, _: Case) -> Client:
     count, size = dice.choice([1, dice.scale(2, 60)]), dice.scale(10, 30_000)
-    period = dice.choice([0, max(dice.scale(40, 500), count * size // 1000)])
+    period = dice.choice([0, max(dice.scale(80, 600), count * size // 1000)])
     return Client("watch", dice.weighted({"watch": 5, "watch-leader": 1}), period, dice.scale(1, min(count, 8)), count, size)
 
 
@@ -219,7 +219,7 @@ def batches(dice: Dice, _: Case) -> Client:
 
 def comparisons(dice: Dice, case: Case) -> Client:
     read = case.condition.delay
-    return Client("loop", "compare", read / 2, size=3700, rows=min(3000, int(2 * case.length / read)), behind=round(dice.scale(250, 1200) / read))
+    return Client("loop", "compare", 0.7 * read, size=3700, rows=min(3000, int(2 * case.length / read)), behind=round(dice.scale(250, 1200) / read))
 
 
 Kind = Callable[[Dice, Case], Client]
@@ -227,10 +227,10 @@ ANY: list[Kind] = [sequential, sequential, steady, bursts, locks, lists, pages, 
 WAITING: list[Kind] = [watchers, watchers, watchers, standby, standby, renewals, sequential, lists, locks]
 # The weight of each condition, and the kinds from which its first client is drawn.
 CONDITIONS: dict[str, tuple[int, list[Kind]]] = {
-    "none": (16, [steady, steady, steady, batches, batches, bursts, large_lists, logins, watchers]),
+    "none": (16, [steady, steady, steady, batches, lists, bursts, large_lists, logins, watchers]),
     "distance": (12, [bursts, bursts, bursts, locks, steady, renewals]),
     "slow-syncs": (8, [steady, bursts, batches, locks]),
-    "slow-reads": (8, [comparisons, comparisons, comparisons, lists, pages]),
+    "slow-reads": (8, [comparisons, comparisons, lists, lists, pages]),
     "throttle": (8, [pages, pages, pages, logins, bursts]),
     "pause": (12, WAITING),
     "cut": (18, WAITING),
@@ -267,8 +267,8 @@ def place(dice: Dice, case: Case, client: Client, member: int) -> Client:
         client = replace(client, connections=1, count=min(client.count, 20 if client.pace == "burst" else 4), period=client.period and max(client.period, 50))
     route = dice.weighted({"member": 6, "service": 2, "all": 2 * (library in TAKE_SEVERAL_ENDPOINTS)})
     timeout = dice.choice([2000, 5000, 10_000, 30_000])
-    if case.condition.name == "throttle" and client.rows:
-        # Otherwise these reads would time out on every program.
+    if client.verb == "batch" or case.condition.name == "throttle" and client.rows:
+        # With a shorter timeout these calls and their repeats would overwhelm etcd, which then is no measure.
         timeout = max(timeout, 10_000)
     return replace(client, library=library, route=route, member=member, timeout=timeout)
 
@@ -284,7 +284,7 @@ def draw(seed: int) -> Case:
     length = condition.start + condition.lasts + 3000 if condition.name in OUTAGES else dice.randint(4000, 7000)
     # A backlog needs time to grow beyond a timeout or a quota.
     if kinds[0] in (comparisons, batches):
-        length = dice.randint(12_000, 18_000)
+        length = dice.randint(12_000, 18_000) - 3000 * (kinds[0] is comparisons)
     case = Case(seed, condition, length, sync=dice.choice([0, 0, 0, 2, dice.scale(3, 15)]), is_compacted=dice.random() < 0.5)
     # Three members would need too much CPU time for the heaviest kinds.
     if batches in kinds or condition.name in ("none", "throttle") and (pages in kinds or dice.random() < 0.2):
