@@ -42,7 +42,7 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     group.add_argument("--cases", type=int, metavar="N", help=f"number of cases ({CASES_SHORT}, with --full {CASES_FULL})")
     group.add_argument("--first-seed", type=int, default=1, metavar="N", help="seed of the first case (%(default)s)")
     group.add_argument("--case", type=int, nargs="+", metavar="SEED", help="play only the cases of these seeds, and print their figures")
-    group.add_argument("--cases-at-a-time", type=int, default=4, metavar="N", help="number of cases that are played in parallel, one of them heavy (%(default)s)")
+    group.add_argument("--cases-at-a-time", type=int, default=4, metavar="N", help="number of parallel cases, one of them heavy (%(default)s)")
     group.add_argument("--previous", type=Path, help="an optimised build of the previous release (default: it is built from the history)")
 
 
