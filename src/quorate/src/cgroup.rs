@@ -13,8 +13,13 @@ pub fn memory_limit_bytes() -> Option<u64> {
 fn limit_in(read: &dyn Fn(&Path) -> Option<String>) -> Option<u64> {
     let (groups, mounts) = (read(Path::new("/proc/self/cgroup"))?, read(Path::new("/proc/self/mountinfo"))?);
     let files = mounts.lines().filter_map(|mount| limit_files(&groups, mount)).flatten();
-    // Version 2 shows "no limit" as `max`.
-    files.filter_map(|file| read(&file)?.trim().parse().ok()).filter(|bytes| *bytes < NO_LIMIT_BYTES).min()
+    files.filter_map(|file| limit_of(&read(&file)?)).filter(|bytes| *bytes < NO_LIMIT_BYTES).min()
+}
+
+/// The limit in the text of a file. Version 2 shows "no limit" as `max`. In version 1, a line of `memory.stat` has the
+/// lowest limit of all groups above, also of those that a container cannot see.
+fn limit_of(text: &str) -> Option<u64> {
+    text.lines().find_map(|line| line.trim_start_matches("hierarchical_memory_limit ").parse().ok())
 }
 
 /// The files that may limit the process, if the line `mount` of `mountinfo` is a hierarchy with limits on memory.
@@ -26,7 +31,7 @@ fn limit_files(groups: &str, mount: &str) -> Option<Vec<PathBuf>> {
     // At `memory.high` the kernel slows a process down so much that it is as good as dead.
     let (controller, names) = match kind[..] {
         ["cgroup2", ..] => ("", &["memory.max", "memory.high"][..]),
-        ["cgroup", _, options] if has(options, "memory") => ("memory", &["memory.limit_in_bytes"][..]),
+        ["cgroup", _, options] if has(options, "memory") => ("memory", &["memory.limit_in_bytes", "memory.stat"][..]),
         _ => return None,
     };
     let mut groups = groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
@@ -49,6 +54,7 @@ mod tests {
         for (groups, mounts, files, wanted) in [
             (of_v1, v1, &[("memory/memory.limit_in_bytes", "268435456\n")][..], Some(256 << 20)),
             (of_v1, v1, &[("memory/memory.limit_in_bytes", "9223372036854771712\n")], None),
+            (of_v1, v1, &[("memory/memory.stat", "rss 1\nhierarchical_memory_limit 7\ntotal_rss 1\n")], Some(7)),
             ("0::/", v2, &[("memory.max", "1000\n"), ("memory.high", "max\n")], Some(1000)),
             ("0::/a/b", v2, &[("a/b/memory.max", "max\n"), ("a/memory.max", "7"), ("c/memory.max", "1")], Some(7)),
             ("0::/a", v2, &[("a/memory.max", "9"), ("a/memory.high", "8")], Some(8)),
