@@ -16,6 +16,7 @@ use quorate_runtime::{bug, tunable};
 use quorate_store::StoreOptions;
 use quorate_store::watch::WatchLimits;
 
+use crate::admission::shares;
 use crate::stopping::Due;
 use crate::versions::version::SERVER_VERSION;
 
@@ -357,33 +358,27 @@ impl MemberConfig {
         i64::try_from((ticks * self.heartbeat_ms).div_ceil(1000)).unwrap_or(i64::MAX)
     }
 
-    /// Lowers each limit on memory to its share of `limit_bytes`.
-    ///
-    /// Each kind of use has a share of its own, so that clients that do not read cannot stop writes. The shares add up to
-    /// about half of the limit. The rest is for the key index, connections, copies in passing and the allocator.
+    /// Lowers each limit on memory to its share of `limit_bytes`; see [`shares`].
     pub fn fit_into_memory(&mut self, limit_bytes: usize) {
         self.memory_limit_bytes = Some(limit_bytes);
         // A start holds all entries after the last snapshot record in memory. They are at most half of `wal_bytes_max`.
         self.wal_bytes_max = self.wal_bytes_max.min(limit_bytes as u64 / 2);
         self.wal_segment_bytes = self.wal_segment_bytes.min((limit_bytes as u64 / 16).next_multiple_of(1 << 20));
-        if let Some(archive) = &mut self.archive {
-            archive.backlog_bytes = archive.backlog_bytes.min(limit_bytes / 8);
-        }
+        let backlog = self.archive.as_mut().map(|archive| (&mut archive.backlog_bytes, shares::ARCHIVE_BACKLOG));
         let watches = &mut self.watch_limits;
-        for (bytes, part) in [
-            // Three times: for requests, for answers and for streams.
-            (&mut self.inflight_bytes_max, 16),
-            (&mut self.cache_bytes, 8),
-            // A flush holds as many rows again. The log keeps the entries of both, and the kernel their pages.
-            (&mut self.pending_bytes_max, 32),
-            (&mut self.log_memory_bytes, 32),
-            (&mut watches.held_bytes_max, 16),
-            // Parts of the line above.
-            (&mut watches.stream_bytes_max, 128),
-            (&mut watches.answer_bytes_max, 1024),
-            (&mut watches.step_bytes_max, 1024),
-        ] {
-            *bytes = (limit_bytes / part).min(*bytes);
+        for (bytes, share) in backlog.into_iter().chain([
+            (&mut self.inflight_bytes_max, shares::IN_FLIGHT),
+            (&mut self.cache_bytes, shares::CACHE),
+            (&mut self.pending_bytes_max, shares::PENDING_ROWS),
+            (&mut self.log_memory_bytes, shares::LOG),
+            (&mut watches.held_bytes_max, shares::WATCH_EVENTS),
+        ]) {
+            *bytes = share.of(Some(limit_bytes)).min(*bytes);
+        }
+        // One stream, one answer and one step each take a part of the share for events.
+        let WatchLimits { stream_bytes_max, answer_bytes_max, step_bytes_max, .. } = watches;
+        for (bytes, part) in [(stream_bytes_max, 4), (answer_bytes_max, 32), (step_bytes_max, 32)] {
+            *bytes = (shares::WATCH_EVENTS.of(Some(limit_bytes)) / part).min(*bytes);
         }
     }
 
@@ -395,6 +390,7 @@ impl MemberConfig {
             quiet_flush_interval: self.quiet_flush_interval,
             pending_bytes_max: self.pending_bytes_max,
             cache_bytes: self.cache_bytes,
+            v2_cache_bytes_max: shares::V2_CACHE.of(self.memory_limit_bytes),
             compaction_batch_rows: self.compaction_batch_rows,
             compaction_interval: self.compaction_interval,
             defragment_slice_bytes: self.defragment_slice_bytes,

@@ -22,6 +22,7 @@ use quorate_runtime::{Rt, mark, tunable};
 use quorate_store::Member as StoredMember;
 use quorate_types::{LogIndex, MemberId, Revision};
 
+use crate::admission::shares;
 use crate::apply_loop::replaced::ReplacedDatabases;
 use crate::apply_loop::{ApplyContext, ApplyInbox, ApplyLoop};
 use crate::archiving;
@@ -306,7 +307,7 @@ fn make_peer_inbox(
 /// instead of byte streams.
 fn open_transport(core: &Core, inbox: PeerInbox, carrier: Option<Arc<dyn Carrier>>) -> Arc<Transport> {
     let (config, usual) = (&core.config, TransportLimits::default());
-    let queued_bytes_max = usual.queued_bytes_max.min(config.memory_limit_bytes.map_or(usize::MAX, |limit| limit / 16));
+    let queued_bytes_max = usual.queued_bytes_max.min(shares::PEER_QUEUE.of(config.memory_limit_bytes));
     let transport_config = TransportConfig {
         id: core.own,
         cluster_id: core.cluster_id,

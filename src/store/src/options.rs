@@ -18,6 +18,8 @@ pub struct StoreOptions {
     pub pending_bytes_max: usize,
     /// Memory in bytes for rows and pages that were read from the database.
     pub cache_bytes: usize,
+    /// The cache of v2 keys takes as much again, but at most this.
+    pub v2_cache_bytes_max: usize,
     /// The number of rows that one compaction job deletes.
     pub compaction_batch_rows: usize,
     /// Time from the end of one compaction job to the start of the next.
@@ -40,6 +42,7 @@ impl Default for StoreOptions {
             quiet_flush_interval: Duration::from_secs(5),
             pending_bytes_max: 64 << 20,
             cache_bytes: 64 << 20,
+            v2_cache_bytes_max: usize::MAX,
             compaction_batch_rows: 1000,
             compaction_interval: Duration::from_millis(10),
             defragment_slice_bytes: if cfg!(test) { 300 } else { 8 << 20 },

@@ -4,4 +4,5 @@
 //! 2. One fair queue in front of that bound and of all other scarce things (`queue`).
 
 pub(crate) mod queue;
+pub mod shares;
 pub(crate) mod writes;

@@ -449,7 +449,7 @@ impl Store {
                 // Thousands of v2 keys can have changed. They are added to the recent nodes outside the lock, so that
                 // readers do not wait.
                 let (recent, written) = self.published.lock().v2.take_recent();
-                let recent = recent.with(&written, self.options.cache_bytes);
+                let recent = recent.with(&written, self.options.cache_bytes.min(self.options.v2_cache_bytes_max));
                 let mut state = self.published.lock();
                 state.v2.flushed(durable.v2(), recent);
                 state.rows.flushed(durable);
