@@ -60,7 +60,7 @@ fn all_line_ends_give_the_same_rules() {
 async fn put(member: &Member, key: &'static str, bytes: usize) -> Option<String> {
     let put = PutRequest { key: key.into(), value: vec![7; bytes].into(), ..Default::default() };
     let request = InternalRaftRequest { put: Some(put), ..Default::default() };
-    match member.prefix_limits().unwrap().admit(&request).await {
+    match member.prefix_limits().unwrap().admit(None, &request).await {
         Ok(admitted) => {
             member.propose(Box::new(request)).await.unwrap();
             admitted.applied();
@@ -156,9 +156,9 @@ fn a_put_without_permission_is_refused_before_it_enters_the_log() {
             ..none()
         };
         let limits = member.prefix_limits().unwrap();
-        let refusal = limits.admit(&put_as("stranger".to_owned())).await.err();
+        let refusal = limits.admit(None, &put_as("stranger".to_owned())).await.err();
         assert!(matches!(refusal, Some(NotAdmitted::Failed(Error::PermissionDenied))), "{refusal:?}");
-        assert!(limits.admit(&put_as(root())).await.is_ok());
+        assert!(limits.admit(None, &put_as(root())).await.is_ok());
         member.stop();
         member.stopped().await;
     });

@@ -110,6 +110,7 @@ pub use options::StoreOptions;
 pub use packing::unpack_inline;
 pub use replicated::Replicated;
 pub use response::Response;
+pub use row_sizes::RowLengths;
 pub use scrub::{ScrubPass, applied_of_database};
 pub use snapshot::{
     EtcdV2Store, ImportOutcome, Restoration, SnapshotExport, SnapshotSource, StoppedPosition, create_stopped,

@@ -1,28 +1,60 @@
 //! The key and the size of each row, from which a member adds up the bytes of limited prefixes. Sizes are those that the
 //! quota counts. Both walks block on the disk.
 
+use std::ops::ControlFlow;
+
 use quorate_types::Revision;
 
 use crate::error::StoreError;
 use crate::format::ROW_OVERHEAD_BYTES;
 use crate::mvcc::encode::KeyValueRef;
 use crate::mvcc::index::KeyRange;
+use crate::mvcc::revision::RowRevision;
 use crate::row_scan::ScannedRow;
 use crate::view::{StoreReader, View};
 
+/// The lengths of rows, in 16 bytes each. With those of an earlier walk, a walk reads only the rows that are new.
+#[derive(Debug, Default)]
+pub struct RowLengths(Vec<(i64, u32, u32)>);
+
+impl RowLengths {
+    fn get(&self, row: RowRevision) -> Option<usize> {
+        let at = self.0.binary_search_by_key(&(row.main, row.sub), |(main, sub, _)| (*main, *sub)).ok()?;
+        Some(self.0[at].2 as usize)
+    }
+}
+
 impl View {
-    /// Visits the rows of the keys from `start` to before `end`, history included. Rows that a compaction has hidden are
-    /// left out, also if they are not deleted yet. No value is unpacked.
-    pub fn visit_sizes(&self, start: &[u8], end: &[u8], mut visit: impl FnMut(&[u8], u64)) -> Result<(), StoreError> {
-        let range = KeyRange::from_request(start, end);
-        self.index().visit_history(&range, self.compact_revision(), |key, row| {
+    /// Visits the rows of the keys in `ranges`, history included, until `visit` breaks. A range has the keys from its
+    /// start to before its end. Rows that a compaction has hidden are left out, also if they are not deleted yet.
+    ///
+    /// Reads the rows that are not `known`, and unpacks no value. Returns the lengths of the visited rows.
+    pub fn visit_sizes(
+        &self,
+        ranges: &[(&[u8], Vec<u8>)],
+        known: &RowLengths,
+        mut visit: impl FnMut(&[u8], u64) -> ControlFlow<()>,
+    ) -> Result<RowLengths, StoreError> {
+        let mut found = Vec::new();
+        let mut of_row = |key: &[u8], row: Option<RowRevision>| {
             let encoded_len = match row {
-                Some(row) => self.rows().len_without_caching(row)?,
+                Some(row) => {
+                    let len = known.get(row).map_or_else(|| self.rows().len_without_caching(row), Ok).map_err(Some)?;
+                    found.push((row.main, row.sub, u32::try_from(len).expect("the database takes no row of 4 GiB")));
+                    len
+                }
                 None => KeyValueRef { key, ..KeyValueRef::default() }.encoded_len(),
             };
-            visit(key, ROW_OVERHEAD_BYTES + encoded_len as u64);
-            Ok(())
-        })
+            visit(key, ROW_OVERHEAD_BYTES + encoded_len as u64).continue_value().ok_or(None)
+        };
+        let mut ranges = ranges.iter().map(|(start, end)| KeyRange::from_request(start, end));
+        let walked = ranges.try_for_each(|it| self.index().visit_history(&it, self.compact_revision(), &mut of_row));
+        if let Err(Some(error)) = walked {
+            return Err(error);
+        }
+        found.sort_unstable();
+        found.shrink_to_fit();
+        Ok(RowLengths(found))
     }
 }
 

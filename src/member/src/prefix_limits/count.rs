@@ -3,17 +3,20 @@
 //! - `follow` adds the rows that are newer than the books, and then frees the windows of the calls that had ended before.
 //!   It reads rows from the store, so it needs no special case for a snapshot from the leader.
 //! - `recount` reads the rules. At the start, and after each compaction or change of rules, it counts the limited
-//!   prefixes anew. The old rules and counts hold meanwhile.
+//!   prefixes anew. The old rules and counts hold meanwhile. It remembers the length of each row, so it reads a row
+//!   from the disk only once.
 
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 use quorate_runtime::{clock, join, select, spawn};
-use quorate_store::{StoreError, View};
+use quorate_store::{RowLengths, StoreError, View};
 use quorate_types::{Revision, escaped_key};
 
+use super::early::{EarlyCounts, Stage};
 use super::{PrefixLimits, PrefixRules};
 use crate::metrics::registry::register;
 use crate::parts::MemberParts;
@@ -50,14 +53,15 @@ impl Tally {
         Self { rules, revision: Revision(0), stored: BTreeMap::new() }
     }
 
-    fn of(view: &View, rules: &Arc<PrefixRules>) -> Result<Self, StoreError> {
+    fn of(view: &View, rules: &Arc<PrefixRules>, known: &RowLengths) -> Result<(Self, RowLengths), StoreError> {
         let mut tally = Self { revision: view.revision(), ..Self::new(Arc::clone(rules)) };
         // An empty prefix is shown too, so that a misspelt rule can be noticed.
         rules.all().filter(|rule| !rule.is_for_children()).for_each(|rule| tally.add(rule.prefix(), 0));
-        for (start, end) in rules.counted_ranges() {
-            view.visit_sizes(start, &end, |key, bytes| tally.add(key, bytes))?;
-        }
-        Ok(tally)
+        let lengths = view.visit_sizes(&rules.counted_ranges(), known, |key, bytes| {
+            tally.add(key, bytes);
+            ControlFlow::Continue(())
+        })?;
+        Ok((tally, lengths))
     }
 
     fn add(&mut self, key: &[u8], bytes: u64) {
@@ -94,6 +98,10 @@ async fn follow(limits: &Arc<PrefixLimits>, parts: &MemberParts) {
     let (rt, worker) = (&parts.core.rt, parts.core.rt.worker("prefix-limits"));
     // The process before this one has left no windows. A ready member has applied that process's writes.
     publish::until_ready(parts.ready.clone()).await;
+    let view = parts.core.reader.view();
+    limits.books().tally.revision = view.revision();
+    limits.books().early = Some(EarlyCounts::new(view));
+    limits.stage.send_replace(Stage::Early);
     let (mut ended, mut unconfirmed) = (Vec::new(), Vec::new());
     loop {
         ended.append(&mut limits.books().answered);
@@ -104,11 +112,7 @@ async fn follow(limits: &Arc<PrefixLimits>, parts: &MemberParts) {
         let own = Arc::clone(limits);
         let Ok(counted) = spawn::run_on(&*worker, move || own.count_new_rows()).await else { return };
         match counted {
-            Ok(false) => {}
-            Ok(true) => {
-                ended.clear();
-                limits.is_counted.send_if_modified(|is_counted| !std::mem::replace(is_counted, true));
-            }
+            Ok(()) => ended.clear(),
             Err(error) => limits.read_failed(&error),
         }
         _ = clock::timeout(&**rt, FOLLOW_INTERVAL, limits.hurry.notified()).await;
@@ -119,14 +123,19 @@ async fn recount(limits: &Arc<PrefixLimits>) {
     let (core, worker) = (&limits.core, limits.core.rt.background_worker("prefix-recount"));
     let mut rules = Arc::clone(&limits.books().tally.rules);
     let (mut counted, mut last_read, mut told) = (None, None, None);
+    let mut lengths = Arc::new(RowLengths::default());
     loop {
         let due = (Arc::clone(&rules), core.reader.view().compact_revision());
         if counted.as_ref() != Some(&due) {
-            let (own, rules) = (Arc::clone(limits), Arc::clone(&rules));
-            let counting = move || Tally::of(&own.core.reader.view(), &rules).map(|it| own.books().recount.replace(it));
+            let (own, rules, known) = (Arc::clone(limits), Arc::clone(&rules), Arc::clone(&lengths));
+            let counting = move || {
+                let (tally, lengths) = Tally::of(&own.core.reader.view(), &rules, &known)?;
+                own.books().recount = Some(tally);
+                Ok(lengths)
+            };
             let Ok(result) = spawn::run_on(&*worker, counting).await else { return };
             match result {
-                Ok(_) => counted = Some(due),
+                Ok(found) => (counted, lengths) = (Some(due), Arc::new(found)),
                 Err(error) => limits.read_failed(&error),
             }
             limits.hurry.notify_one();
@@ -162,16 +171,13 @@ async fn recount(limits: &Arc<PrefixLimits>) {
 }
 
 impl PrefixLimits {
-    /// Brings the books to the newest revision. False if the first count is not complete. Blocking.
-    fn count_new_rows(&self) -> Result<bool, StoreError> {
+    /// Brings the books to the newest revision. Blocking.
+    fn count_new_rows(&self) -> Result<(), StoreError> {
         let mut books = self.books();
         let recount = books.recount.take();
         let Tally { rules, revision, .. } = recount.as_ref().unwrap_or(&books.tally);
         let (mut newer, after) = (Tally::new(Arc::clone(rules)), *revision);
         drop(books);
-        if after == Revision(0) {
-            return Ok(false);
-        }
         match self.core.reader.visit_sizes_after(after, |key, bytes| newer.add(key, bytes)) {
             Ok(revision) => newer.revision = revision,
             Err(error) => {
@@ -183,13 +189,18 @@ impl PrefixLimits {
         if let Some(mut recount) = recount {
             recount.extend(&mut newer);
             self.metrics.show_only(&recount);
+            let mut books = self.books();
             // The old books may be large, so they are dropped outside the lock.
-            std::mem::swap(&mut self.books().tally, &mut recount);
+            let _old = (std::mem::replace(&mut books.tally, recount), books.early.take());
+            drop(books);
+            self.stage.send_if_modified(|stage| std::mem::replace(stage, Stage::Counted) != Stage::Counted);
         } else {
             self.books().tally.extend(&mut newer);
-            self.metrics.show(&newer);
+            if *self.stage.borrow() == Stage::Counted {
+                self.metrics.show(&newer);
+            }
         }
-        Ok(true)
+        Ok(())
     }
 
     fn read_failed(&self, error: &StoreError) {
@@ -242,4 +253,72 @@ impl LimitMetrics {
 /// `doctor` splits labels at commas.
 pub(super) fn label(prefix: &[u8]) -> String {
     escaped_key(prefix).replace(',', "\\x2c")
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::etcdserverpb::{InternalRaftRequest, PutRequest};
+    use quorate_runtime_tokio::TokioRuntime;
+
+    use super::*;
+    use crate::{Member, MemberConfig, NotAdmitted, PrefixRulesSource};
+
+    #[derive(Debug)]
+    struct Tenants;
+
+    impl PrefixRulesSource for Tenants {
+        fn first(&self) -> PrefixRules {
+            PrefixRules::parse("/t/* bytes=10kB").unwrap()
+        }
+
+        fn read(&self) -> Result<PrefixRules, String> {
+            Ok(self.first())
+        }
+    }
+
+    fn put(key: &'static str, bytes: usize) -> InternalRaftRequest {
+        let put = PutRequest { key: key.into(), value: vec![7; bytes].into(), ..Default::default() };
+        InternalRaftRequest { put: Some(put), ..Default::default() }
+    }
+
+    #[test]
+    fn limits_hold_and_writes_pass_while_the_first_count_hangs() {
+        let dir = tempfile::tempdir().unwrap();
+        let config = MemberConfig::single("m1", dir.path(), "http://127.0.0.1:2380", "http://127.0.0.1:2379");
+        TokioRuntime::run(1, |rt| async move {
+            let member = Member::start(rt, config.clone()).await.unwrap();
+            for key in ["/t/a/1", "/t/a/2", "/t/a/2", "/t/a/2", "/t/a/3", "/t/a/4", "/t/bc"] {
+                member.propose(Box::new(put(key, 1000))).await.unwrap();
+            }
+            let config = Arc::new(MemberConfig { prefix_rules: Some(Arc::new(Tenants)), ..config });
+            let core = crate::parts::Core { config, ..member.parts.core.clone() };
+            let limits = PrefixLimits::of(&core, &member.parts.linearizer).unwrap();
+            let writing = async {
+                for (key, bytes, fits) in [
+                    ("/t/new/1", 9000, true),
+                    ("/t/b", 9500, true),
+                    ("/t/a/5", 4000, false),
+                    ("/t/a/5", 3000, true),
+                    ("/t/a/6", 1000, false),
+                ] {
+                    match limits.admit(None, &put(key, bytes)).await {
+                        Ok(admitted) if fits => {
+                            member.propose(Box::new(put(key, bytes))).await.unwrap();
+                            admitted.applied();
+                        }
+                        other => {
+                            assert!(!fits && matches!(other, Err(NotAdmitted::Full(_))), "{key}: {:?}", other.err())
+                        }
+                    }
+                }
+            };
+            select! {
+                biased;
+                () = follow(&limits, &member.parts) => unreachable!("the member runs"),
+                () = writing => {}
+            }
+            member.stop();
+            member.stopped().await;
+        });
+    }
 }

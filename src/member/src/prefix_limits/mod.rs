@@ -3,7 +3,7 @@
 //! the rows that it has applied (`count`).
 //!
 //! **The overshoot.** The counts lag behind the log. So a write takes a part of its prefix's *window*, a hundredth of the
-//! limit, and keeps it until its rows are counted. Further writes wait for the window. Take the first entry after which a
+//! limit, and keeps it until its rows are counted. Further writes wait in its fair queue. Take the first entry after which a
 //! prefix exceeds its limit. A member admits a write only as long as it has not counted that entry. Until then, all its
 //! writes from that entry on hold the window. So each member adds at most one window, or one larger request, however far
 //! it lags.
@@ -11,6 +11,7 @@
 //! A write without an answer may be committed at any later time. It keeps the window only until a linearizable read.
 
 mod count;
+mod early;
 mod rules;
 
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, PutRequest, RequestOp, TxnRequest};
 use quorate_runtime::clock::{self, MonoTime};
-use quorate_runtime::sync::{Notify, OwnedSemaphorePermit, Semaphore, watch};
+use quorate_runtime::sync::{Notify, watch};
 use quorate_runtime::{bug, mark, select};
 use quorate_store::AuthInfo;
 use quorate_types::usage::LimitedPrefix;
@@ -28,10 +29,13 @@ use quorate_types::{Error, escaped_key};
 
 pub(crate) use self::count::run;
 use self::count::{LimitMetrics, Tally};
+use self::early::{EarlyCounts, Stage};
 use self::rules::Rule;
 pub use self::rules::{PrefixRules, PrefixRulesSource};
 use crate::calls::linearizer::Linearizer;
 use crate::parts::Core;
+use crate::readers::WorkerPool;
+use crate::{Place, Queue, Ticket};
 
 /// A row takes less than this besides its key and its value.
 const ROW_OVERHEAD_BYTES_MAX: u64 = 100;
@@ -66,8 +70,8 @@ pub struct PrefixLimits {
     source: Arc<dyn PrefixRulesSource>,
     metrics: LimitMetrics,
     books: Mutex<Books>,
-    /// True once the books have all rows from before the member's start.
-    is_counted: watch::Sender<bool>,
+    stage: watch::Sender<Stage>,
+    early_workers: Arc<WorkerPool>,
     /// Asks for a count of the newest rows before its time.
     hurry: Notify,
 }
@@ -76,21 +80,26 @@ struct Books {
     tally: Tally,
     /// A new count, perhaps with other rules. It replaces `tally` once it has caught up.
     recount: Option<Tally>,
+    /// Set while `tally` lacks the rows from before the member's start.
+    early: Option<EarlyCounts>,
     /// The prefixes that were written lately.
     gates: BTreeMap<Vec<u8>, Gate>,
     /// The parts of windows whose calls were answered, and of those that ended otherwise.
-    answered: Vec<OwnedSemaphorePermit>,
-    unanswered: Vec<OwnedSemaphorePermit>,
+    answered: Vec<WindowPart>,
+    unanswered: Vec<WindowPart>,
     next_log_at: MonoTime,
 }
 
 struct Gate {
     rule: Arc<Rule>,
-    /// A permit is a byte.
-    window: Arc<Semaphore>,
+    /// A place is a byte.
+    window: Arc<Queue>,
     /// The time at which the rate has paid for all admitted puts.
     paid_at: MonoTime,
 }
+
+/// A part of a window. It keeps the gate from being removed.
+type WindowPart = (Arc<Queue>, Place);
 
 /// The most that a request may add to one prefix.
 struct Cost {
@@ -106,7 +115,7 @@ type Costs = BTreeMap<Vec<u8>, Cost>;
 /// A write that may be proposed. Keep it until the call ends.
 pub struct Admitted<'a> {
     limits: &'a PrefixLimits,
-    held: Vec<OwnedSemaphorePermit>,
+    held: Vec<WindowPart>,
     is_answered: bool,
 }
 
@@ -122,8 +131,7 @@ impl Drop for Admitted<'_> {
         if self.held.is_empty() {
             return;
         }
-        // A write that waits takes all free permits.
-        let is_awaited = self.held.iter().any(|part| part.semaphore().available_permits() == 0);
+        let is_awaited = self.held.iter().any(|(window, _)| window.try_enter(0).is_none());
         let mut books = self.limits.books();
         if self.is_answered { &mut books.answered } else { &mut books.unanswered }.append(&mut self.held);
         if is_awaited {
@@ -139,6 +147,7 @@ impl PrefixLimits {
         let books = Books {
             tally: Tally::new(Arc::new(source.first())),
             recount: None,
+            early: None,
             gates: BTreeMap::new(),
             answered: Vec::new(),
             unanswered: Vec::new(),
@@ -152,7 +161,8 @@ impl PrefixLimits {
             source,
             metrics,
             books: Mutex::new(books),
-            is_counted: watch::Sender::new(false),
+            stage: watch::Sender::new(Stage::Starting),
+            early_workers: WorkerPool::new(&core.rt, "prefix-early", early::WORKERS),
             hurry: Notify::new(),
         }))
     }
@@ -161,11 +171,11 @@ impl PrefixLimits {
         self.books.lock().expect("no holder of the lock panics")
     }
 
-    /// Decides whether `request`, which names its user already, may be proposed.
+    /// Decides whether `request` of `caller`, which names its user already, may be proposed.
     ///
     /// # Errors
     /// See [`NotAdmitted`].
-    pub async fn admit(&self, request: &InternalRaftRequest) -> Result<Admitted<'_>, NotAdmitted> {
+    pub async fn admit(&self, caller: Option<u64>, request: &InternalRaftRequest) -> Result<Admitted<'_>, NotAdmitted> {
         let rules = Arc::clone(&self.books().tally.rules);
         let mut costs = Costs::new();
         request.put.iter().for_each(|put| add_put(&mut costs, &rules, put));
@@ -182,7 +192,7 @@ impl PrefixLimits {
         let Core { rt, config, stopping, .. } = &self.core;
         let passed = select! {
             biased;
-            passed = clock::timeout(&**rt, config.request_timeout(), self.pass(&costs)) => passed,
+            passed = clock::timeout(&**rt, config.request_timeout(), self.pass(caller, &costs)) => passed,
             () = stopping.asked() => return Err(NotAdmitted::Failed(Error::Stopped)),
         };
         let passed = passed.unwrap_or(Err(NotAdmitted::Failed(Error::Timeout)));
@@ -207,19 +217,23 @@ impl PrefixLimits {
         request.txn.iter().try_for_each(|txn| auth.check_read_txn(&user, txn))
     }
 
-    async fn pass(&self, costs: &Costs) -> Result<Admitted<'_>, NotAdmitted> {
+    async fn pass(&self, caller: Option<u64>, costs: &Costs) -> Result<Admitted<'_>, NotAdmitted> {
         let windows = self.books().charge(costs, self.core.rt.mono_now())?;
-        if !windows.is_empty() {
-            _ = self.is_counted.subscribe().wait_for(|is_counted| *is_counted).await;
+        for (prefix, _) in costs.iter().filter(|(_, cost)| cost.rule.bytes.is_some()) {
+            self.until_counted(prefix).await;
         }
         let mut held = Vec::new();
         // Children come first, so that a write that waits for its child does not hold the window of all siblings.
-        for (window, bytes) in windows.into_iter().rev() {
-            if window.available_permits() < bytes as usize {
-                mark!("write_waits_for_its_prefix");
-                self.hurry.notify_one();
-            }
-            held.push(window.acquire_many_owned(bytes).await.expect("a window is never closed"));
+        for (window, size_bytes) in windows.into_iter().rev() {
+            let place = match window.try_enter(size_bytes) {
+                Some(place) => place,
+                None => {
+                    mark!("write_waits_for_its_prefix");
+                    self.hurry.notify_one();
+                    window.enter(Ticket { size_bytes, caller }, size_bytes).await
+                }
+            };
+            held.push((window, place));
         }
         self.books().check_room(costs)?;
         if bug!("prefix-window-freed-before-the-count") {
@@ -242,6 +256,9 @@ impl PrefixLimits {
     /// The `count` fullest prefixes with a limit on bytes that are within `within` or contain it. Its time grows with the
     /// number of children, so call it on a worker.
     pub(crate) fn fullest(&self, within: &[u8], count: usize) -> Vec<LimitedPrefix> {
+        if *self.stage.borrow() != Stage::Counted {
+            return Vec::new();
+        }
         let all = self.books().tally.stored.clone();
         let mut all = Vec::from_iter(all.iter().filter(|(it, _)| it.starts_with(within) || within.starts_with(it)));
         all.sort_by(|(_, one), (_, other)| other.fullness().total_cmp(&one.fullness()));
@@ -256,13 +273,14 @@ impl PrefixLimits {
 
 impl Books {
     fn check_room(&self, costs: &Costs) -> Result<(), NotAdmitted> {
-        let stored = |prefix| self.tally.stored.get(prefix).map_or(0, |stored| stored.bytes);
-        let full = costs.iter().find(|(it, cost)| cost.rule.bytes.is_some_and(|max| stored(*it) + cost.bytes > max));
+        let early = |prefix: &[u8]| self.early.as_ref().map_or(0, |early| early.bytes_of(prefix));
+        let stored = |prefix: &[u8]| early(prefix) + self.tally.stored.get(prefix).map_or(0, |stored| stored.bytes);
+        let full = costs.iter().find(|(it, cost)| cost.rule.bytes.is_some_and(|max| stored(it) + cost.bytes > max));
         full.map_or(Ok(()), |(prefix, _)| Err(NotAdmitted::Full(prefix.clone())))
     }
 
     /// Charges the rates of all prefixes or of none. Returns the windows, and the part of each that the write needs.
-    fn charge(&mut self, costs: &Costs, now: MonoTime) -> Result<Vec<(Arc<Semaphore>, u32)>, NotAdmitted> {
+    fn charge(&mut self, costs: &Costs, now: MonoTime) -> Result<Vec<(Arc<Queue>, usize)>, NotAdmitted> {
         self.check_room(costs)?;
         let is_spent = |prefix: &&Vec<u8>| self.gates.get(*prefix).is_some_and(|gate| gate.paid_at >= now + BURST);
         if let Some(prefix) = costs.keys().find(is_spent) {
@@ -272,7 +290,7 @@ impl Books {
         for (prefix, Cost { rule, bytes, puts, is_open }) in costs {
             let window_bytes = (rule.bytes.unwrap_or(0) / WINDOWS).clamp(1, 1 << 28);
             let new =
-                || Gate { rule: Arc::clone(rule), window: Semaphore::new(window_bytes as usize).into(), paid_at: now };
+                || Gate { rule: Arc::clone(rule), window: Queue::new(window_bytes as usize).into(), paid_at: now };
             let gate = self.gates.entry(prefix.clone()).or_insert_with(new);
             if gate.rule != *rule {
                 *gate = new();
@@ -282,7 +300,7 @@ impl Books {
             }
             if rule.bytes.is_some() {
                 let part = if *is_open { window_bytes } else { window_bytes.min(*bytes) };
-                windows.push((Arc::clone(&gate.window), part as u32));
+                windows.push((Arc::clone(&gate.window), part as usize));
             }
         }
         Ok(windows)

@@ -357,3 +357,20 @@ fn a_defragmentation_after_a_compaction_does_not_wait_for_the_interval_of_flushe
     bench.store.defragment();
     assert!(bench.store.next_job_at().is_some_and(|at| at <= bench.now));
 }
+
+#[test]
+fn a_second_count_of_sizes_reads_no_row() {
+    let bench = with_large_rows();
+    let count = |known: &crate::RowLengths| {
+        let mut sum = 0;
+        let add = |_: &[u8], bytes| {
+            sum += bytes;
+            std::ops::ControlFlow::Continue(())
+        };
+        bench.store.reader().view().visit_sizes(&[(b"\0", vec![0])], known, add).map(|lengths| (sum, lengths))
+    };
+    let (sum, lengths) = count(&crate::RowLengths::default()).unwrap();
+    bench.disk.fail_after(0);
+    assert!(count(&crate::RowLengths::default()).is_err());
+    assert_eq!(count(&lengths).unwrap().0, sum);
+}
