@@ -472,8 +472,6 @@ pub const ALL: &[Bug] = bugs! {
         "a follower that gets only heartbeats takes itself for current, and its watches stay silent";
     "calls-held-at-a-cut-off-member", EXAM, "found here: in review":
         "a member that restarts in a partition keeps its clients waiting for ever";
-    "no-share-for-modest-answers", EXAM, "found here: on real processes":
-        "a get of 100 kB waits for memory behind large lists";
     "large-answers-all-at-once", EXAM, "found here: on real processes":
         "all lists are read at the same time, so each is too slow for its client";
     "slow-reader-keeps-its-turn", EXAM, "found here: in review":

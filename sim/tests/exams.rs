@@ -7,7 +7,6 @@ use quorate_sim::{bugs, exams};
 const OF_CROWDS: &[&str] = &[
     "answer-reserves-its-whole-size",
     "answer-outlives-its-rows",
-    "no-share-for-modest-answers",
     "memory-given-in-order",
     "large-answers-all-at-once",
     "slow-reader-keeps-its-turn",

@@ -181,8 +181,8 @@ async fn stop_in_an_answer(examiner: &Examiner) -> Verdict {
         "a read that has waited gets another answer",
     )?;
     took("a large read beside an answer that is not read", began, 2000..=2600)?;
-    let dropped =
-        Refusal(Code::ResourceExhausted, "the response was dropped because the client read it too slowly".to_owned());
+    // grpc-go ignores a status that follows half a message.
+    let dropped = Refusal(Code::ResourceExhausted, "the stream was reset".to_owned());
     same("the answer that was not read", stopped.next().await.map(|_| ()), Err(dropped))
 }
 

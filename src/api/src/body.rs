@@ -1,8 +1,8 @@
 //! The body of an HTTP response, for gRPC and for plain HTTP.
 //!
-//! The body of a gRPC call ends with a trailer that has the call's status.
+//! The body of a gRPC call ends with a trailer that has the call's status. A response that is dropped in the middle of
+//! a message resets its stream instead ([`reset_if_dropped`]).
 
-use std::convert::Infallible;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 
 use crate::calls::call_span::CallSpan;
 use crate::calls::messages::{Chunk, Messages};
-use crate::limits::large_answer::LargeAnswer;
+use crate::limits::large_answer::{DROPPED, LargeAnswer};
 use crate::limits::stream_pieces::BodyInPieces;
 use crate::metrics::MeteredCall;
 
@@ -95,14 +95,22 @@ impl StreamingResponses {
     }
 }
 
+/// grpc-go ignores a status that follows half a message. All gRPC libraries take this reset for `ResourceExhausted`.
+fn reset_if_dropped(frame: Frame<Bytes>) -> Result<Frame<Bytes>, h2::Error> {
+    match frame.trailers_ref().and_then(Status::from_header_map) {
+        Some(status) if status.message() == DROPPED => Err(h2::Reason::ENHANCE_YOUR_CALM.into()),
+        _ => Ok(frame),
+    }
+}
+
 impl Body for ApiBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = h2::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         let this = &mut *self;
         let (frame, next) = match std::mem::take(this) {
             ApiBody::Empty => return Poll::Ready(None),
@@ -119,7 +127,9 @@ impl Body for ApiBody {
             ApiBody::LargeMessage(mut answer) => match answer.poll_next(context) {
                 Poll::Ready(Some(Ok(piece))) if answer.left_bytes() == 0 => (Frame::data(piece), ApiBody::WentWell),
                 Poll::Ready(Some(Ok(piece))) => (Frame::data(piece), ApiBody::LargeMessage(answer)),
-                Poll::Ready(Some(Err(failure))) => (Frame::trailers(trailers_of(&failure)), ApiBody::Empty),
+                Poll::Ready(Some(Err(failure))) => {
+                    (reset_if_dropped(Frame::trailers(trailers_of(&failure)))?, ApiBody::Empty)
+                }
                 Poll::Ready(None) => (Frame::trailers(went_well()), ApiBody::Empty),
                 Poll::Pending => {
                     *this = ApiBody::LargeMessage(answer);
@@ -152,7 +162,7 @@ impl Body for ApiBody {
                 }
             },
             ApiBody::Packed(mut packed) => match packed.poll_next(context) {
-                Poll::Ready(Some(Ok(frame))) => (frame, ApiBody::Packed(packed)),
+                Poll::Ready(Some(frame)) => (frame?, ApiBody::Packed(packed)),
                 Poll::Ready(None) => return Poll::Ready(None),
                 Poll::Pending => {
                     *this = ApiBody::Packed(packed);
@@ -160,7 +170,7 @@ impl Body for ApiBody {
                 }
             },
             ApiBody::InPieces(mut body) => match body.poll_next(context) {
-                Poll::Ready(Some(frame)) => (frame, ApiBody::InPieces(body)),
+                Poll::Ready(Some(frame)) => (reset_if_dropped(frame)?, ApiBody::InPieces(body)),
                 Poll::Ready(None) => return Poll::Ready(None),
                 Poll::Pending => {
                     *this = ApiBody::InPieces(body);

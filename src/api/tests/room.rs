@@ -114,9 +114,9 @@ fn a_client_that_does_not_read_loses_its_response_when_others_need_the_memory() 
         fill(served).await;
         let unread = range(&served.service, 0).await.unwrap();
         assert_eq!(rows(range(&served.service, 0).await.unwrap()).await, 1 + VALUES);
-        let rest = unread.into_body().collect().await.unwrap();
-        let status = Status::from_header_map(rest.trailers().unwrap()).unwrap();
-        assert_eq!(status.code(), Code::ResourceExhausted, "{status}");
+        // Clients would ignore a status that follows half a message.
+        let reset = unread.into_body().collect().await.unwrap_err();
+        assert_eq!(reset.reason(), Some(h2::Reason::ENHANCE_YOUR_CALM));
     });
 }
 
@@ -156,6 +156,59 @@ fn a_large_response_to_a_transaction_waits_too() {
         served.expect_waiting(&mut second).await;
         drop(first);
         second.await.unwrap();
+    });
+}
+
+/// Writes 40 keys of 3,000 bytes, and returns the request for their names.
+async fn long_keys(served: &ServedMember) -> RangeRequest {
+    for number in 0..40 {
+        served.put(&format!("k{number:03000}"), "").await;
+    }
+    RangeRequest { key: "k".into(), range_end: "l".into(), keys_only: true, ..Default::default() }
+}
+
+#[test]
+fn a_list_of_keys_is_made_only_after_its_wait_for_memory() {
+    with_member(tight, 1, async |served| {
+        fill(served).await;
+        let names = framed(&long_keys(served).await);
+        let first = range(&served.service, 0).await.unwrap();
+        let mut second = Box::pin(call(served.service.clone(), "/etcdserverpb.KV/Range", Full::new(names)));
+        served.expect_waiting(&mut second).await;
+        served.put("k-late", "").await;
+        drop(first);
+        assert_eq!(rows(second.await.unwrap()).await, 41);
+    });
+}
+
+#[test]
+fn the_length_of_keys_counts_against_the_memory_limit() {
+    with_member(
+        |config, _| config.fit_into_memory(32 << 20),
+        1,
+        async |served| {
+            let op = RequestOp { request: Some(request_op::Request::RequestRange(long_keys(served).await)) };
+            let lists = |count| TxnRequest { success: vec![op.clone(); count], ..Default::default() };
+            served.kv().txn(lists(10)).await.unwrap();
+            let refusal = served.kv().txn(lists(128)).await.unwrap_err();
+            assert!(refusal.message().contains("too many for this member's memory limit"), "{refusal}");
+        },
+    );
+}
+
+#[test]
+fn a_response_that_exceeds_the_budget_leaves_room_for_ordinary_ones() {
+    with_member(narrow, 1, async |served| {
+        fill(served).await;
+        served.put("huge", vec![0; 1200 << 10]).await;
+        let get = |key: &'static str| {
+            let request = framed(&RangeRequest { key: key.into(), ..Default::default() });
+            call(served.service.clone(), "/etcdserverpb.KV/Range", Full::new(request))
+        };
+        let (unread, mut waiting) = (get("huge").await.unwrap(), Box::pin(get("huge")));
+        served.expect_waiting(&mut waiting).await;
+        assert_eq!(rows(get("a0").await.unwrap()).await, 1);
+        assert_eq!(rows(unread).await, 1);
     });
 }
 

@@ -189,6 +189,11 @@ impl View {
         range::cost(&self.keys(), request)
     }
 
+    /// What [`View::list_range`] takes besides, for keys without values. Walks the index.
+    pub fn range_key_bytes(&self, request: &RangeRequest) -> usize {
+        range::key_bytes(&self.keys(), request)
+    }
+
     /// Answers a read-only transaction, except for the rows in the returned list. Blocks on the disk.
     pub fn list_txn(&self, request: &TxnRequest) -> Result<(TxnResponse, RowList), ReadError> {
         let (keys, mut list) = (self.keys(), RowList::new(self.rows.clone()));
@@ -199,6 +204,12 @@ impl View {
     pub fn txn_cost(&self, request: &TxnRequest) -> ListCost {
         let cost = |ops| txn::ranges_of(ops).map(|range| self.range_cost(range)).sum::<ListCost>();
         std::cmp::max_by_key(cost(&request.success), cost(&request.failure), |cost| cost.memory_bytes)
+    }
+
+    /// What [`View::list_txn`] takes besides at most, for keys without values. Walks the index.
+    pub fn txn_key_bytes(&self, request: &TxnRequest) -> usize {
+        let key_bytes = |ops| txn::ranges_of(ops).map(|range| self.range_key_bytes(range)).sum::<usize>();
+        key_bytes(&request.success).max(key_bytes(&request.failure))
     }
 
     /// True if the lease was granted and not revoked.

@@ -227,7 +227,10 @@ impl Grpc {
     }
 
     async fn next(&mut self) -> Result<Option<Bytes>, Refusal> {
-        let broken = |error: h2::Error| format!("the stream broke: {error}");
+        let broken = |error: h2::Error| match error.reason().filter(|_| error.is_reset()) {
+            Some(h2::Reason::ENHANCE_YOUR_CALM) => Refusal(Code::ResourceExhausted, "the stream was reset".to_owned()),
+            _ => format!("the stream broke: {error}").into(),
+        };
         let answers = match &mut self.answers {
             Some(answers) => answers,
             None => {

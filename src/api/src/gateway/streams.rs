@@ -213,7 +213,7 @@ impl ResponseReader {
             if let Some(message) = self.take_message() {
                 return Some(self.types.show(message));
             }
-            let Ok(frame) = self.body.frame().await?;
+            let frame = self.body.frame().await?.expect("only the outermost body of a gRPC call is reset");
             match frame.into_data() {
                 Ok(data) => self.buffer.extend_from_slice(&data),
                 Err(frame) => {

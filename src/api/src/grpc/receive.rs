@@ -9,11 +9,12 @@ use std::pin::pin;
 
 use bytes::{Buf, Bytes, BytesMut};
 use http_body::Body;
+use quorate_runtime::clock;
 use quorate_serve::grpc::compression::Encoding;
 use quorate_serve::grpc::frame::{PREFIX_BYTES, total_bytes};
 use tonic::Status;
 
-use crate::limits::arrival::Arrival;
+use crate::limits::arrival::{Arrival, ArrivalError};
 use crate::limits::memory_budget::{MemoryBudget, Reservation};
 use crate::limits::turns::Asker;
 
@@ -31,7 +32,7 @@ where
 {
     let (is_packed, message, reservation) = receive_as_it_is(body, limit_bytes, budget, asker).await?;
     if is_packed {
-        unpack_into(encoding, budget, reservation, message, limit_bytes).await
+        unpack_into(encoding, budget, asker, reservation, message, limit_bytes).await
     } else {
         Ok((message, reservation))
     }
@@ -75,7 +76,7 @@ where
     let needed_bytes = reserved_bytes(is_packed, message.len());
     arrival.reserve(needed_bytes, needed_bytes).await?;
     message.advance(PREFIX_BYTES);
-    Ok((is_packed, message, arrival.into_reservation()))
+    Ok((is_packed, message, arrival.reservation))
 }
 
 /// How much memory to reserve for a compressed message. Unless the message is small, this includes `limit_bytes`
@@ -89,6 +90,7 @@ fn packed_reservation_bytes(budget: &MemoryBudget, packed_bytes: usize, limit_by
 async fn unpack_into(
     encoding: Encoding,
     budget: &MemoryBudget,
+    asker: &Asker,
     mut reservation: Reservation,
     packed: Bytes,
     limit_bytes: usize,
@@ -99,7 +101,9 @@ async fn unpack_into(
         if let Some(message) = unpacking.up_to(budget.small_bytes().min(limit_bytes)).await? {
             return Ok((message, reservation));
         }
-        reservation = budget.reserve(limit_bytes).await?;
+        let growing =
+            clock::timeout(&*budget.rt, budget.wait_max, budget.grow(&mut reservation, asker.ticket(limit_bytes)));
+        Box::pin(growing).await.map_err(|_| ArrivalError::NoRoom)?;
     }
     let message = unpacking.all(limit_bytes).await?;
     reservation.shrink_to(message.len());
@@ -233,8 +237,8 @@ mod tests {
             let message = vec![7; 700 << 10];
             let packed = gzip(&message).await;
             let unpack = async |packed: &Bytes| {
-                let reservation = budget.reserve(packed.len()).await.unwrap();
-                unpack_into(Encoding::Gzip, &budget, reservation, packed.clone(), 1 << 20).await
+                unpack_into(Encoding::Gzip, &budget, &Asker::default(), Reservation::default(), packed.clone(), 1 << 20)
+                    .await
             };
             let (unpacked, reservation) = unpack(&packed).await.unwrap();
             assert_eq!(unpacked, message);

@@ -5,15 +5,18 @@
 
 use std::fmt::{self, Display};
 use std::pin::{Pin, pin};
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use http_body::Body;
+use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::{bug, select};
 use quorate_serve::grpc::reader::next_data;
+use quorate_serve::grpc::status;
 use quorate_types::Error;
 use tonic::Status;
 
-use crate::limits::memory_budget::{MemoryBudget, NoRoom, Reservation};
+use crate::limits::memory_budget::{MemoryBudget, Reservation};
 use crate::limits::pace::Pace;
 use crate::limits::turns::Asker;
 
@@ -47,7 +50,7 @@ impl From<ArrivalError> for Status {
             ArrivalError::TooLarge => Status::resource_exhausted(error.to_string()),
             ArrivalError::BrokeOff(_) => Status::cancelled(error.to_string()),
             ArrivalError::TooSlow => Status::deadline_exceeded(error.to_string()),
-            ArrivalError::NoRoom => NoRoom.into(),
+            ArrivalError::NoRoom => status(Error::TooManyRequests),
         }
     }
 }
@@ -56,15 +59,14 @@ impl From<ArrivalError> for Status {
 pub struct Arrival<'a> {
     budget: &'a MemoryBudget,
     asker: &'a Asker,
-    reservation: Reservation,
-    /// The pace of every body, and the one for reserved memory. `None` until the body has to be waited for, because
-    /// most bodies are there at once.
-    paces: Option<[Pace; 2]>,
+    pub reservation: Reservation,
+    /// The pace of every body, and the one for reserved memory.
+    paces: [Pace; 2],
 }
 
 impl<'a> Arrival<'a> {
     pub fn new(budget: &'a MemoryBudget, asker: &'a Asker) -> Self {
-        Self { budget, asker, reservation: Reservation::default(), paces: None }
+        Self { budget, asker, reservation: Reservation::default(), paces: [Pace::LEAST, Pace::RESERVED] }
     }
 
     /// The next data of the body. `None` at its end.
@@ -72,29 +74,27 @@ impl<'a> Arrival<'a> {
     where
         B: Body<Data = Bytes, Error: Display>,
     {
+        let (rt, mut began) = (&self.budget.rt, None);
         let data = select! {
             biased;
             data = next_data(body) => data.map_err(ArrivalError::BrokeOff)?,
-            // Boxed when it is first polled, so that the future of each call stays small.
-            () = async { Box::pin(self.too_slow()).await } => return Err(ArrivalError::TooSlow),
+            // Most bodies are there at once. They need neither the clock nor the memory of this future.
+            () = async { Box::pin(self.too_slow(*began.insert(rt.mono_now()))).await } => return Err(ArrivalError::TooSlow),
         };
-        if let (Some(paces), Some(data)) = (&mut self.paces, &data) {
-            let now = self.budget.rt().mono_now();
-            paces.iter_mut().for_each(|pace| pace.moved(now, data.len()));
-        }
+        let waited = began.map_or(Duration::ZERO, |began| rt.mono_now() - began);
+        self.paces.iter_mut().for_each(|pace| pace.moved(waited, data.as_ref().map_or(0, Bytes::len)));
         Ok(data)
     }
 
-    async fn too_slow(&mut self) {
+    async fn too_slow(&self, began: MonoTime) {
+        let [always, reserved] = self.paces.map(|pace| began + pace.left);
         if bug!("bodies-without-a-deadline") {
             return std::future::pending().await;
         }
-        let (rt, now) = (self.budget.rt(), self.budget.rt().mono_now());
-        let [body, reserved] = *self.paces.get_or_insert([Pace::of_body(now), Pace::of_reserved(now, 0)]);
         select! {
             biased;
-            () = rt.sleep_until(body.due()) => {}
-            () = self.budget.wanted_after(reserved.due()), if !self.reservation.is_empty() => {}
+            () = self.budget.rt.sleep_until(always) => {}
+            () = self.budget.wanted_after(reserved), if self.reservation.bytes() > 0 => {}
         }
     }
 
@@ -103,25 +103,25 @@ impl<'a> Arrival<'a> {
     /// If too little is free, it waits for the memory of the whole message. So freed memory lets some requests finish,
     /// instead of letting all of them grow a little.
     pub async fn reserve(&mut self, came_bytes: usize, total_bytes: usize) -> Result<(), ArrivalError> {
+        let Self { budget, asker, reservation, .. } = self;
         let came_bytes = if bug!("memory-reserved-for-announced-bytes") { total_bytes } else { came_bytes };
-        let waits = !self.budget.try_grow(&mut self.reservation, came_bytes);
-        if !self.budget.take_in(&mut self.reservation, self.asker, (came_bytes, total_bytes), waits) {
-            return Err(ArrivalError::NoRoom);
+        let waits = !budget.try_grow(reservation, came_bytes);
+        if let Some(intake) = &budget.intake {
+            let uncovered_bytes = match waits {
+                true => total_bytes.min(came_bytes + intake.window_bytes).saturating_sub(reservation.bytes()),
+                false if budget.is_small(came_bytes) => came_bytes,
+                false => 0,
+            };
+            if !intake.take(&mut reservation.taken, asker.ticket(0).caller, uncovered_bytes) {
+                return Err(ArrivalError::NoRoom);
+            }
         }
         if waits {
-            Box::pin(self.budget.grow(&mut self.reservation, self.asker.ticket(total_bytes)))
-                .await
-                .map_err(|_| ArrivalError::NoRoom)?;
-            self.budget.take_in(&mut self.reservation, self.asker, (came_bytes, total_bytes), false);
-            // The wait was not the client's fault.
-            self.paces = None;
+            let growing = budget.grow(reservation, asker.ticket(total_bytes));
+            Box::pin(clock::timeout(&*budget.rt, budget.wait_max, growing)).await.map_err(|_| ArrivalError::NoRoom)?;
+            reservation.taken = None;
         }
         Ok(())
-    }
-
-    /// The memory for the message.
-    pub fn into_reservation(self) -> Reservation {
-        self.reservation
     }
 }
 
@@ -141,15 +141,12 @@ where
         arrival.reserve(joined.len() + data.len(), total_bytes).await?;
         joined.extend_from_slice(&data);
     }
-    let mut reservation = arrival.into_reservation();
-    reservation.shrink_to(joined.len());
-    Ok((joined.freeze(), reservation))
+    arrival.reservation.shrink_to(joined.len());
+    Ok((joined.freeze(), arrival.reservation))
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use http_body_util::Full;
     use quorate_runtime_tokio::TokioRuntime;
 

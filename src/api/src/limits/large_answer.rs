@@ -1,21 +1,23 @@
 //! Sends a large response in pieces, as its client takes them.
 //!
 //! The HTTP library keeps what it was given until the client has read it, and asks for more only then. So it gets
-//! copies of small pieces, and a task looks after the rest:
+//! copies of small pieces, and a task owns the rest:
 //!
-//! - It has the next rows read when little is left to send (`unread`). So a response of any size takes little memory.
+//! - It has the next rows read when nothing else is left to send (`unread`). So a response of any size takes little memory.
 //! - If the client is too slow (`pace`) while other calls wait for memory, it drops the rest, and the response ends with
 //!   an error.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, Waker};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use quorate_runtime::sync::{Notify, oneshot};
-use quorate_runtime::{Rt, bug, select, spawn, work};
+use quorate_runtime::sync::mpsc;
+use quorate_runtime::{bug, select, work};
+use quorate_serve::grpc::status;
+use quorate_types::Error;
 use tonic::Status;
 
 use crate::body::ApiBody;
@@ -24,51 +26,71 @@ use crate::limits::memory_budget::{MemoryBudget, Reservation};
 use crate::limits::pace::Pace;
 use crate::limits::unread::{Listed, Unread};
 
-/// Other tasks run after this many bytes of a response's parts were joined.
-const JOINED_AT_ONCE_BYTES: usize = 1 << 20;
+/// A response that still reads the store is dropped after so long a pause, because it may keep pages of the file.
+const PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
 
-/// How often a response with unread rows lets go of an old state of the store.
-pub const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+/// The text of the error of a response that was dropped.
+pub const DROPPED: &str = "the response was dropped because the client read it too slowly";
 
-/// A response with unread rows is dropped after so long a pause, because it may keep pages of the file.
-pub const PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
-
-/// The part of a response that is in memory, and that the connection has not taken yet.
-struct Unsent {
-    ready: VecDeque<Bytes>,
-    ready_bytes: usize,
-    /// The bytes that were sent of the first part. Their memory is free only with the whole part.
-    begun_bytes: usize,
-    /// The memory for the rows that are not read yet.
-    unread_bytes: usize,
-    reservation: Reservation,
+/// The task's end of the way to the connection, on which one piece can wait.
+pub struct Outlet {
+    budget: MemoryBudget,
+    sender: mpsc::Sender<Result<Bytes, Status>>,
     pace: Pace,
-    /// The connection's task, while it waits for rows.
-    waker: Option<Waker>,
-    /// Why the rest was dropped.
-    failure: Option<Status>,
 }
 
-struct Shared {
-    unsent: Mutex<Unsent>,
-    /// Rung when at most a piece is ready.
-    runs_low: Notify,
-}
+/// The client reads too slowly.
+pub struct TooSlow;
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Unsent> {
-        self.unsent.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn fail(&self, failure: Status) {
-        let mut unsent = self.lock();
-        (unsent.ready, unsent.reservation, unsent.failure) = (VecDeque::new(), Reservation::default(), Some(failure));
-        unsent.waker.take().into_iter().for_each(Waker::wake);
+impl From<TooSlow> for Status {
+    fn from(_: TooSlow) -> Self {
+        Status::resource_exhausted(DROPPED)
     }
 }
 
-fn size_bytes(parts: &VecDeque<Bytes>) -> usize {
-    parts.iter().map(Bytes::len).sum()
+impl Outlet {
+    /// Runs `send` as a task until the result is dropped. An error of `send` follows its pieces.
+    pub fn spawn<F: Future<Output = Result<(), Status>> + Send + 'static>(
+        budget: &MemoryBudget,
+        pace: Pace,
+        send: impl FnOnce(Self) -> F,
+    ) -> mpsc::Receiver<Result<Bytes, Status>> {
+        let (sender, pieces) = mpsc::channel(1);
+        let sending = send(Self { budget: budget.clone(), sender: sender.clone(), pace });
+        budget.rt.spawn(Box::pin(async move {
+            select! {
+                biased;
+                () = sender.closed() => {}
+                sent = sending => if let Err(failure) = sent {
+                    _ = sender.send(Err(failure)).await;
+                },
+            }
+        }));
+        pieces
+    }
+
+    /// Waits until the connection has taken the last piece.
+    pub async fn until_free(&mut self, reads_the_store: bool) -> Result<(), TooSlow> {
+        let (rt, began) = (&self.budget.rt, self.budget.rt.mono_now());
+        select! {
+            biased;
+            _ = self.sender.reserve() => {
+                self.pace.moved(rt.mono_now() - began, 0);
+                return Ok(());
+            }
+            () = self.budget.wanted_after(began + self.pace.left), if !bug!("slow-reader-keeps-its-memory") => {}
+            () = async { rt.sleep(PAUSE_MAX).await }, if reads_the_store => {}
+        }
+        tracing::warn!("dropped the response to a client that reads too slowly");
+        Err(TooSlow)
+    }
+
+    /// Sends the next piece, after [`Self::until_free`].
+    pub fn send(&mut self, piece: Bytes) {
+        self.pace.moved(Duration::ZERO, piece.len());
+        // If the client has gone away, the task ends next.
+        _ = self.sender.try_send(Ok(piece));
+    }
 }
 
 /// What a response consists of.
@@ -83,41 +105,69 @@ impl From<VecDeque<Bytes>> for Content {
     }
 }
 
+fn size_bytes(parts: &VecDeque<Bytes>) -> usize {
+    parts.iter().map(Bytes::len).sum()
+}
+
 impl Content {
     /// `parts` have a place for each listed row. Reads the first rows, so that a response of a few rows fails before it
     /// begins or not at all.
     pub async fn of(budget: &MemoryBudget, parts: VecDeque<Part>, listed: Option<Listed>) -> Result<Self, Status> {
         let Some(listed) = listed else { return Ok(parts::all_bytes(parts).into()) };
-        let mut unread = Unread::new(parts, listed, budget.read_bytes());
-        Ok(Self { ready: unread.read().await?, unread: unless_finished(unread) })
-    }
-
-    fn size_bytes(&self) -> usize {
-        size_bytes(&self.ready) + self.unread.as_ref().map_or(0, Unread::left_bytes)
+        Unread::new(parts, listed, budget.read_bytes()).read().await.map(|(ready, unread)| Self { ready, unread })
     }
 
     /// The memory for unread rows includes that of one read, which `ready` has at first.
     fn memory_bytes(&self) -> usize {
         size_bytes(&self.ready).max(self.unread.as_ref().map_or(0, Unread::memory_bytes))
     }
+
+    async fn send(self, mut outlet: Outlet, reservation: Arc<Mutex<Reservation>>) -> Result<(), Status> {
+        let Self { mut ready, mut unread } = self;
+        loop {
+            let turn = unread.as_ref().and_then(|rest| rest.listed.turn.as_ref());
+            turn.into_iter().for_each(|turn| turn.waits_for_client(true));
+            // The memory of a part is free only when all of it is sent.
+            let (mut held_bytes, mut begun_bytes) = (size_bytes(&ready), 0);
+            while !ready.is_empty() {
+                match &mut unread {
+                    Some(rest) => rest.listed.renewed_during(outlet.until_free(true)).await?,
+                    None => outlet.until_free(false).await?,
+                }
+                // A slice would keep its whole part in memory.
+                let piece_bytes = outlet.budget.piece_bytes().min(held_bytes - begun_bytes);
+                let mut piece = BytesMut::with_capacity(piece_bytes);
+                while let Some(part) = ready.front_mut().filter(|part| part.is_empty() || piece.len() < piece_bytes) {
+                    let bytes = part.len().min(piece_bytes - piece.len());
+                    piece.extend_from_slice(&part[..bytes]);
+                    part.advance(bytes);
+                    begun_bytes += bytes;
+                    if part.is_empty() {
+                        ready.pop_front();
+                        held_bytes -= std::mem::take(&mut begun_bytes);
+                    }
+                }
+                outlet.send(piece.freeze());
+                lock(&reservation).shrink_to(held_bytes + unread.as_ref().map_or(0, Unread::memory_bytes));
+            }
+            let Some(rest) = unread else { return Ok(()) };
+            (ready, unread) = rest.read().await?;
+        }
+    }
 }
 
-fn unless_finished(unread: Unread) -> Option<Unread> {
-    if unread.left_bytes() > 0 {
-        return Some(unread);
-    }
-    unread.listed.turn?.finish();
-    None
+fn lock(reservation: &Mutex<Reservation>) -> MutexGuard<'_, Reservation> {
+    reservation.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// A large response.
 pub struct LargeAnswer {
-    rt: Rt,
-    shared: Arc<Shared>,
+    pieces: mpsc::Receiver<Result<Bytes, Status>>,
     left_bytes: usize,
-    piece_bytes: usize,
-    /// Ends the task when it is dropped.
-    _watched: oneshot::Sender<()>,
+    /// The task owns it.
+    reservation: Weak<Mutex<Reservation>>,
+    is_in_memory: bool,
+    is_of_stream: bool,
 }
 
 /// The body of a plain HTTP response.
@@ -138,7 +188,7 @@ pub fn message(budget: &MemoryBudget, message: Bytes, reservation: Reservation) 
 
 /// The body of a unary call, whose message with its prefix is `content`.
 pub fn in_parts(budget: &MemoryBudget, content: Content, mut reservation: Reservation) -> ApiBody {
-    if content.unread.is_none() && budget.is_small(content.size_bytes()) {
+    if content.unread.is_none() && budget.is_small(size_bytes(&content.ready)) {
         return ApiBody::Message(Vec::from(content.ready).concat().into());
     }
     // As in `MemoryBudget::encode`, it does not wait.
@@ -146,60 +196,25 @@ pub fn in_parts(budget: &MemoryBudget, content: Content, mut reservation: Reserv
     ApiBody::LargeMessage(LargeAnswer::new(budget, content, reservation))
 }
 
-/// The error of a response that was dropped.
-fn dropped() -> Status {
-    Status::resource_exhausted("the response was dropped because the client read it too slowly")
-}
-
-/// The error of a stream that was ended. With this code, etcd's clients resume their watches.
-fn ended() -> Status {
-    Status::unavailable("the stream was ended because the client did not read it")
-}
-
 impl LargeAnswer {
     /// A response for which memory was reserved.
     pub(crate) fn new(budget: &MemoryBudget, content: Content, reservation: Reservation) -> Self {
-        let pace = Pace::of_reserved(budget.rt().mono_now(), content.memory_bytes());
-        Self::watched(budget, content, reservation, pace, dropped)
+        Self::at_pace(budget, content, reservation, Pace::RESERVED)
     }
 
     /// Data of a stream. No call waits for its memory, and many streams may share one slow connection. So its client
     /// may be much slower than that of a response.
     pub(crate) fn of_stream(budget: &MemoryBudget, content: Content) -> Self {
         let reservation = budget.reserve_or_want(content.memory_bytes());
-        Self::watched(budget, content, reservation, Pace::of_body(budget.rt().mono_now()), ended)
+        Self { is_of_stream: true, ..Self::at_pace(budget, content, reservation, Pace::LEAST) }
     }
 
-    fn watched(
-        budget: &MemoryBudget,
-        content: Content,
-        reservation: Reservation,
-        pace: Pace,
-        too_slow: fn() -> Status,
-    ) -> Self {
-        let (rt, left_bytes) = (budget.rt().clone(), content.size_bytes());
-        let Content { ready, unread } = content;
-        let unsent = Unsent {
-            ready_bytes: size_bytes(&ready),
-            ready,
-            begun_bytes: 0,
-            unread_bytes: unread.as_ref().map_or(0, Unread::memory_bytes),
-            reservation,
-            pace,
-            waker: None,
-            failure: None,
-        };
-        let shared = Arc::new(Shared { unsent: Mutex::new(unsent), runs_low: Notify::new() });
-        let (watched, ended) = oneshot::channel();
-        let (own, own_budget) = (Arc::clone(&shared), budget.clone());
-        rt.spawn(Box::pin(async move {
-            select! {
-                biased;
-                _ = ended => {}
-                failure = look_after(&own_budget, &own, unread, too_slow) => own.fail(failure),
-            }
-        }));
-        Self { rt, shared, left_bytes, piece_bytes: budget.piece_bytes(), _watched: watched }
+    fn at_pace(budget: &MemoryBudget, content: Content, reservation: Reservation, pace: Pace) -> Self {
+        let left_bytes = size_bytes(&content.ready) + content.unread.as_ref().map_or(0, Unread::left_bytes);
+        let (is_in_memory, owned) = (content.unread.is_none(), Arc::new(Mutex::new(reservation)));
+        let reservation = Arc::downgrade(&owned);
+        let pieces = Outlet::spawn(budget, pace, |outlet| content.send(outlet, owned));
+        Self { pieces, left_bytes, reservation, is_in_memory, is_of_stream: false }
     }
 
     /// How many bytes the client has not got yet.
@@ -217,117 +232,31 @@ impl LargeAnswer {
         if self.left_bytes == 0 {
             return Poll::Ready(None);
         }
-        let unsent = &mut *self.shared.lock();
-        if let Some(failure) = &unsent.failure {
-            return Poll::Ready(Some(Err(failure.clone())));
-        }
-        let piece_bytes = self.piece_bytes.min(unsent.ready_bytes);
-        if piece_bytes == 0 {
-            unsent.waker = Some(context.waker().clone());
-            return Poll::Pending;
-        }
-        // A slice would keep its whole part in memory.
-        let mut piece = BytesMut::with_capacity(piece_bytes);
-        while piece.len() < piece_bytes {
-            let part = unsent.ready.front_mut().expect("the parts have `ready_bytes`");
-            let bytes = part.len().min(piece_bytes - piece.len());
-            piece.extend_from_slice(&part[..bytes]);
-            part.advance(bytes);
-            unsent.begun_bytes += bytes;
-            if part.is_empty() {
-                unsent.ready.pop_front();
-                unsent.begun_bytes = 0;
+        let piece = ready!(self.pieces.poll_recv(context)).unwrap_or_else(|| Err(status(Error::Stopped)));
+        Poll::Ready(Some(match piece.inspect(|piece| self.left_bytes -= piece.len()) {
+            // With this code, etcd's clients resume their watches.
+            Err(failure) if self.is_of_stream && failure.message() == DROPPED => {
+                Err(Status::unavailable("the stream was ended because the client did not read it"))
             }
-        }
-        unsent.pace.moved(self.rt.mono_now(), piece_bytes);
-        unsent.ready_bytes -= piece_bytes;
-        self.left_bytes -= piece_bytes;
-        unsent.reservation.shrink_to(unsent.ready_bytes + unsent.begun_bytes + unsent.unread_bytes);
-        if unsent.ready_bytes <= self.piece_bytes && unsent.ready_bytes < self.left_bytes {
-            self.shared.runs_low.notify_one();
-        }
-        Poll::Ready(Some(Ok(piece.freeze())))
+            piece => piece,
+        }))
     }
 
     /// True if the whole rest is in memory, or memory for that was free and is reserved now. A response takes at most
     /// a quarter of the budget for this.
     pub(crate) fn reserve_whole(&self, budget: &MemoryBudget) -> bool {
-        let unsent = &mut *self.shared.lock();
-        unsent.ready_bytes == self.left_bytes
-            || self.left_bytes <= budget.bytes() / 4 && budget.try_grow(&mut unsent.reservation, self.left_bytes)
+        let grow = |reservation: Arc<_>| budget.try_grow(&mut lock(&reservation), self.left_bytes);
+        self.is_in_memory || self.left_bytes <= budget.bytes / 4 && self.reservation.upgrade().is_some_and(grow)
     }
 
     /// The whole rest of a response with its reservation.
     pub(crate) async fn into_rest(mut self) -> Result<(Bytes, Reservation), Status> {
-        let reservation = std::mem::take(&mut self.shared.lock().reservation);
+        let reservation = self.reservation.upgrade().map(|it| std::mem::take(&mut *lock(&it)));
         let mut whole = Vec::with_capacity(self.left_bytes);
         while let Some(piece) = self.next().await.transpose()? {
-            if whole.len() % JOINED_AT_ONCE_BYTES + piece.len() >= JOINED_AT_ONCE_BYTES {
-                spawn::yield_once().await;
-            }
             work::on_bytes(piece.len());
             whole.extend_from_slice(&piece);
         }
-        Ok((whole.into(), reservation))
-    }
-}
-
-/// Has the rows of a response read as they are needed. Returns only if the rest of the response must be dropped.
-async fn look_after(
-    budget: &MemoryBudget,
-    shared: &Shared,
-    mut unread: Option<Unread>,
-    too_slow: fn() -> Status,
-) -> Status {
-    let rt = budget.rt();
-    let mut renew_at = rt.mono_now() + RENEWAL_INTERVAL;
-    loop {
-        let now = rt.mono_now();
-        let (runs_low, due) = {
-            let unsent = shared.lock();
-            (unsent.ready_bytes <= budget.piece_bytes(), unsent.pace.due())
-        };
-        if let Some(rest) = &mut unread {
-            rest.listed.turn.iter().for_each(|turn| turn.waits_for_client(!runs_low));
-            if now >= renew_at {
-                rest.listed.renew();
-                renew_at = now + RENEWAL_INTERVAL;
-            }
-            if runs_low {
-                let mut read = match rest.read().await {
-                    Ok(read) => read,
-                    Err(failure) => return failure,
-                };
-                let mut unsent = shared.lock();
-                unsent.pace.excuse(rt.mono_now() - now);
-                unsent.ready_bytes += size_bytes(&read);
-                unsent.ready.append(&mut read);
-                unsent.unread_bytes = rest.memory_bytes();
-                unsent.waker.take().into_iter().for_each(Waker::wake);
-                drop(unsent);
-                unread = unread.and_then(unless_finished);
-                continue;
-            }
-        }
-        let is_in_the_way = select! {
-            biased;
-            () = shared.runs_low.notified(), if unread.is_some() => false,
-            () = async { rt.sleep_until(renew_at).await }, if unread.is_some() => rt.mono_now() > due + PAUSE_MAX,
-            () = async {
-                if bug!("slow-reader-keeps-its-memory") {
-                    return std::future::pending().await;
-                }
-                budget.wanted_after(due).await;
-            } => true,
-        };
-        let unsent = shared.lock();
-        if is_in_the_way && unsent.pace.due() <= rt.mono_now() {
-            let unsent_bytes = unsent.ready_bytes + unread.as_ref().map_or(0, Unread::left_bytes);
-            // The connection may keep a response that it has taken whole.
-            if unsent_bytes > 0 {
-                tracing::warn!(unsent_bytes, "dropped the response to a client that reads too slowly");
-            }
-            return too_slow();
-        }
+        Ok((whole.into(), reservation.unwrap_or_default()))
     }
 }

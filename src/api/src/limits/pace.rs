@@ -1,55 +1,29 @@
-//! Finds out whether a client sends or reads a message fast enough.
+//! Finds out whether a client sends or reads a message fast enough. Only the time that is spent waiting for it counts.
 
 use std::time::Duration;
 
-use quorate_runtime::clock::MonoTime;
-
-/// A client that holds reserved memory may pause for this long.
-const RESERVED_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// A client that holds reserved memory must move at least this many bytes a second.
-const RESERVED_RATE_MIN: usize = 1 << 20;
-/// A client that holds reserved memory must also be fast enough to move its whole message in this many seconds.
-const RESERVED_SECS_MAX: usize = 30;
-
-/// The limits for the body of every request, whether or not it holds reserved memory.
-const BODY_PAUSE_MAX: Duration = Duration::from_secs(10);
-const BODY_RATE_MIN: usize = 1 << 10;
-
-/// The moment by which a client must move more bytes. Each byte postpones it, but a client cannot save up more time
-/// than one pause.
+/// How long a client may still be waited for. Each byte adds to that, but a client cannot save up more than one pause.
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    due: MonoTime,
+    pub left: Duration,
     pause_max: Duration,
     bytes_per_sec: usize,
 }
 
 impl Pace {
-    /// The pace that a message of `bytes` must keep while other calls wait for its memory.
-    pub fn of_reserved(now: MonoTime, bytes: usize) -> Self {
-        let bytes_per_sec = RESERVED_RATE_MIN.max(bytes / RESERVED_SECS_MAX);
-        Self { due: now + RESERVED_PAUSE_MAX, pause_max: RESERVED_PAUSE_MAX, bytes_per_sec }
-    }
-
+    /// The pace that a message must keep while other calls wait for its memory.
+    pub const RESERVED: Self = Self::new(Duration::from_secs(2), 1 << 20);
     /// The pace that the body of a request must always keep, and a stream while memory is wanted.
-    pub fn of_body(now: MonoTime) -> Self {
-        Self { due: now + BODY_PAUSE_MAX, pause_max: BODY_PAUSE_MAX, bytes_per_sec: BODY_RATE_MIN }
+    pub const LEAST: Self = Self::new(Duration::from_secs(10), 1 << 10);
+
+    const fn new(pause_max: Duration, bytes_per_sec: usize) -> Self {
+        Self { left: pause_max, pause_max, bytes_per_sec }
     }
 
-    /// From this moment on, the client is too slow.
-    pub fn due(&self) -> MonoTime {
-        self.due
-    }
-
-    /// Notes that the client could not move any bytes for `time`, which was not its fault.
-    pub fn excuse(&mut self, time: Duration) {
-        self.due = self.due + time;
-    }
-
-    /// Notes that the client has moved `bytes`.
-    pub fn moved(&mut self, now: MonoTime, bytes: usize) {
+    /// Notes that the client has moved `bytes` after it was `waited` for.
+    pub fn moved(&mut self, waited: Duration, bytes: usize) {
         let earned = Duration::from_secs_f64(bytes as f64 / self.bytes_per_sec as f64);
-        self.due = (self.due.max(now) + earned).min(now + self.pause_max);
+        self.left = (self.left.saturating_sub(waited) + earned).min(self.pause_max);
     }
 }
 
@@ -57,32 +31,19 @@ impl Pace {
 mod tests {
     use super::*;
 
-    /// The first second in which a client that moves `bytes` every second is too slow.
+    /// The first second in which a client that moves `bytes` every second is too slow, after a fast beginning.
     fn too_slow_in(mut pace: Pace, bytes: usize) -> Option<u64> {
-        (1..100).find(|second| {
-            let now = MonoTime::from_nanos(second * 1_000_000_000);
-            let is_late = pace.due() <= now;
-            pace.moved(now, bytes);
+        pace.moved(Duration::ZERO, 100 << 20);
+        (1..100).find(|_| {
+            let is_late = pace.left <= Duration::from_secs(1);
+            pace.moved(Duration::from_secs(1), bytes);
             is_late
         })
     }
 
     #[test]
     fn a_client_that_trickles_is_too_slow_like_one_that_stops() {
-        let start = MonoTime::from_nanos(0);
-        assert_eq!(too_slow_in(Pace::of_body(start), 0), Some(10));
-        assert_eq!(too_slow_in(Pace::of_body(start), 1), Some(11));
-        assert_eq!(too_slow_in(Pace::of_body(start), 1 << 10), None);
-        assert_eq!(too_slow_in(Pace::of_reserved(start, 1 << 20), 64 << 10), Some(3));
-        assert_eq!(too_slow_in(Pace::of_reserved(start, 1 << 20), 1 << 20), None);
-        assert_eq!(too_slow_in(Pace::of_reserved(start, 256 << 20), 1 << 20), Some(3));
-    }
-
-    #[test]
-    fn a_fast_beginning_buys_only_one_pause() {
-        let now = MonoTime::from_nanos(0);
-        let mut pace = Pace::of_reserved(now, 1 << 20);
-        pace.moved(now, 100 << 20);
-        assert_eq!(pace.due(), now + RESERVED_PAUSE_MAX);
+        assert_eq!([0, 1, 1 << 10].map(|bytes| too_slow_in(Pace::LEAST, bytes)), [Some(10), Some(11), None]);
+        assert_eq!([64 << 10, 1 << 20].map(|bytes| too_slow_in(Pace::RESERVED, bytes)), [Some(3), None]);
     }
 }

@@ -1,12 +1,14 @@
 //! The rest of a response whose rows are still in the store. `large_answer` has it read piece by piece.
 
 use std::collections::VecDeque;
+use std::pin::pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_member::{Member, ReadLength, Ticket};
-use quorate_runtime::mark;
+use quorate_runtime::{mark, select};
 use quorate_serve::grpc;
-use quorate_store::{ReadError, RowList, StoreError};
+use quorate_store::{ReadError, RowList};
 use tonic::Status;
 
 use crate::grpc::parts::{Part, Parts, field_bytes};
@@ -14,6 +16,9 @@ use crate::limits::turns::Turn;
 
 /// So many rows are a short read.
 const SHORT_ROWS: usize = 16;
+
+/// How often a response that waits lets go of an old state of the store.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The rows that a response lacks, and what is needed to read them.
 pub struct Listed {
@@ -39,22 +44,17 @@ impl Listed {
         self.rows.memory_bytes() + self.size_bytes().min(one_read + read_bytes / 4)
     }
 
-    /// Lets go of an old state of the store, if that is possible.
-    pub fn renew(&mut self) {
-        self.member.store_reader().renew(&mut self.rows);
-    }
-
-    /// Runs `read` on a worker, with the first `count` rows.
-    pub async fn read<T: Send + 'static>(
-        &mut self,
-        count: usize,
-        read: impl FnOnce(RowList) -> Result<T, StoreError> + Send + 'static,
-    ) -> Result<T, Status> {
-        let length = if self.rows.lengths().len() <= SHORT_ROWS { ReadLength::Short } else { ReadLength::Long };
-        let ticket = Ticket { size_bytes: self.rows.lengths().take(count).sum(), caller: self.caller };
-        let rows = self.rows.take_first(count);
-        let read = self.member.on_reader_for(ticket, length, move || read(rows)).await.map_err(grpc::status)?;
-        read.map_err(|error| (self.failed)(&self.member, error.into()))
+    /// Waits for `done`. Meanwhile the list lets go of old states of the store, as far as its rows allow.
+    pub async fn renewed_during<T>(&mut self, done: impl Future<Output = T>) -> T {
+        let mut done = pin!(done);
+        loop {
+            self.member.store_reader().renew(&mut self.rows);
+            select! {
+                biased;
+                result = &mut done => return result,
+                () = async { self.member.runtime().sleep(RENEWAL_INTERVAL).await } => {}
+            }
+        }
     }
 }
 
@@ -82,15 +82,19 @@ impl Unread {
 
     /// The memory that the rest takes at most.
     pub fn memory_bytes(&self) -> usize {
-        if self.left_bytes == 0 { 0 } else { self.memory_bytes }
+        self.memory_bytes
     }
 
-    /// The next bytes of the response.
-    pub async fn read(&mut self) -> Result<VecDeque<Bytes>, Status> {
+    /// The next bytes of the response, which a worker reads, and the rest if there is one.
+    pub async fn read(mut self) -> Result<(VecDeque<Bytes>, Option<Self>), Status> {
         mark!("answer_read_as_it_is_sent");
-        let list_bytes = self.listed.rows.memory_bytes();
+        self.listed.turn.iter().for_each(|turn| turn.waits_for_client(false));
+        let length = if self.listed.rows.lengths().len() <= SHORT_ROWS { ReadLength::Short } else { ReadLength::Long };
+        let (left_bytes, list_bytes) = (self.left_bytes, self.listed.rows.memory_bytes());
         let (taken, count) = self.take_parts();
-        let encode = move |list: RowList| {
+        let list = self.listed.rows.take_first(count);
+        self.memory_bytes -= list_bytes - self.listed.rows.memory_bytes();
+        let encode = move || {
             let (mut rows, mut encoded) = (list.read(), Parts::default());
             for part in taken {
                 match part {
@@ -100,9 +104,14 @@ impl Unread {
             }
             Ok(encoded.into_bytes())
         };
-        let read = self.listed.read(count, encode).await;
-        self.memory_bytes -= list_bytes - self.listed.rows.memory_bytes();
-        read
+        let Listed { member, caller, failed, .. } = &self.listed;
+        let ticket = Ticket { size_bytes: left_bytes - self.left_bytes, caller: *caller };
+        let read = member.on_reader_for(ticket, length, encode).await.map_err(grpc::status)?;
+        let read = read.map_err(|error| failed(member, error))?;
+        if self.left_bytes == 0 {
+            self.listed.turn.take().into_iter().for_each(Turn::finish);
+        }
+        Ok((read, (self.left_bytes > 0).then_some(self)))
     }
 
     /// Takes the parts for one read, a part for each row. Also returns the number of rows.

@@ -34,7 +34,7 @@ use quorate_types::Revision;
 use tonic::Status;
 
 use crate::calls::messages::Messages;
-use crate::limits::memory_budget::Reserved;
+use crate::limits::memory_budget::{Reservation, Reserved};
 use crate::limits::stream_pieces::Pieces;
 use crate::limits::turns::{self, Asker, Turn};
 use crate::services::check;
@@ -319,11 +319,18 @@ impl StreamedRange {
             }
             Ok((piece, (bytes > small_bytes).then_some((rows, bytes))))
         };
-        let (mut piece, unread) = self.on_worker(list).await?;
-        let Some((rows, bytes)) = unread else { return Ok(piece.into()) };
-        let reservation = self.api.answers.reserve(bytes).await?;
-        let answer = self.on_worker(move || Ok(rows.fill(&mut piece).map(|()| piece)?)).await?;
-        Ok(Reserved { answer, reservation, listed: None })
+        let mut reservation = Reservation::default();
+        loop {
+            let (mut piece, unread) = self.on_worker(list.clone()).await?;
+            let Some((rows, bytes)) = unread else { return Ok(piece.into()) };
+            if self.api.answers.try_grow(&mut reservation, bytes) {
+                let answer = self.on_worker(move || Ok(rows.fill(&mut piece).map(|()| piece)?)).await?;
+                return Ok(Reserved { answer, reservation, listed: None });
+            }
+            // A piece that waits holds no keys. The view gives the same piece again.
+            drop((piece, rows));
+            reservation = self.api.answers.reserve(self.asker.ticket(bytes)).await;
+        }
     }
 
     async fn on_worker<T: Send + 'static>(

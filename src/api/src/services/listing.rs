@@ -2,22 +2,25 @@
 //! ranges.
 //!
 //! 1. A worker chooses the rows and measures them ([`RowList`]). If they are few bytes, it also reads them, and is done.
-//! 2. A very large response waits for its turn (`turns`). With many keys it does so before step 1, so that no work is
-//!    done for a client that gives up meanwhile.
+//! 2. A very large response waits for its turn (`turns`).
 //! 3. The response reserves the memory that it needs at one time.
 //!
-//! `call` then sends it, and the rows are read as the client takes them. No step is repeated.
+//! `call` then sends it, and the rows are read as the client takes them.
+//!
+//! A response that waits holds no more than a small message. So one with many or long keys takes steps 2 and 3 first. If
+//! a large result of step 1 still has to wait, it is dropped, and made again.
+
+use std::sync::Arc;
 
 use prost::Message;
-use quorate_member::{Member, ReadLength};
-use quorate_runtime::{bug, select, tunable};
+use quorate_member::{Member, Place, ReadLength, shares};
+use quorate_runtime::{bug, clock, tunable};
 use quorate_serve::grpc::status;
 use quorate_store::{KeyAnswer, ListCost, ReadError, RowList};
 use tonic::Status;
 
 use crate::errors;
 use crate::grpc::parts::field_bytes;
-use crate::limits::large_answer::RENEWAL_INTERVAL;
 use crate::limits::memory_budget::{Reservation, Reserved};
 use crate::limits::turns::{self, Asker, Turn};
 use crate::limits::unread::Listed;
@@ -39,88 +42,119 @@ pub struct Listing<'a> {
     pub is_write: bool,
 }
 
+/// The turn and the memory of a response.
+#[derive(Default)]
+struct Held {
+    place: Option<Place>,
+    reservation: Reservation,
+}
+
+/// What a response needs.
+#[derive(Clone, Copy, Default)]
+struct Needs {
+    /// Its size, which decides on its turn.
+    size_bytes: usize,
+    memory_bytes: usize,
+}
+
 impl Listing<'_> {
-    /// Takes the three steps. `list` is the first one.
+    /// Takes the three steps. `list` is the first one, and `key_bytes` tells what it takes besides `cost`. Both run on a
+    /// worker.
     pub async fn run<A: KeyAnswer + Message + 'static>(
         self,
-        list: impl FnOnce() -> Result<(A, RowList), ReadError> + Send + 'static,
+        key_bytes: impl Fn() -> usize + Send + Sync + 'static,
+        list: impl Fn() -> Result<(A, RowList), ReadError> + Send + Sync + 'static,
     ) -> Result<Reserved<A>, Status> {
-        let Self { api, asker, cost, length, .. } = self;
+        let Self { api, asker, cost, length, is_write } = self;
         let (budget, ticket) = (&api.answers, asker.ticket(cost.keys.max(1) * GUESSED_ROW_BYTES));
-        let (mut place, mut reservation) = (None, Reservation::default());
-        if cost.keys > tunable!("few-listed-keys", FEW_KEYS) {
-            self.refuse_beyond_the_limit()?;
-            place = Some(api.turns.take(ticket, usize::MAX).await);
-            reservation = self.reserve(cost.memory_bytes + 2 * budget.read_bytes()).await?;
-        }
-        let small_bytes = budget.small_bytes();
-        let list = move || {
+        let (small_bytes, read_bytes) = (budget.small_bytes(), budget.read_bytes());
+        let failed: fn(&Member, ReadError) -> Status =
+            if is_write { errors::read_after_write_failed } else { errors::read_failed };
+        // The inner error is the memory that the step needs, if that exceeds `room_bytes`.
+        let list_within = Arc::new(move |room_bytes: usize| {
+            let memory_bytes = cost.memory_bytes + key_bytes();
+            if memory_bytes > room_bytes {
+                return Ok(Err(memory_bytes));
+            }
             let (mut answer, rows) = list()?;
             let is_small = rows.lengths().map(field_bytes).sum::<usize>() <= small_bytes;
             if is_small {
                 rows.fill(&mut answer)?;
             }
-            Ok((answer.encoded_len(), answer, (!is_small).then_some(rows)))
-        };
-        let failed = self.failed();
-        let listed = api.member.on_reader_for(ticket, length, list).await.map_err(status)?;
-        let (mut memory_bytes, answer, rows) = listed.map_err(|failure| failed(&api.member, failure))?;
-        let mut listed = rows.map(|rows| {
-            Box::new(Listed { rows, member: api.member.clone(), caller: ticket.caller, turn: None, failed })
+            Ok(Ok((answer.encoded_len(), answer, (!is_small).then_some(rows))))
         });
-        if let Some(listed) = &mut listed {
-            let size_bytes = listed.size_bytes();
-            let is_whole = bug!("answer-reserves-its-whole-size");
-            memory_bytes += if is_whole { size_bytes } else { listed.memory_bytes(budget.read_bytes()) };
-            if let Some(place) = &mut place {
-                place.shrink_to(turns::places(size_bytes));
-            } else if turns::places(size_bytes) > 0 {
-                place = Some(renewing(api, listed, api.turns.take(asker.ticket(size_bytes), size_bytes)).await);
+        let (mut held, mut needs) = (Held::default(), Needs::default());
+        if cost.keys > tunable!("few-listed-keys", FEW_KEYS) {
+            needs = Needs { size_bytes: usize::MAX, memory_bytes: self.with_reads(cost.memory_bytes)? };
+        }
+        loop {
+            self.wait_for(&mut held, needs, ticket.size_bytes).await;
+            let (list, room_bytes) = (Arc::clone(&list_within), needs.memory_bytes.max(cost.memory_bytes + read_bytes));
+            let made = api.member.on_reader_for(ticket, length, move || list(room_bytes)).await.map_err(status)?;
+            let (answer_bytes, answer, rows) = match made.map_err(|failure| failed(&api.member, failure))? {
+                Ok(made) => made,
+                Err(memory_bytes) => {
+                    needs.memory_bytes = self.with_reads(memory_bytes)?;
+                    continue;
+                }
+            };
+            let made_bytes = answer_bytes + rows.as_ref().map_or(0, RowList::memory_bytes);
+            let mut listed = rows.map(|rows| {
+                Box::new(Listed { rows, member: api.member.clone(), caller: ticket.caller, turn: None, failed })
+            });
+            let size_bytes = listed.as_ref().map_or(0, |listed| listed.size_bytes());
+            let rows_bytes = match &listed {
+                Some(listed) if !bug!("answer-reserves-its-whole-size") => listed.memory_bytes(read_bytes),
+                _ => size_bytes,
+            };
+            let exact = Needs { size_bytes, memory_bytes: answer_bytes + rows_bytes };
+            if !self.has(&mut held, exact) && !budget.is_small(made_bytes) {
+                needs = Needs { size_bytes, memory_bytes: exact.memory_bytes.max(needs.memory_bytes) };
+                continue;
             }
-            listed.turn = place.take().map(|place| Turn::new(&api.rt, place));
-        }
-        reservation.shrink_to(memory_bytes);
-        // A call that waits for memory must hold none.
-        if !budget.try_grow(&mut reservation, memory_bytes) {
-            drop(reservation);
-            reservation = self.reserve(memory_bytes).await?;
-        }
-        Ok(Reserved { answer, reservation, listed })
-    }
-
-    fn failed(&self) -> fn(&Member, ReadError) -> Status {
-        if self.is_write { errors::read_after_write_failed } else { errors::read_failed }
-    }
-
-    async fn reserve(&self, bytes: usize) -> Result<Reservation, Status> {
-        match self.api.answers.reserve(bytes).await {
-            Err(_) if self.is_write => Ok(Reservation::default()),
-            reserved => Ok(reserved?),
+            if let Some(listed) = &mut listed {
+                listed.renewed_during(self.wait_for(&mut held, exact, size_bytes)).await;
+                held.place.iter_mut().for_each(|place| place.shrink_to(turns::places(size_bytes)));
+                listed.turn = held.place.take().map(|place| Turn::new(&api.rt, place));
+            }
+            held.reservation.shrink_to(exact.memory_bytes);
+            return Ok(Reserved { answer, reservation: held.reservation, listed });
         }
     }
 
-    /// Refuses a response whose keys alone would endanger the process.
-    fn refuse_beyond_the_limit(&self) -> Result<(), Status> {
-        let ListCost { keys, memory_bytes } = self.cost;
-        if self.api.member.config().memory_limit_bytes.is_none_or(|limit| memory_bytes <= limit / 3) {
-            return Ok(());
+    /// True if `held` meets `needs`, perhaps with memory that was free.
+    fn has(&self, held: &mut Held, needs: Needs) -> bool {
+        (held.place.is_some() || turns::places(needs.size_bytes) == 0)
+            && self.api.answers.try_grow(&mut held.reservation, needs.memory_bytes)
+    }
+
+    /// Waits until `held` meets `needs`, and holds no memory meanwhile. A turn counts as `cost_bytes` in its queue.
+    async fn wait_for(&self, held: &mut Held, needs: Needs, cost_bytes: usize) {
+        let Self { api, asker, is_write, .. } = self;
+        if self.has(held, needs) {
+            return;
         }
-        let applied = if self.is_write { "the write was applied, but " } else { "" };
+        held.reservation = Reservation::default();
+        if held.place.is_none() && turns::places(needs.size_bytes) > 0 {
+            held.place = Some(api.turns.take(asker.ticket(cost_bytes), needs.size_bytes).await);
+        }
+        let (budget, reserving) = (&api.answers, api.answers.reserve(asker.ticket(needs.memory_bytes)));
+        held.reservation = match is_write {
+            false => reserving.await,
+            true => (clock::timeout(&*api.rt, budget.wait_max, reserving).await)
+                .unwrap_or_else(|_| budget.reserve_or_want(needs.memory_bytes)),
+        };
+    }
+
+    /// The memory for keys of `memory_bytes`, and for reading their rows. Refuses keys that would endanger the process.
+    fn with_reads(&self, memory_bytes: usize) -> Result<usize, Status> {
+        if memory_bytes <= shares::KEYS_OF_ONE_RESPONSE.of(self.api.member.config().memory_limit_bytes) {
+            return Ok(memory_bytes + 2 * self.api.answers.read_bytes());
+        }
+        let (applied, keys) = (if self.is_write { "the write was applied, but " } else { "" }, self.cost.keys);
         Err(Status::resource_exhausted(format!(
             "etcdserver: {applied}{keys} keys are too many for this member's memory limit: ask for fewer at a time"
         )))
-    }
-}
-
-/// Waits for `done`. Meanwhile the list keeps no old state of the store.
-async fn renewing<T>(api: &Api, listed: &mut Listed, done: impl Future<Output = T>) -> T {
-    let mut done = std::pin::pin!(done);
-    loop {
-        select! {
-            biased;
-            result = &mut done => return result,
-            () = api.rt.sleep(RENEWAL_INTERVAL) => listed.renew(),
-        }
     }
 }
 

@@ -3,6 +3,8 @@
 //!
 //! The handlers of `kv`, `lease` and `maintenance` write this way.
 
+use std::sync::Arc;
+
 use prost::Message;
 use quorate_member::ReadLength;
 use quorate_proto::etcdserverpb::{
@@ -78,7 +80,7 @@ impl Api {
     }
 
     /// As [`Api::propose`], for a write of keys, which the limits of its prefixes must admit. Many or large rows of its response are only listed.
-    pub(crate) async fn propose_keys<R: ProposalResponse + KeyAnswer + Message + 'static>(
+    pub(crate) async fn propose_keys<R: ProposalResponse + KeyAnswer + Message + Clone + 'static>(
         &self,
         asker: &Asker,
         mut request: Box<InternalRaftRequest>,
@@ -86,7 +88,9 @@ impl Api {
         self.sign(&mut request).await?;
         let admitted = match self.member.prefix_limits() {
             // Boxed, because each write copies this future.
-            Some(limits) => Some(Box::pin(limits.admit(&request)).await.map_err(prefix_limits::refusal)?),
+            Some(limits) => {
+                Some(Box::pin(limits.admit(asker.ticket(0).caller, &request)).await.map_err(prefix_limits::refusal)?)
+            }
             None => None,
         };
         let propose = |request| self.member.propose_unread(asker.ticket(0).caller, request);
@@ -99,7 +103,13 @@ impl Api {
         let Some(unread) = unread else { return Ok(response.into()) };
         let length = if unread.is_small() { ReadLength::Short } else { ReadLength::Long };
         let listing = Listing { api: self, asker, cost: unread.cost(), length, is_write: true };
+        let unread = Arc::new(unread);
+        let measured = Arc::clone(&unread);
+        let list = move || {
+            let mut response = response.clone();
+            Ok(unread.list(&mut response).map(|rows| (response, rows))?)
+        };
         // Boxed, because each call copies this future.
-        Box::pin(listing.run(move || Ok(unread.list(&mut response).map(|rows| (response, rows))?))).await
+        Box::pin(listing.run(move || measured.key_bytes(), list)).await
     }
 }

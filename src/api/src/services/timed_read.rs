@@ -5,6 +5,7 @@
 //! It reads the clock when the read begins, when the member has applied all acknowledged writes (unless the read is
 //! serializable), and when the keys have been read.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message;
@@ -102,6 +103,9 @@ pub trait KeyRead: Clone + Send + Sync + 'static {
     /// What [`KeyRead::list`] takes.
     fn cost(&self, view: &View) -> ListCost;
 
+    /// What [`KeyRead::list`] takes besides, for keys without values. Call it on a worker.
+    fn key_bytes(&self, view: &View) -> usize;
+
     /// True if the request names single keys only.
     fn is_short(&self) -> bool;
 }
@@ -127,6 +131,10 @@ impl KeyRead for RangeRequest {
         view.range_cost(self)
     }
 
+    fn key_bytes(&self, view: &View) -> usize {
+        view.range_key_bytes(self)
+    }
+
     fn is_short(&self) -> bool {
         // Locks and elections ask for the first key of a small range.
         self.range_end.is_empty() || self.limit == 1
@@ -150,6 +158,10 @@ impl KeyRead for TxnRequest {
 
     fn cost(&self, view: &View) -> ListCost {
         view.txn_cost(self)
+    }
+
+    fn key_bytes(&self, view: &View) -> usize {
+        view.txn_key_bytes(self)
     }
 
     fn is_short(&self) -> bool {
@@ -181,9 +193,11 @@ async fn read_on_a_worker<Q: KeyRead>(
 ) -> Result<Reserved<Q::Answer>, Status> {
     mark!("read_on_a_worker");
     let length = if request.is_short() { ReadLength::Short } else { ReadLength::Long };
-    let (cost, member, request) = (request.cost(&api.member.view()), api.member.clone(), request.clone());
-    let list = move || read_for(&caller, &member.view(), &request, |view| request.list(view));
-    Listing { api, asker, cost, length, is_write: false }.run(list).await
+    let (cost, read) = (request.cost(&api.member.view()), Arc::new((api.member.clone(), request.clone())));
+    let measured = Arc::clone(&read);
+    let key_bytes = move || measured.1.key_bytes(&measured.0.view());
+    let list = move || read_for(&caller, &read.0.view(), &read.1, |view| read.1.list(view));
+    Listing { api, asker, cost, length, is_write: false }.run(key_bytes, list).await
 }
 
 /// Returns an error if the caller's auth revision differs from the auth revision of `view`. If the view is behind the

@@ -3,17 +3,16 @@
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use quorate_member::{Member, ReadLength, Ticket};
-use quorate_runtime::select;
-use quorate_runtime::sync::mpsc;
+use quorate_serve::grpc::status;
 use quorate_store::v2::V2Listing;
-use quorate_types::Error;
+use tonic::Status;
 
 use super::error::KeyError;
 use super::json::{self, ListingText};
 use super::path::KEYS;
 use crate::body::ApiBody;
-use crate::limits::large_answer::{self, PAUSE_MAX};
-use crate::limits::memory_budget::MemoryBudget;
+use crate::limits::large_answer::{self, Outlet};
+use crate::limits::memory_budget::Reservation;
 use crate::limits::pace::Pace;
 use crate::limits::turns::{self, Turn, Turns};
 use crate::state::Api;
@@ -37,23 +36,26 @@ pub async fn body(api: &Api, path: &str, is_recursive: bool) -> Result<(ApiBody,
         let (member, path) = (api.member.clone(), path.to_owned());
         Box::pin(api.member.on_reader(ReadLength::Long, move || first_piece(&member, &path, true, bytes))).await?
     };
-    let ((first, (index, rest)), reservation) = budget.make_text(read).await?;
-    let Some(rest) = rest else { return Ok((large_answer::plain(budget, first, reservation), index)) };
-    drop(reservation);
-    // One piece waits for the connection, which holds the piece before it.
-    let reservation = budget.reserve(2 * bytes).await.map_err(|_| Error::TooManyRequests)?;
-    let (sender, mut pieces) = mpsc::channel(1);
-    let (member, budget, turns) = (api.member.clone(), budget.clone(), api.turns.clone());
-    api.rt.spawn(Box::pin(async move {
-        select! {
-            biased;
-            () = sender.closed() => {}
-            _ = send(&member, &budget, &turns, rest, &sender) => {}
+    let mut reservation = Reservation::default();
+    let (first, (index, rest)) = loop {
+        let (first, (index, rest)) = read().await?;
+        // One more piece of a directory waits for the connection, which holds the piece before it.
+        let size_bytes = first.len() + if rest.is_some() { bytes } else { 0 };
+        if budget.try_grow(&mut reservation, size_bytes) {
+            break (first, (index, rest));
         }
-        drop(reservation);
-    }));
+        // A read that waits holds no memory.
+        drop((first, rest, reservation));
+        reservation = budget.reserve(Ticket { size_bytes, caller: None }).await;
+    };
+    let Some(rest) = rest else { return Ok((large_answer::plain(budget, first, reservation), index)) };
+    let (member, turns) = (api.member.clone(), api.turns.clone());
+    let mut pieces = Outlet::spawn(budget, Pace::RESERVED, |outlet| async move {
+        let _reservation = reservation;
+        send(&member, &turns, rest, bytes, outlet).await
+    });
     let rest = stream::poll_fn(move |context| pieces.poll_recv(context));
-    Ok((ApiBody::LongPlain(Box::pin(stream::iter([first]).chain(rest).map(Ok))), index))
+    Ok((ApiBody::LongPlain(Box::pin(stream::iter([Ok(first)]).chain(rest))), index))
 }
 
 type FirstPiece = (Bytes, (u64, Option<Box<Rest>>));
@@ -74,44 +76,34 @@ impl Rest {
     }
 }
 
-/// Reads each piece when the one before it was taken. Gives up a slow client by the rules of `large_answer`.
+/// Reads each piece of `bytes` when the one before it was taken.
 async fn send(
     member: &Member,
-    budget: &MemoryBudget,
     turns: &Turns,
     mut rest: Box<Rest>,
-    sender: &mpsc::Sender<Bytes>,
-) -> Option<()> {
-    let (rt, bytes, ticket) =
-        (budget.rt(), budget.read_bytes(), Ticket { size_bytes: GUESSED_BYTES, ..Ticket::default() });
-    let (mut pace, mut sent_bytes, mut turn) = (Pace::of_reserved(rt.mono_now(), 0), 0, None::<Turn>);
+    bytes: usize,
+    mut outlet: Outlet,
+) -> Result<(), Status> {
+    let ticket = |size_bytes| Ticket { size_bytes, caller: None };
+    let (mut sent_bytes, mut turn) = (0, None::<Turn>);
     loop {
         turn.iter().for_each(|turn| turn.waits_for_client(true));
-        let room = select! {
-            biased;
-            room = sender.reserve() => room.ok()?,
-            () = budget.wanted_after(pace.due()) => break,
-            () = rt.sleep(PAUSE_MAX) => break,
-        };
-        let began = rt.mono_now();
+        outlet.until_free(true).await?;
         if turn.is_none() && turns::places(sent_bytes) > 0 {
-            turn = Some(Turn::new(rt, turns.take(ticket, GUESSED_BYTES).await));
+            turn = Some(Turn::new(member.runtime(), turns.take(ticket(GUESSED_BYTES), GUESSED_BYTES).await));
         }
         turn.iter().for_each(|turn| turn.waits_for_client(false));
         let reader = member.clone();
-        let read = member
-            .on_reader_for(Ticket { size_bytes: bytes, ..ticket }, ReadLength::Long, move || rest.next(&reader, bytes));
-        let (piece, more) = read.await.ok()?.ok()?;
-        pace.excuse(rt.mono_now() - began);
-        pace.moved(rt.mono_now(), piece.len());
+        let read = member.on_reader_for(ticket(bytes), ReadLength::Long, move || rest.next(&reader, bytes));
+        let (piece, more) = read.await.map_err(status)?.map_err(|_| Status::internal("a directory cannot be read"))?;
         sent_bytes += piece.len();
         // Hidden keys make no text.
         if !piece.is_empty() {
-            room.send(piece);
+            outlet.send(piece);
         }
-        let Some(more) = more else { return turn.map(Turn::finish) };
+        let Some(more) = more else { break };
         rest = more;
     }
-    tracing::warn!(sent_bytes, "dropped the response to a client that reads too slowly");
-    None
+    turn.into_iter().for_each(Turn::finish);
+    Ok(())
 }

@@ -4,7 +4,6 @@
 //! A few kilobytes can decompress to gigabytes. So decompression stops at the size limit for messages and takes memory
 //! only as the message grows. The work is done in pieces, so that other tasks of the reactor can run between them.
 
-use std::convert::Infallible;
 use std::io::{Read as _, Write as _};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -122,7 +121,7 @@ pub struct CompressedBody<B> {
     waiting: Bytes,
 }
 
-impl<B: Body<Data = Bytes, Error = Infallible> + Unpin> CompressedBody<B> {
+impl<B: Body<Data = Bytes> + Unpin> CompressedBody<B> {
     /// Compresses the messages of the body `messages`.
     pub fn new(messages: B) -> Self {
         Self { messages, remaining_bytes: 0, packing: None, waiting: Bytes::new() }
@@ -167,7 +166,7 @@ impl<B: Body<Data = Bytes, Error = Infallible> + Unpin> CompressedBody<B> {
     }
 
     /// The next frame of the compressed body.
-    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
         loop {
             if self.has_work() {
                 if let Some(message) = self.pack_piece() {

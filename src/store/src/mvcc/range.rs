@@ -98,7 +98,22 @@ pub(crate) fn range(snapshot: &KeySnapshot<'_>, request: &RangeRequest) -> Resul
 /// What [`list`] takes. For an older revision it is a guess.
 pub(crate) fn cost(snapshot: &KeySnapshot<'_>, request: &RangeRequest) -> ListCost {
     let count = snapshot.index.count(&KeyRange::from_request(&request.key, &request.range_end)) as usize;
-    ListCost::of(if request.count_only { 0 } else { count.min(RangePlan::of(request).take_max) }, request.keys_only)
+    ListCost::of(if request.count_only { 0 } else { count.min(RangePlan::of(request).take_max) })
+}
+
+/// What [`list`] takes besides its [`cost`]: keys without values stand in the answer itself. Walks the index.
+pub(crate) fn key_bytes(snapshot: &KeySnapshot<'_>, request: &RangeRequest) -> usize {
+    /// The revisions and the version of a key, as they are encoded and allocated.
+    const FIELDS_BYTES: usize = 32;
+    let (mut keys_left, mut bytes) = (RangePlan::of(request).take_max, 0);
+    if request.keys_only && !request.count_only {
+        let at = if request.revision <= 0 { snapshot.revision } else { request.revision };
+        snapshot.index.scan_at(&KeyRange::from_request(&request.key, &request.range_end), Revision(at), |key, _| {
+            (keys_left, bytes) = (keys_left - 1, bytes + FIELDS_BYTES + key.len());
+            if keys_left > 0 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+    }
+    bytes
 }
 
 /// Answers as [`range`] does, but adds rows with values to `list` instead of the answer. Holds two values at most.

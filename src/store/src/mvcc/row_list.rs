@@ -45,11 +45,9 @@ pub struct ListCost {
 impl ListCost {
     /// The memory for a key while it is chosen, sorted and listed.
     const KEY_BYTES: usize = 64;
-    /// The memory for a key without its value. It stands in the answer itself.
-    const KEY_ALONE_BYTES: usize = 160;
 
-    pub(crate) fn of(keys: usize, is_keys_only: bool) -> Self {
-        Self { keys, memory_bytes: keys * if is_keys_only { Self::KEY_ALONE_BYTES } else { Self::KEY_BYTES } }
+    pub(crate) fn of(keys: usize) -> Self {
+        Self { keys, memory_bytes: keys * Self::KEY_BYTES }
     }
 }
 

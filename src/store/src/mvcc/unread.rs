@@ -58,10 +58,19 @@ impl UnreadAnswer {
     /// What [`UnreadAnswer::list`] takes.
     pub fn cost(&self) -> ListCost {
         let cost = |(_, part): &(u32, UnreadPart)| match part {
-            UnreadPart::Previous(_, revisions) => ListCost::of(revisions.len(), false),
+            UnreadPart::Previous(_, revisions) => ListCost::of(revisions.len()),
             UnreadPart::Range(keys, request) => range::cost(&keys.snapshot(), request),
         };
         self.parts.iter().map(cost).sum()
+    }
+
+    /// What [`UnreadAnswer::list`] takes besides, for keys without values. Walks the index.
+    pub fn key_bytes(&self) -> usize {
+        let key_bytes = |(_, part): &(u32, UnreadPart)| match part {
+            UnreadPart::Previous(..) => 0,
+            UnreadPart::Range(keys, request) => range::key_bytes(&keys.snapshot(), request),
+        };
+        self.parts.iter().map(key_bytes).sum()
     }
 
     /// Completes `response`, which is the entry's answer. Blocks on the disk.
@@ -70,7 +79,7 @@ impl UnreadAnswer {
     }
 
     /// Completes `response`, which is the entry's answer, except for the rows in the returned list. Blocks on the disk.
-    pub fn list(self, response: &mut impl KeyAnswer) -> Result<RowList, StoreError> {
+    pub fn list(&self, response: &mut impl KeyAnswer) -> Result<RowList, StoreError> {
         mark!("answer_read_after_its_entry");
         let mut ranges = Vec::new();
         flatten(response.as_answer(), &mut ranges);
@@ -81,13 +90,13 @@ impl UnreadAnswer {
         });
         // A later operation of the entry may have replaced a row that a range has seen.
         list.keep_until(self.begin);
-        for (operation, part) in self.parts {
+        for (operation, part) in &self.parts {
+            let operation = *operation;
             match part {
-                UnreadPart::Previous(_, revisions) => list.add(operation, self.begin, revisions.into_iter())?,
+                UnreadPart::Previous(_, revisions) => list.add(operation, self.begin, revisions.iter().copied())?,
                 UnreadPart::Range(keys, request) => {
                     let answer = ranges[operation as usize].take().expect("the operation is a range");
-                    *answer =
-                        range::list(&keys.snapshot(), &request, operation, &mut list).map_err(of_checked_range)?;
+                    *answer = range::list(&keys.snapshot(), request, operation, &mut list).map_err(of_checked_range)?;
                 }
             }
         }
