@@ -65,10 +65,10 @@ fn request(variant: &str, method: Method) -> Value {
 }
 
 /// True if the first part of a response refuses the caller.
-async fn is_refusal(response: http::Response<impl Body<Data = Bytes, Error = std::convert::Infallible>>) -> bool {
+async fn is_refusal(response: http::Response<impl Body<Data = Bytes, Error = h2::Error>>) -> bool {
     let (parts, body) = response.into_parts();
     let error = |headers| Status::from_header_map(headers).map(|status| status.message().to_owned());
-    let text = match Box::pin(body).frame().await.map(|Ok(frame)| frame.into_data()) {
+    let text = match Box::pin(body).frame().await.map(|frame| frame.unwrap().into_data()) {
         Some(Ok(data)) => String::from_utf8_lossy(&data).into_owned(),
         Some(Err(trailers)) => error(trailers.trailers_ref().unwrap()).unwrap(),
         None => error(&parts.headers).unwrap_or_default(),
@@ -90,7 +90,7 @@ fn post(path: &str, token: Option<&str>, kind: &str, body: Vec<u8>) -> Request<F
 /// The paths of the gateway, each with the name of its method.
 async fn gateway_paths(served: &ServedMember) -> Vec<(String, String)> {
     let Ok(page) = served.service.clone().call(Request::get("/openapi.json").body(Full::default()).unwrap()).await;
-    let Ok(page) = page.into_body().collect().await;
+    let page = page.into_body().collect().await.unwrap();
     let page: Value = serde_json::from_slice(&page.to_bytes()).unwrap();
     let paths = page["paths"].as_object().unwrap().iter();
     let name = |id: &str| id.trim_end_matches("_2").replace('_', ".");
@@ -170,7 +170,7 @@ async fn peer_routes(served: &ServedMember) -> BTreeSet<String> {
             let status = response.status();
             // A route may answer 404 too, for example about an unknown lease.
             let is_unknown = status == 404 && {
-                let Ok(text) = response.into_body().collect().await;
+                let text = response.into_body().collect().await.unwrap();
                 text.to_bytes().starts_with(b"404 page not found")
             };
             if !is_unknown && !status.is_redirection() && status != 405 {

@@ -36,7 +36,7 @@ impl ServedMember {
 
 async fn text(answer: Response<ApiBody>) -> (u16, String) {
     let status = answer.status().as_u16();
-    let Ok(body) = answer.into_body().collect().await;
+    let body = answer.into_body().collect().await.unwrap();
     (status, String::from_utf8(body.to_bytes().to_vec()).unwrap())
 }
 
@@ -69,7 +69,7 @@ fn a_watcher_gets_the_next_change_and_ends_with_the_server() {
         let (_, event) = served.within("the event", text(one)).await;
         assert!(event.starts_with(r#"{"action":"set","node":{"key":"/a","value":"2","#), "{event}");
         for key in ["/b", "/a"] {
-            let Ok(line) = served.within("a line", all.frame()).await.unwrap();
+            let line = served.within("a line", all.frame()).await.unwrap().unwrap();
             let line = String::from_utf8(line.into_data().unwrap().to_vec()).unwrap();
             assert!(line.contains(&format!("\"key\":\"{key}\"")) && line.ends_with("}\n"), "{line}");
         }
