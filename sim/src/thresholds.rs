@@ -107,6 +107,7 @@ pub const ALL: &[Threshold] = &[
     of_member("peer-queue-messages", 8, 4096),
     of_all("pending-chunk-rows", 1, 256),
     of_member("post-queue-messages", 4, 64),
+    of_member("prefix-count-delay", 0, 5_000_000),
     of_member("probe-step-bytes", 32 << 10, 1 << 20),
     of_member("proposal-queue", 4, 8192),
     of_member("quiet-bytes", 100, 1 << 20),

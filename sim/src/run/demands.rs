@@ -79,6 +79,7 @@ pub(crate) const MARKS: &[&str] = &[
     "old_self_removed",
     "page_not_in_the_kernels_cache",
     "peer_queue_full",
+    "prefix_counted_by_a_write",
     "prefix_limit_reached",
     "promoted_itself",
     "proposals_gathered",

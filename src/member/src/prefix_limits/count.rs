@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
-use quorate_runtime::{clock, join, select, spawn};
+use quorate_runtime::{clock, join, select, spawn, tunable};
 use quorate_store::{RowLengths, StoreError, View};
 use quorate_types::{Revision, escaped_key};
 
@@ -124,6 +124,8 @@ async fn recount(limits: &Arc<PrefixLimits>) {
     let mut rules = Arc::clone(&limits.books().tally.rules);
     let (mut counted, mut last_read, mut told) = (None, None, None);
     let mut lengths = Arc::new(RowLengths::default());
+    // The simulator has few rows, so it makes the first count late instead of long.
+    core.rt.sleep(tunable!("prefix-count-delay", Duration::ZERO)).await;
     loop {
         let due = (Arc::clone(&rules), core.reader.view().compact_revision());
         if counted.as_ref() != Some(&due) {

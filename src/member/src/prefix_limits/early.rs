@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use quorate_runtime::select;
+use quorate_runtime::{mark, select};
 use quorate_store::{RowLengths, StoreError, View};
 
 use super::{PrefixLimits, PrefixRules};
-use crate::Queue;
+use crate::{Queue, Ticket};
 
 /// The workers mainly wait for the disk, which serves many reads at once.
 pub(super) const WORKERS: usize = 8;
@@ -74,7 +74,7 @@ impl PrefixLimits {
     async fn count_early(&self, prefix: &[u8]) -> Option<()> {
         self.stage.subscribe().wait_for(|stage| *stage != Stage::Starting).await.ok()?;
         let turn = self.books().early.as_mut()?.of(prefix).turn.clone();
-        let _turn = turn.enter(crate::Ticket::default(), 1).await;
+        let _turn = turn.enter(Ticket::default(), 1).await;
         loop {
             let counting = {
                 let mut books = self.books();
@@ -84,6 +84,7 @@ impl PrefixLimits {
                 move || count_slice(&view, &rules, &prefix, &from)
             };
             let (bytes, next) = self.early_workers.run(counting).await.ok()?.ok()?;
+            mark!("prefix_counted_by_a_write");
             let mut books = self.books();
             let progress = books.early.as_mut()?.of(prefix);
             (progress.bytes, progress.next) = (progress.bytes + bytes, next);
