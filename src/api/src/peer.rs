@@ -59,11 +59,11 @@ pub enum PeerBody {
 
 impl Body for PeerBody {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = h2::Error;
 
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         match self.get_mut() {
-            PeerBody::Raft(body) => Pin::new(body).poll_frame(context),
+            PeerBody::Raft(body) => Pin::new(body).poll_frame(context).map_err(|never| match never {}),
             PeerBody::Api(body) => Pin::new(body).poll_frame(context),
         }
     }

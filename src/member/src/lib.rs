@@ -74,6 +74,7 @@ use quorate_types::usage::{Usage, UsageQuery};
 use quorate_types::{ClusterId, Error, LeaseId, MemberId, Revision};
 
 pub use admission::queue::{Place, Queue, Ticket};
+pub use admission::shares;
 pub use auth::Credentials;
 #[cfg(feature = "testing")]
 pub use auth::{SimpleTokens, TokenChange, simple_token};

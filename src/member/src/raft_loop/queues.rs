@@ -12,13 +12,11 @@ use quorate_raft::node::{Committed, Payload};
 use quorate_runtime::{bug, tunable};
 use quorate_types::LogIndex;
 
+use crate::admission::shares;
 use crate::health::Backlog;
 
 /// The limit of each queue.
 const QUEUE_BYTES_MAX: usize = 64 << 20;
-
-/// Under a memory limit, each queue gets at most the limit divided by this number.
-const MEMORY_PART: usize = 16;
 
 /// The memory of an entry besides its data: in Raft's log, and in the queue.
 const ENTRY_OVERHEAD_BYTES: usize = 160;
@@ -131,7 +129,7 @@ impl EntryQueues {
     }
 
     fn bytes_max(&self) -> usize {
-        let share_bytes = self.memory_limit_bytes.map_or(usize::MAX, |limit| limit / MEMORY_PART);
+        let share_bytes = shares::ENTRY_QUEUE.of(self.memory_limit_bytes);
         if bug!("apply-queue-without-a-limit") {
             usize::MAX
         } else {
