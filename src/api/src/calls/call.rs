@@ -55,7 +55,7 @@ pub struct GrpcCall {
 impl GrpcCall {
     /// The client, as the queues need it.
     pub fn asker(&self) -> Asker {
-        Asker { deadline: self.deadline.as_ref().map(Deadline::at), remote: self.remote.clone() }
+        Asker { remote: self.remote.clone() }
     }
 }
 
@@ -246,7 +246,7 @@ where
 {
     let (parts, body) = request.into_parts();
     let encoding = Encoding::of(&parts.headers)?;
-    let asker = Asker { deadline: None, remote: remote.clone() };
+    let asker = Asker { remote: remote.clone() };
     let (message, reservation) = receive(body, encoding, api.message_bytes_max, &api.requests, &asker).await?;
     elements::check(method, &message, api.elements_max)?;
     let request: Q = frame::decode(message.clone())?;

@@ -112,7 +112,8 @@ impl<'a> Arrival<'a> {
                 false if budget.is_small(came_bytes) => came_bytes,
                 false => 0,
             };
-            if !intake.take(&mut reservation.taken, asker.ticket(0).caller, uncovered_bytes) {
+            let caller = (asker.ticket(0).caller, !budget.is_small(total_bytes));
+            if !intake.take(&mut reservation.taken, caller, uncovered_bytes) {
                 return Err(ArrivalError::NoRoom);
             }
         }

@@ -1,7 +1,8 @@
 //! Bounds the bytes of requests that the budget does not cover: of those that are too small to wait for memory, and of those
 //! that wait. A request beyond the bound is refused at once, because waiting would take more memory.
 //!
-//! A caller may take more only while it holds less than is free. So a flood always leaves room for other callers.
+//! A caller may take more only while it holds less than is free. So a flood always leaves room for other callers. The large
+//! requests of a connection count as a caller of their own, so they also leave room for its small ones.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,11 +12,14 @@ use quorate_member::shares;
 /// A request of at most this size is not counted: its call takes as much.
 const TINY_BYTES: usize = 2 << 10;
 
+/// A connection, and whether these are its large requests.
+type Caller = (Option<u64>, bool);
+
 /// The requests of all clients, under a memory limit.
 #[derive(Debug)]
 pub struct Intake {
     /// The bytes of all callers, and of each.
-    held: Mutex<(usize, BTreeMap<Option<u64>, usize>)>,
+    held: Mutex<(usize, BTreeMap<Caller, usize>)>,
     bytes_max: usize,
     /// How much of a request may arrive while nobody reads it.
     pub window_bytes: usize,
@@ -25,7 +29,7 @@ pub struct Intake {
 #[derive(Debug)]
 pub struct Taken {
     intake: Arc<Intake>,
-    caller: Option<u64>,
+    caller: Caller,
     bytes: usize,
 }
 
@@ -35,7 +39,7 @@ impl Intake {
     }
 
     /// Counts `bytes` of a request, instead of what `taken` has counted. False if that is too much.
-    pub fn take(self: &Arc<Self>, taken: &mut Option<Taken>, caller: Option<u64>, bytes: usize) -> bool {
+    pub fn take(self: &Arc<Self>, taken: &mut Option<Taken>, caller: Caller, bytes: usize) -> bool {
         let grows = taken.take().is_none_or(|before| before.bytes < bytes);
         if bytes <= TINY_BYTES {
             return true;
@@ -48,7 +52,7 @@ impl Intake {
         has_room || !grows
     }
 
-    fn held(&self) -> MutexGuard<'_, (usize, BTreeMap<Option<u64>, usize>)> {
+    fn held(&self) -> MutexGuard<'_, (usize, BTreeMap<Caller, usize>)> {
         self.held.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -72,7 +76,7 @@ mod tests {
         let intake = Arc::new(Intake::new(32 << 20, 0));
         let take = |caller, bytes| {
             let mut taken = None;
-            intake.take(&mut taken, Some(caller), bytes).then_some(taken)
+            intake.take(&mut taken, (Some(caller), false), bytes).then_some(taken)
         };
         let floods = [1, 2, 3].map(|caller| Vec::from_iter((0..100).map_while(|_| take(caller, 64 << 10))));
         assert_eq!(floods.each_ref().map(Vec::len), [24, 12, 6]);

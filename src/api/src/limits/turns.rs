@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_member::{Place, Queue, Ticket};
-use quorate_runtime::clock::{self, MonoTime};
+use quorate_runtime::clock;
 use quorate_runtime::net::Address;
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, bug, mark, tunable};
@@ -28,7 +28,6 @@ const PAUSES_MAX: Duration = Duration::from_secs(2);
 /// The client of a call, as the queues need it. The default is the member itself.
 #[derive(Clone, Default)]
 pub struct Asker {
-    pub deadline: Option<MonoTime>,
     pub remote: Option<Arc<Address>>,
 }
 

@@ -244,7 +244,7 @@ impl WatchCall {
     /// Lists the `count` previous values that the hub has left unread. Only this stream waits for them.
     async fn list_previous(&mut self, count: usize) -> Result<Box<Listed>, Status> {
         let (member, answers) = (self.api.member.clone(), self.taken.clone());
-        let ticket = Asker { deadline: None, remote: self.incoming.remote.clone() }.ticket(count * GUESSED_ROW_BYTES);
+        let ticket = Asker { remote: self.incoming.remote.clone() }.ticket(count * GUESSED_ROW_BYTES);
         let reader = member.store_reader().clone();
         let listed = select! {
             biased;
