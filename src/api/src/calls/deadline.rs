@@ -96,11 +96,6 @@ impl Deadline {
         Self { rt: Rt::clone(rt), member: member.clone(), method, at: rt.mono_now() + limit, limit }
     }
 
-    /// The moment itself.
-    pub fn at(&self) -> MonoTime {
-        self.at
-    }
-
     /// The time until the deadline.
     pub fn remaining(&self) -> Duration {
         self.at - self.rt.mono_now()
