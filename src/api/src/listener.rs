@@ -18,7 +18,9 @@ pub async fn serve_member(
 ) {
     let service = service.for_listener(&listener.local_address());
     let own = service.clone();
-    let make = move |remote: &net::Address, certificate| service.for_client(remote, certificate);
+    let make = move |remote: &net::Address, certificate, go_away| {
+        service.for_client(remote, certificate).for_connection(go_away)
+    };
     let windows = windows(own.budget_bytes());
     serve_placed(rt, listener, make, shutdown, options, windows, &move |is_alone| is_alone && own.has_no_peers()).await;
 }

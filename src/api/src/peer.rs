@@ -8,7 +8,7 @@
 //! | `/leases`, `/leases/internal` | `leases` |
 //! | `/queues/leave` | `concurrency::queued_key` |
 //! | `/members/hashkv`, `/downgrade/enabled` | this file |
-//! | `/version`, `/health` | the pages of the client port; `quorate_raft::transport::READS_V2` may be added |
+//! | `/version`, `/health` | the pages of the client port, and `Member::report` |
 //!
 //! `quorate-server` serves it with `serve_peers`.
 
@@ -25,8 +25,8 @@ use bytes::Bytes;
 use http::header::{HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
-use quorate_member::{HAND_OVER_PATH, JOIN_PATH, LAG_HEADER, Member, REPAIR_PATH, ROOM_HEADER, STANDING_PATH};
-use quorate_raft::transport::{READS_V2, ResponseBody};
+use quorate_member::{HAND_OVER_PATH, JOIN_PATH, Member, REPAIR_PATH, STANDING_PATH};
+use quorate_raft::transport::ResponseBody;
 use quorate_serve::pages::response::{self, error, refuse_method};
 use quorate_serve::pages::whole_body;
 use quorate_serve::server::BoxError;
@@ -233,19 +233,10 @@ where
                 return Box::pin(async move { Ok(transport.handle(request).await.map(PeerBody::Raft)) });
             }
             ("/version" | "/health", &Method::GET) => {
-                let (api, uri) = (self.api.clone(), request.uri().clone());
-                let asks_for_v2 = request.headers().contains_key(READS_V2);
-                let asked_for_room = request.headers().get(ROOM_HEADER).map(|it| (self.member.clone(), it.clone()));
+                let (port, (head, _)) = (self.clone(), request.into_parts());
                 return Box::pin(async move {
-                    let mut response = api.answer_page(&Method::GET, &uri).await;
-                    if asks_for_v2 {
-                        response.headers_mut().insert(READS_V2, HeaderValue::from_static("true"));
-                    }
-                    if let Some((member, question)) = asked_for_room {
-                        let room = HeaderValue::from_static(member.answer_about_room(&question).await);
-                        response.headers_mut().insert(ROOM_HEADER, room);
-                        response.headers_mut().insert(LAG_HEADER, member.lag_for_peers());
-                    }
+                    let mut response = port.api.answer_page(&Method::GET, &head.uri).await;
+                    response.headers_mut().extend(port.member.report(&head.headers).await);
                     Ok(response.map(PeerBody::Api))
                 });
             }

@@ -14,9 +14,9 @@ use http_body::Body;
 use quorate_member::Member;
 use quorate_runtime::net::{Address, ClientCertificate};
 use quorate_runtime::{Rt, select};
-use quorate_serve::Method;
 use quorate_serve::grpc::{self, respond};
 use quorate_serve::pages::response;
+use quorate_serve::{GoAway, Method};
 use quorate_types::Error;
 
 use crate::body::ApiBody;
@@ -95,6 +95,11 @@ impl ApiService {
         Self { certificate, holds: self.holds && !self.api.member.is_ready(), ..self.for_remote(remote) }
     }
 
+    /// A service that can ask the client of its connection to leave.
+    pub(crate) fn for_connection(self, go_away: GoAway) -> Self {
+        Self { api: self.api.with_connection(go_away), ..self }
+    }
+
     /// A service for a member that may not be ready yet. Until it is, it only tells its status, the members, its health
     /// and its metrics, and gives a rescue copy. All other requests wait, as they would if their connection was not accepted.
     pub fn holding_until_ready(&self) -> Self {
@@ -121,13 +126,13 @@ impl ApiService {
             return now(refusal(Error::NoLeader));
         }
         let (service, method) = (self.clone(), Method::from_path(request.uri().path()).filter(|_| is_grpc));
-        let is_of_go = request.headers().contains_key(admission::CLIENT_API_VERSION);
+        let is_of_go = elsewhere::is_of_go(request.headers());
         Box::pin(async move {
             select! {
                 biased;
                 () = service.api.member.ready() => {}
                 () = service.api.stopped() => {}
-                status = elsewhere::when_held_in_vain(&service.api, method, is_of_go) => return Ok(respond::refuse(status)),
+                status = elsewhere::when_held_in_vain(&service.api, method, is_of_go) => return Ok(elsewhere::refuse(method, status)),
             }
             if service.api.member.is_ready() { service.answer(request).await } else { Ok(refusal(Error::Stopped)) }
         })

@@ -17,14 +17,14 @@ use quorate_runtime::net::Address;
 use quorate_runtime::sync::{Semaphore, watch};
 use quorate_runtime::{BoxFuture, Rt, select};
 use quorate_serve::pages::access::Access;
-use quorate_serve::{Method, Process, grpc};
+use quorate_serve::{GoAway, Method, Process, grpc};
 use quorate_store::ReadError;
 use quorate_traces::{Span, Tracer};
 use quorate_types::Error;
 use tonic::Status;
 
 use crate::calls::deadline::Deadline;
-use crate::calls::elsewhere;
+use crate::calls::elsewhere::{self, ClientConnection, STALE};
 use crate::calls::leader_watch::{LeaderLost, LeaderWatch};
 use crate::errors;
 use crate::limits::elements;
@@ -114,6 +114,8 @@ pub struct Api {
     pub(crate) user: OnceLock<UserText>,
     /// The address of the listener that the caller uses, if it is one for TCP.
     pub(crate) listener: Option<SocketAddr>,
+    /// The caller's connection, unless it calls without HTTP.
+    pub(crate) connection: Option<ClientConnection>,
     /// The span of the call, if it is traced.
     pub(crate) span: Option<Span>,
 }
@@ -229,6 +231,7 @@ impl Api {
             credentials: Credentials::default(),
             user: OnceLock::new(),
             listener: None,
+            connection: None,
             span: None,
         })
     }
@@ -243,6 +246,12 @@ impl Api {
         Arc::new(Self { listener: Some(address), ..self.copy_for(self.credentials.clone()) })
     }
 
+    /// Returns the handlers for the client of a connection that has just been opened.
+    pub(crate) fn with_connection(&self, go_away: GoAway) -> Arc<Self> {
+        let connection = Some(ClientConnection { go_away, opened_at: self.rt.mono_now() });
+        Arc::new(Self { connection, ..self.copy_for(self.credentials.clone()) })
+    }
+
     /// Returns the handlers for a call that is traced in `span`.
     pub(crate) fn with_span(&self, span: Span) -> Arc<Self> {
         Arc::new(Self { span: Some(span), ..self.copy_for(self.credentials.clone()) })
@@ -250,7 +259,14 @@ impl Api {
 
     fn copy_for(&self, credentials: Credentials) -> Self {
         let (server, span) = (Arc::clone(&self.server), self.span.clone());
-        Self { server, credentials, user: OnceLock::new(), listener: self.listener, span }
+        Self {
+            server,
+            credentials,
+            user: OnceLock::new(),
+            listener: self.listener,
+            connection: self.connection.clone(),
+            span,
+        }
     }
 
     /// The caller's name. It is empty until a handler has checked the credentials, and without a login.
@@ -288,30 +304,39 @@ impl Api {
         select! {
             biased;
             () = self.stopped() => grpc::status(Error::Stopped),
-            status = elsewhere::when_stale(self) => status,
+            () = elsewhere::when_streams_end(self, false) => elsewhere::send_on(self, STALE),
         }
     }
 
-    /// Completes when a stream that waits for commits has to end. Returns its error.
-    pub(crate) fn end_of_stream(self: &Arc<Self>, mut leader_lost: LeaderLost) -> BoxFuture<'static, Status> {
+    /// Completes when a stream of watches has to end. Returns its error. The stream itself sends GOAWAY, after its progress.
+    pub(crate) fn end_of_watches(
+        self: &Arc<Self>,
+        mut leader_lost: LeaderLost,
+        is_resumed: bool,
+    ) -> BoxFuture<'static, Status> {
         let api = Arc::clone(self);
         Box::pin(async move {
             select! {
                 biased;
-                status = api.end_of_waiting() => status,
+                () = api.stopped() => grpc::status(Error::Stopped),
+                () = elsewhere::when_streams_end(&api, is_resumed) => Status::unavailable(STALE),
                 () = leader_lost.told() => grpc::status(Error::NoLeader),
             }
         })
     }
 
     /// Completes when a stream of renewals has to end. Returns its error.
-    pub(crate) fn end_of_renewals(self: &Arc<Self>, mut leader_lost: LeaderLost) -> BoxFuture<'static, Status> {
+    pub(crate) fn end_of_renewals(
+        self: &Arc<Self>,
+        mut leader_lost: LeaderLost,
+        is_resumed: bool,
+    ) -> BoxFuture<'static, Status> {
         let api = Arc::clone(self);
         Box::pin(async move {
             select! {
                 biased;
                 () = api.stopped() => grpc::status(Error::Stopped),
-                status = elsewhere::when_renewals_fail(&api) => status,
+                status = elsewhere::when_renewals_fail(&api, is_resumed) => status,
                 () = leader_lost.told() => grpc::status(Error::NoLeader),
             }
         })

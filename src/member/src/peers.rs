@@ -7,6 +7,7 @@ pub mod peer_http;
 pub(crate) mod peer_inbox;
 pub(crate) mod peer_outbox;
 pub(crate) mod peer_statistics;
+pub(crate) mod report;
 pub(crate) mod snapshot_sender;
 
 use std::collections::BTreeMap;

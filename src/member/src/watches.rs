@@ -22,7 +22,7 @@ use quorate_store::watch::{
     HistoryRead, HistoryReadOutcome, NewWatch, StreamId, WatchAnswer, WatchCounts, WatchHub, WatchLimits,
 };
 use quorate_store::{ReadError, StoreError, StoreReader};
-use quorate_types::{Error, GoDuration};
+use quorate_types::Error;
 
 use crate::metrics::Metrics;
 use crate::readers::{ReadLength, Readers};
@@ -31,9 +31,6 @@ use crate::stopping::StopSignal;
 
 /// The number of reactors does not make a step smaller than this.
 const STEP_BYTES_MIN: usize = 64 << 10;
-
-/// The wait for a read has this many parts, so that a pause of the process counts as only one of them.
-const PATIENCE_PARTS: u32 = 10;
 
 /// The hubs of all reactors. Cheap to clone.
 #[derive(Clone)]
@@ -106,7 +103,6 @@ impl WatchHubs {
         readers: &Readers,
         stopping: &Arc<StopSignal>,
         status: &Arc<PublishedStatus>,
-        patience: Option<Duration>,
     ) {
         for (reactor, hub) in self.hubs.iter().enumerate() {
             let driver = HubDriver {
@@ -116,7 +112,7 @@ impl WatchHubs {
                 readers: readers.clone(),
                 stopping: Arc::clone(stopping),
                 status: Arc::clone(status),
-                patience,
+                reactor,
             };
             rt.spawn_on(reactor, Box::new(move || Box::pin(driver.run())));
         }
@@ -143,8 +139,7 @@ struct HubDriver {
     readers: Readers,
     stopping: Arc<StopSignal>,
     status: Arc<PublishedStatus>,
-    /// After watchers have waited this long for a read, clients are sent to other members.
-    patience: Option<Duration>,
+    reactor: usize,
 }
 
 impl HubDriver {
@@ -190,27 +185,16 @@ impl HubDriver {
         }
     }
 
-    /// Runs `read` on a worker. Entries may still be applied in memory while it hangs, so no other symptom would show it.
-    /// Its watchers have `waited` before. Also returns how long the read took, or zero if the streams were ended.
+    /// Runs `read` on a worker. Entries may still be applied in memory while it hangs, so the health is told of it.
+    /// Its watchers have `waited` before. Also returns how long the read took.
     async fn read(&self, read: HistoryRead, waited: Duration) -> Result<(HistoryReadOutcome, Duration), Error> {
-        let reading = self.readers.run(ReadLength::Short, || read.run());
-        let Some(patience) = self.patience.filter(|_| !bug!("streams-wait-for-a-hanging-read")) else {
-            return Ok((reading.await?, Duration::ZERO));
-        };
-        quorate_runtime::pin!(reading);
-        let (began, part) = (self.rt.mono_now(), patience.saturating_sub(waited) / PATIENCE_PARTS);
-        for parts in 1..=PATIENCE_PARTS {
-            select! {
-                biased;
-                outcome = &mut reading => return Ok((outcome?, (self.rt.mono_now() - began).min(parts * part))),
-                () = self.rt.sleep(part) => {}
-            }
+        let began = self.rt.mono_now();
+        if !bug!("streams-wait-for-a-hanging-read") {
+            self.status.health.findings().watch_reads.insert(self.reactor, (began, waited));
         }
-        tracing::warn!(waited = %GoDuration::from(patience), "a read for watchers hangs: streams end, so that their clients move");
-        self.status.health.set_hub_hanging(true);
-        let outcome = reading.await;
-        self.status.health.set_hub_hanging(false);
-        Ok((outcome?, Duration::ZERO))
+        let outcome = self.readers.run(ReadLength::Short, || read.run()).await;
+        self.status.health.findings().watch_reads.remove(&self.reactor);
+        Ok((outcome?, self.rt.mono_now() - began))
     }
 }
 
@@ -296,6 +280,11 @@ impl WatchStream {
     pub fn tell_progress(&self) -> Result<(), ReadError> {
         self.hub.with(|state| state.hub.tell_progress(&self.reader, self.id).inspect(|()| self.after(state)))?;
         Ok(())
+    }
+
+    /// Queues a progress notification for each watch that is in step, before the stream ends.
+    pub fn tell_last_progress(&self) {
+        self.hub.with(|state| state.hub.tell_last_progress(self.id));
     }
 
     /// Moves waiting answers into `taken`, in order, until there are `answers_max` or they have `bytes_max` bytes. Their

@@ -19,10 +19,11 @@
 //! each time, so that the loop does not spin.
 
 use std::error::Error as StdError;
-use std::future::Future;
+use std::future::{Future, pending};
 use std::pin::{Pin, pin};
 use std::time::Duration;
 
+use futures_util::future::{FutureExt as _, Map};
 use http::{Request, Response, Version};
 use http_body::Body;
 use hyper::body::Incoming;
@@ -38,6 +39,7 @@ use quorate_runtime::{BoxFuture, Rt, bug, clock, net, select, tunable};
 use tower_service::Service;
 
 use crate::after_http::AfterHttp;
+use crate::go_away::{GoAway, Unprocessed};
 
 /// An error of a service or a body, as hyper accepts it.
 pub type BoxError = Box<dyn StdError + Send + Sync>;
@@ -117,22 +119,25 @@ pub async fn serve_each<S, B>(
     S::Future: Send + 'static,
     B: Body<Data: Send, Error: Into<BoxError>> + Send + 'static,
 {
-    serve_placed(rt, listener, move |address, _| make(address), shutdown, options, WINDOWS_BYTES, &|is_alone| is_alone)
-        .await;
+    serve_placed(rt, listener, move |address, _, _| make(address), shutdown, options, WINDOWS_BYTES, &|is_alone| {
+        is_alone
+    })
+    .await;
 }
 
 /// Decides whether a new connection runs on reactor 0. It is told whether no other connection is open.
 pub type OnReactor0<'a> = &'a (dyn Fn(bool) -> bool + Sync);
 
-/// Serves the connections that `listener` accepts until `shutdown` is true. `make` gets the client's address and its
-/// certificate, which is known from the first request on, and returns the service for the connection. `windows` are
-/// HTTP/2's, of a stream and of a connection. Returns once all connections have ended or were cut off.
+/// Serves the connections that `listener` accepts until `shutdown` is true. `make` gets the client's address, its
+/// certificate, which is known from the first request on, and the connection's [`GoAway`]. It returns the service for the
+/// connection. `windows` are HTTP/2's, of a stream and of a connection. Returns once all connections have ended or were
+/// cut off.
 ///
 /// The service is cloned for each request and must always be ready: `poll_ready` is not called.
 pub async fn serve_placed<S, B>(
     rt: Rt,
     listener: Box<dyn net::Listener>,
-    make: impl Fn(&net::Address, net::ClientCertificate) -> S + Clone + Send + 'static,
+    make: impl Fn(&net::Address, net::ClientCertificate, GoAway) -> S + Clone + Send + 'static,
     shutdown: watch::Receiver<bool>,
     options: ServerOptions,
     windows: (u32, u32),
@@ -144,28 +149,29 @@ pub async fn serve_placed<S, B>(
 {
     let builder = connection_builder(&rt, &options, windows);
     let (clock, grace) = (rt.clone(), options.grace);
-    let serve_one =
-        move |client: AcceptedConnection, phase: watch::Receiver<ShutdownPhase>| -> BoxFuture<'static, ()> {
-            let AcceptedConnection { stream, address: peer, certificate } = client;
-            let after = AfterHttp::default();
-            let (builder, service) = (builder.clone(), make(&peer, certificate));
-            let (clock, pings_clock) = (clock.clone(), clock.clone());
-            let (stream, gatherer) = GatheredWrites::new(stream);
-            let stream = PingLimit::new(stream, options.keepalive_min_time, move || pings_clock.mono_now());
-            Box::pin(async move {
-                let turn = ReadTurn::default();
-                let stream = AuthorityFilter::new(stream);
-                let service = HyperService { service, after: Some(after.clone()), sent: stream.sent() };
-                let stream = HyperStream::in_turns(stream, turn.clone());
-                let stream = HalfClose::new(clock, stream);
-                let connection = builder.serve_connection_with_upgrades(stream, service);
-                let close = auto::UpgradeableConnection::graceful_shutdown;
-                gatherer.run(turn.give_to(drive(pin!(connection), close, phase.clone(), &peer))).await;
-                if let Some(work) = after.take() {
-                    turn.give_to(until_cut_off(work, phase)).await;
-                }
-            })
-        };
+    let serve_one = move |client: AcceptedConnection,
+                          phase: watch::Receiver<ShutdownPhase>|
+          -> BoxFuture<'static, ()> {
+        let AcceptedConnection { stream, address: peer, certificate } = client;
+        let (after, go_away) = (AfterHttp::default(), GoAway::default());
+        let (builder, service) = (builder.clone(), make(&peer, certificate, go_away.clone()));
+        let (clock, pings_clock) = (clock.clone(), clock.clone());
+        let (stream, gatherer) = GatheredWrites::new(stream);
+        let stream = PingLimit::new(stream, options.keepalive_min_time, move || pings_clock.mono_now());
+        Box::pin(async move {
+            let turn = ReadTurn::default();
+            let stream = AuthorityFilter::new(stream);
+            let service = HyperService { service, after: Some(after.clone()), sent: stream.sent() };
+            let stream = HyperStream::in_turns(stream, turn.clone());
+            let stream = HalfClose::new(clock, stream);
+            let connection = builder.serve_connection_with_upgrades(stream, service);
+            let close = auto::UpgradeableConnection::graceful_shutdown;
+            gatherer.run(turn.give_to(drive(pin!(connection), close, phase.clone(), go_away.wanted(), &peer))).await;
+            if let Some(work) = after.take() {
+                turn.give_to(until_cut_off(work, phase)).await;
+            }
+        })
+    };
     accept(rt, listener, shutdown, grace, on_reactor_0, serve_one).await;
 }
 
@@ -197,7 +203,7 @@ pub async fn serve_peers<S, B>(
         let stream = HalfClose::new(clock.clone(), stream);
         Box::pin(async move {
             let connection = builder.serve_connection(stream, service);
-            turn.give_to(drive(pin!(connection), http1::Connection::graceful_shutdown, phase, &peer)).await;
+            turn.give_to(drive(pin!(connection), http1::Connection::graceful_shutdown, phase, pending(), &peer)).await;
         })
     };
     // Heartbeats leave through these connections, so they must not share a reactor with clients.
@@ -349,21 +355,24 @@ where
     })
 }
 
-/// Polls `connection` until it ends or the shutdown cuts it off. `close` asks it to finish.
+/// Polls `connection` until it ends or the shutdown cuts it off. `close` asks it to finish, at the shutdown or
+/// when `go_away` completes.
 async fn drive<C, E>(
     mut connection: Pin<&mut C>,
     close: impl Fn(Pin<&mut C>),
     mut phase: watch::Receiver<ShutdownPhase>,
+    go_away: impl Future<Output = ()>,
     peer: &net::Address,
 ) where
     C: Future<Output = Result<(), E>>,
     E: std::fmt::Display,
 {
-    let mut awaited = ShutdownPhase::Draining;
+    let (mut awaited, mut go_away) = (ShutdownPhase::Draining, pin!(go_away.fuse()));
     let result = loop {
         select! {
             biased;
             result = connection.as_mut() => break result,
+            () = &mut go_away => close(connection.as_mut()),
             reached = phase.wait_for(|phase| *phase >= awaited) => match reached.map(|phase| *phase) {
                 Ok(ShutdownPhase::Draining) => {
                     close(connection.as_mut());
@@ -400,12 +409,11 @@ struct HyperService<S> {
 
 impl<S, B> hyper::service::Service<Request<Incoming>> for HyperService<S>
 where
-    S: Service<Request<Incoming>, Response = Response<B>> + Clone,
-    S::Future: Future<Output = Result<S::Response, S::Error>>,
+    S: Service<Request<Incoming>, Response = Response<B>, Error: Into<BoxError>> + Clone,
 {
     type Response = S::Response;
-    type Error = S::Error;
-    type Future = S::Future;
+    type Error = BoxError;
+    type Future = Map<S::Future, fn(Result<S::Response, S::Error>) -> Result<S::Response, BoxError>>;
 
     fn call(&self, mut request: Request<Incoming>) -> Self::Future {
         if let Some(after) = &self.after
@@ -419,7 +427,13 @@ where
             let sent = self.sent.behind(authority.as_str());
             tracing::trace!(target: AUTHORITIES, "http2: decoded hpack field header field \":authority\" = {sent:?}");
         }
-        self.service.clone().call(request)
+        self.service.clone().call(request).map(|answered| match answered {
+            // hyper resets the stream with the reason that it finds in the error.
+            Ok(response) if response.extensions().get::<Unprocessed>().is_some() => {
+                Err(h2::Error::from(h2::Reason::REFUSED_STREAM).into())
+            }
+            answered => answered.map_err(Into::into),
+        })
     }
 }
 

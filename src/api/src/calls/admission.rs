@@ -15,6 +15,7 @@ use quorate_serve::grpc;
 use quorate_types::Error;
 use tonic::Status;
 
+use crate::calls::elsewhere;
 use crate::metrics::MeteredCall;
 use crate::state::Api;
 
@@ -36,6 +37,10 @@ pub async fn admit(api: &Api, call: &mut MeteredCall, headers: &HeaderMap, learn
             // etcd's client ends a watch for good at this error, and it comes here from the dead leader at just this moment.
             Err(Error::NoLeader) if has_just_lost_its_leader(api) => api.rt.sleep(LOOK_EVERY).await,
             Err(error) => {
+                // Behind a load balancer the client would come back for ever.
+                if error == Error::NoLeader && api.member.is_bypassed() {
+                    Box::pin(elsewhere::turn_away(api)).await;
+                }
                 let status = grpc::status(error);
                 call.finish(status.code());
                 return Err(status);

@@ -179,7 +179,7 @@ where
         let AdmittedCall { request, encoded, metered, .. } =
             match admitted.unwrap_or_else(|| Err(deadline::time_is_over())) {
                 Ok(admitted) => admitted,
-                Err(status) => return Ok(respond::refuse(status)),
+                Err(status) => return Ok(elsewhere::refuse(Some(method), status)),
             };
         let mut metered = metered.with_deadline(deadline.clone());
         let leader_lost = api.leader_watch.lost(wants_leader);
@@ -215,8 +215,13 @@ pub fn bidi(call: GrpcCall, handler: fn(Arc<Api>, RequestStream, LeaderLost) -> 
         if let Err(status) = admitted.unwrap_or_else(|| Err(deadline::time_is_over())) {
             return Ok(respond::refuse(status));
         }
+        if let Some(status) = elsewhere::refusal(&api, method, &parts.headers, &[]).await {
+            metered.finish(status.code());
+            return Ok(respond::refuse(status));
+        }
         let requests = MessageReader::new(body, encoding, api.message_bytes_max);
-        let incoming = RequestStream { requests, counter: metered.received_counter(), remote };
+        let is_resumed = elsewhere::is_of_go(&parts.headers);
+        let incoming = RequestStream { requests, counter: metered.received_counter(), remote, is_resumed };
         let leader_lost = api.leader_watch.lost(admission::wants_leader(&parts.headers));
         let messages = until_deadline(deadline, handler(api, incoming, leader_lost));
         Ok(respond::answer(ApiBody::stream(messages, metered)))
@@ -253,7 +258,7 @@ where
     let mut metered = api.metrics.begin(method, &parts.headers, message.len());
     admit(api, &mut metered, &parts.headers, learner_may(&request)).await?;
     // Boxed, because each call copies this future.
-    if api.member.is_out_of_touch()
+    if elsewhere::may_refuse(api)
         && let Some(status) = Box::pin(elsewhere::refusal(api, method, &parts.headers, &message)).await
     {
         metered.finish(status.code());

@@ -16,6 +16,8 @@ pub struct RequestStream {
     pub requests: MessageReader<RequestBody>,
     pub counter: ReceivedCounter,
     pub remote: ClientAddress,
+    /// True if the client is known to continue on a new call when this one ends.
+    pub is_resumed: bool,
 }
 
 impl RequestStream {

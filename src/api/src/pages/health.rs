@@ -12,7 +12,7 @@ use quorate_serve::pages::{query, response};
 use tonic::Status;
 
 use crate::body::ApiBody;
-use crate::calls::elsewhere::STALE;
+use crate::calls::elsewhere::{self, STALE};
 use crate::state::Api;
 
 /// Answers `/health`. `exclude=NOSPACE` or `exclude=CORRUPT` ignores that alarm. With `serializable=true` only this
@@ -49,7 +49,7 @@ async fn check(api: &Api, excluded: &BTreeSet<String>, serializable: bool) -> Re
 pub async fn read(api: &Api, serializable: bool) -> Result<(), Status> {
     if !serializable {
         // The read would wait for the request timeout, and the prober would not learn why.
-        if api.member.is_stale() && api.member.stepped_aside().is_none() {
+        if elsewhere::is_long_out_of_touch(api) && api.member.stepped_aside().is_none() {
             return Err(Status::unavailable(STALE));
         }
         api.member.linearize().await.map_err(status)?;

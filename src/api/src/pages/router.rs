@@ -112,7 +112,9 @@ pub async fn answer_page(api: &Api, method: &Method, uri: &Uri, headers: &Header
         "/version" | OPENAPI | VARIABLES if method != Method::GET => refuse_method("GET"),
         "/version" => {
             let version = version_json(api.member.config().server_version, api.member.view().cluster_version());
-            respond(StatusCode::OK, JSON, Bytes::from(version))
+            let mut response = respond(StatusCode::OK, JSON, Bytes::from(version));
+            response.headers_mut().extend(api.member.public_report(headers));
+            response
         }
         VARIABLES => debug::variables(api),
         OPENAPI if api.has_gateway => respond(StatusCode::OK, JSON, Bytes::from_static(openapi::DOCUMENT.as_bytes())),

@@ -10,8 +10,7 @@ use bytes::Bytes;
 use http::header::{CONNECTION, HeaderValue};
 use http::{Request, Response, StatusCode};
 use http_body::Body;
-use quorate_member::{JOIN_PATH, Lobby, Member, NO_ROOM, ROOM_HEADER, STANDING_PATH};
-use quorate_raft::transport::READS_V2;
+use quorate_member::{JOIN_PATH, Lobby, Member, STANDING_PATH, report_without_data};
 use quorate_runtime::Rt;
 use quorate_serve::pages::metrics::metrics_response;
 use quorate_serve::pages::response::{JSON, TEXT, error, respond};
@@ -66,8 +65,7 @@ impl LobbyPort {
             // A new cluster gets its version only when all members have told theirs, and nobody joins before that.
             ("/version", _) if self.is_for_peers => {
                 let mut response = respond(StatusCode::OK, JSON, version_json(self.server_version, None).into());
-                response.headers_mut().insert(READS_V2, HeaderValue::from_static("true"));
-                response.headers_mut().insert(ROOM_HEADER, HeaderValue::from_static(NO_ROOM));
+                response.headers_mut().extend(report_without_data());
                 response
             }
             ("/livez", _) => respond(StatusCode::OK, TEXT, Bytes::from_static(b"ok\n")),

@@ -144,7 +144,7 @@ impl Api {
 
     /// Lease.LeaseKeepAlive.
     pub(crate) fn lease_keep_alive(self: Arc<Self>, incoming: RequestStream, leader_lost: LeaderLost) -> Messages {
-        let end = self.end_of_renewals(leader_lost);
+        let end = self.end_of_renewals(leader_lost, incoming.is_resumed);
         let (requests, waiting) = mpsc::channel(tunable!("renewals-waiting", WAITING_MAX));
         let remote = incoming.remote.clone();
         self.rt.spawn(Box::pin(read_ahead(Arc::clone(&self), incoming, requests)));

@@ -23,7 +23,7 @@ use super::path::KEYS;
 use super::request_head::RequestHead;
 use super::{json, read, watch};
 use crate::body::ApiBody;
-use crate::calls::elsewhere::STALE;
+use crate::calls::elsewhere::{self, STALE};
 use crate::calls::request_body::RequestBody;
 use crate::limits::arrival::{self, ArrivalError};
 use crate::limits::stream_pieces::BodyInPieces;
@@ -116,7 +116,8 @@ async fn try_answer(
     let is_local = *method == Method::HEAD || (*method == Method::GET && !request.quorum);
     if is_local && request.wait {
         // Clients repeat a wait that has ended, and move to another member only after such an error.
-        if api.member.is_stale() {
+        if elsewhere::ends_streams(api, false) {
+            elsewhere::turn_away(api).await;
             return Err(invalid(ErrorCode::RaftInternal, STALE));
         }
         let watcher = api.member.v2_watch(&request.path, request.recursive, request.stream, request.since)?;

@@ -3,12 +3,16 @@
 //! The raft loop measures the symptoms at each tick (`raft_loop::own_health`), and `policy` alone decides what follows
 //! from them: whether clients are sent elsewhere, and whether a leader hands over. The monitor of the disk contributes
 //! the [`Room`], and `survey` what the other voters say of themselves.
+//!
+//! Many clients never open a stream again. So streams end only while a peer proves that the cluster goes on without
+//! this member (`proof`). Silence proves nothing: the others may have stopped, or this process may have.
 
 pub(crate) mod policy;
+pub(crate) mod proof;
 pub mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -16,16 +20,43 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::{Notify, watch};
 use quorate_types::MemberId;
 
-/// How well this member can serve clients. Each state includes the consequences of those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+use crate::Member;
+
+/// How well this member can serve clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Health {
     Serving,
     /// A call that needs a quorum would probably time out here, and may succeed at another member.
     OutOfTouch,
-    /// This member lacks commits that are older than the request timeout, so it ends the streams that wait for commits.
+    /// This member knows no leader, and a peer proves that the cluster goes on.
+    LeftOut,
+    /// This member hears its cluster, but lacks commits that a peer has had for long.
     Stale,
-    /// This member takes no part in Raft.
+    /// A read for watchers hangs, while a peer serves its own. Calls may still be answered from memory.
+    Unreadable,
+    /// This member takes no part in Raft, because its peers have said that they are a majority without it.
     Aside,
+}
+
+impl Health {
+    /// The value of the metric `quorate_server_health_state`.
+    pub fn metric(self) -> i64 {
+        match self {
+            Self::Serving => 0,
+            Self::OutOfTouch | Self::LeftOut => 1,
+            Self::Stale | Self::Unreadable => 2,
+            Self::Aside => 3,
+        }
+    }
+
+    fn ends_streams(self, client_resumes: bool) -> bool {
+        match self {
+            Self::Serving | Self::OutOfTouch => false,
+            // A client that wants to hear of a partition says so, with the header `hasleader`.
+            Self::LeftOut => client_resumes,
+            Self::Stale | Self::Unreadable | Self::Aside => true,
+        }
+    }
 }
 
 /// The free space on this member's volumes.
@@ -71,6 +102,29 @@ pub struct Findings {
     pub stuck: Vec<MemberId>,
     /// The voters that have found one.
     pub with_majority: BTreeSet<MemberId>,
+    /// The last moment at which a peer is known to have had all commits: so long before this time.
+    current_peer: Option<(MonoTime, Duration)>,
+    /// For each reactor whose watch hub waits for a read: when the read began, and how long its watchers had waited by then.
+    pub watch_reads: BTreeMap<usize, (MonoTime, Duration)>,
+}
+
+impl Findings {
+    /// Notes that a peer had all commits `age` before `at`.
+    pub fn note_current_peer(&mut self, at: MonoTime, age: Duration) {
+        if self.current_peer.is_none_or(|(known_at, known_age)| at + known_age > known_at + age) {
+            self.current_peer = Some((at, age));
+        }
+    }
+
+    /// How long ago a peer is last known to have had all commits.
+    pub fn peer_age(&self, now: MonoTime) -> Option<Duration> {
+        self.current_peer.map(|(at, age)| now - at + age)
+    }
+
+    /// The longest time for which watchers have been waiting for a read of the database.
+    pub fn watchers_waited(&self, now: MonoTime) -> Duration {
+        self.watch_reads.values().map(|(began, before)| now - *began + *before).max().unwrap_or_default()
+    }
 }
 
 /// The health, for any thread.
@@ -78,8 +132,6 @@ pub struct Findings {
 pub struct SharedHealth {
     /// A [`Health`]. Each call reads it, so it has no lock.
     state: AtomicU8,
-    /// The number of watch hubs whose read of the database hangs.
-    hanging_hubs: AtomicUsize,
     changed: watch::Sender<()>,
     findings: Mutex<Findings>,
     /// Has the task in `survey` ask the other voters.
@@ -88,8 +140,8 @@ pub struct SharedHealth {
 
 impl SharedHealth {
     pub fn get(&self) -> Health {
-        let all = [Health::Serving, Health::OutOfTouch, Health::Stale, Health::Aside];
-        all[usize::from(self.state.load(Ordering::Acquire))]
+        use Health::{Aside, LeftOut, OutOfTouch, Serving, Stale, Unreadable};
+        [Serving, OutOfTouch, LeftOut, Stale, Unreadable, Aside][usize::from(self.state.load(Ordering::Acquire))]
     }
 
     /// Publishes `health`, and returns the state before it.
@@ -102,23 +154,38 @@ impl SharedHealth {
         before
     }
 
-    /// Notes that the read of a watch hub hangs, or no longer does. Calls may still be served from memory, so the health stays.
-    pub(crate) fn set_hub_hanging(&self, hangs: bool) {
-        match hangs {
-            true => self.hanging_hubs.fetch_add(1, Ordering::AcqRel),
-            false => self.hanging_hubs.fetch_sub(1, Ordering::AcqRel),
-        };
-        self.changed.send_replace(());
-    }
-
-    /// Completes while the streams that wait for commits do not get them.
-    pub(crate) async fn until_streams_starve(&self) {
-        let starve = |(): &()| self.get() >= Health::Stale || self.hanging_hubs.load(Ordering::Acquire) > 0;
-        // The sender lives in `self`, so waiting cannot fail.
-        let _ = self.changed.subscribe().wait_for(starve).await;
-    }
-
     pub fn findings(&self) -> MutexGuard<'_, Findings> {
         self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The member's health.
+impl Member {
+    /// True while this member is cut off or far behind, and the other members may well have a quorum without it.
+    pub fn is_out_of_touch(&self) -> bool {
+        !matches!(self.parts.core.status.health.get(), Health::Serving | Health::Unreadable)
+    }
+
+    /// True while this member has stepped aside, or is proven to be far behind a cluster that it hears.
+    pub fn is_stale(&self) -> bool {
+        matches!(self.parts.core.status.health.get(), Health::Stale | Health::Aside)
+    }
+
+    /// True while a peer proves that the cluster goes on without this member.
+    pub fn is_bypassed(&self) -> bool {
+        self.ends_streams(true)
+    }
+
+    /// True while a stream that waits for commits must end. `client_resumes` is true if its client is known to continue
+    /// the stream elsewhere, without a loss.
+    pub fn ends_streams(&self, client_resumes: bool) -> bool {
+        self.parts.core.status.health.get().ends_streams(client_resumes)
+    }
+
+    /// Completes while this member [ends such a stream](Member::ends_streams).
+    pub async fn until_streams_end(&self, client_resumes: bool) {
+        let mut changed = self.parts.core.status.health.changed.subscribe();
+        // The sender lives in `self`, so waiting cannot fail.
+        let _ = changed.wait_for(|()| self.ends_streams(client_resumes)).await;
     }
 }

@@ -9,13 +9,11 @@ use std::time::Duration;
 use quorate_runtime::bug;
 use quorate_types::MemberId;
 
+use super::proof::Proof;
 use super::{Backlog, Fitness, Health, Room};
 
 /// A peer applies better if its worst recent lag is less than the leader's lag divided by this number.
 const BETTER_TIMES: u32 = 2;
-
-/// For this many request timeouts a member believes that no quorum runs. A firewall refuses connections as a dead peer does.
-const STRANDED_TIMEOUTS: u32 = 10;
 
 /// The settings that the decisions depend on.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +32,9 @@ pub struct Symptoms {
     pub is_damaged: bool,
     /// The time since the member last had applied all that was committed, or else since its start.
     pub state_age: Duration,
+    /// How long watchers have been waiting for a read of the database.
+    pub watchers_waited: Duration,
+    pub proof: Proof,
     pub backlog: Backlog,
     /// One job of the store has taken far too long, while entries are still applied in memory.
     pub database_hangs: bool,
@@ -95,13 +96,18 @@ pub enum Reason {
 
 /// The health of a member with these symptoms.
 pub fn health(of: &Symptoms, patience: &Patience) -> Health {
-    let age = if patience.sends_clients_away { of.state_age } else { Duration::ZERO };
+    // Of the request timeout, one election timeout passes before peers are asked, and one is left for their answers.
+    let proves = |lasted| lasted >= patience.request - 2 * patience.election;
+    let (is_far_behind, is_proven_with_leader) = (of.state_age > patience.request, proves(of.proof.lasted_with_leader));
     match of.role {
+        role if role != Role::Leader && of.room == Room::Spared => Health::Aside,
+        _ if !patience.sends_clients_away => Health::Serving,
+        role if role != Role::Leader && is_far_behind && is_proven_with_leader => Health::Stale,
+        _ if of.watchers_waited > patience.request && is_proven_with_leader => Health::Unreadable,
         Role::Leader => Health::Serving,
-        _ if of.room == Room::Spared => Health::Aside,
-        Role::Follower | Role::CutOff if age > patience.request => Health::Stale,
-        Role::Stranded if age > STRANDED_TIMEOUTS * patience.request => Health::Stale,
-        Role::CutOff if age > patience.election => Health::OutOfTouch,
+        _ if is_far_behind && proves(of.proof.lasted) => Health::LeftOut,
+        Role::Follower if is_far_behind => Health::OutOfTouch,
+        Role::CutOff if of.state_age > patience.election => Health::OutOfTouch,
         Role::Follower | Role::CutOff | Role::Stranded => Health::Serving,
     }
 }
@@ -161,22 +167,36 @@ mod tests {
     }
 
     #[test]
-    fn health_follows_from_role_room_and_age() {
+    fn health_follows_from_role_room_age_and_proof() {
         use Health::*;
-        for (role, room, age_ms, expected, as_etcd) in [
-            (Role::Follower, Room::Enough, 7000, Serving, Serving),
-            (Role::Follower, Room::Enough, 7001, Stale, Serving),
-            (Role::Follower, Room::Short, 0, Serving, Serving),
-            (Role::Follower, Room::Spared, 0, Aside, Aside),
-            (Role::CutOff, Room::Enough, 1000, Serving, Serving),
-            (Role::CutOff, Room::Enough, 1001, OutOfTouch, Serving),
-            (Role::CutOff, Room::Enough, 7001, Stale, Serving),
-            (Role::CutOff, Room::Spared, 0, Aside, Aside),
-            (Role::Stranded, Room::Enough, 70_000, Serving, Serving),
-            (Role::Stranded, Room::Enough, 70_001, Stale, Serving),
-            (Role::Leader, Room::Spared, 60_000, Serving, Serving),
+        let proof = |lasted_ms, with_leader_ms| {
+            let mut proof = Proof::default();
+            (proof.lasted, proof.lasted_with_leader) = (ms(lasted_ms), ms(with_leader_ms));
+            proof
+        };
+        let behind = |role, age_ms, proof| Symptoms { role, state_age: ms(age_ms), proof, ..Symptoms::default() };
+        let (none, short, afar, heard) = (proof(0, 0), proof(4999, 4999), proof(5000, 100), proof(5000, 5000));
+        let hanging = |proof| Symptoms { watchers_waited: ms(7001), ..behind(Role::Leader, 0, proof) };
+        let full = |role, room| Symptoms { room, ..behind(role, 0, none) };
+        for (symptoms, expected, as_etcd) in [
+            (behind(Role::Follower, 7000, heard), Serving, Serving),
+            (behind(Role::Follower, 7001, heard), Stale, Serving),
+            (behind(Role::Follower, 60_000, short), OutOfTouch, Serving),
+            (behind(Role::Follower, 60_000, afar), LeftOut, Serving),
+            (behind(Role::CutOff, 1000, none), Serving, Serving),
+            (behind(Role::CutOff, 1001, none), OutOfTouch, Serving),
+            (behind(Role::CutOff, 600_000, none), OutOfTouch, Serving),
+            (behind(Role::CutOff, 7001, afar), LeftOut, Serving),
+            (behind(Role::Stranded, 600_000, none), Serving, Serving),
+            (behind(Role::Stranded, 7001, afar), LeftOut, Serving),
+            (behind(Role::Leader, 60_000, heard), Serving, Serving),
+            (hanging(none), Serving, Serving),
+            (hanging(heard), Unreadable, Serving),
+            (full(Role::Follower, Room::Short), Serving, Serving),
+            (full(Role::Follower, Room::Spared), Aside, Aside),
+            (full(Role::CutOff, Room::Spared), Aside, Aside),
+            (full(Role::Leader, Room::Spared), Serving, Serving),
         ] {
-            let symptoms = Symptoms { role, room, state_age: ms(age_ms), ..Symptoms::default() };
             assert_eq!(health(&symptoms, &PATIENCE), expected, "{symptoms:?}");
             assert_eq!(health(&symptoms, &Patience { sends_clients_away: false, ..PATIENCE }), as_etcd, "{symptoms:?}");
         }

@@ -1,39 +1,23 @@
-//! Asks the other voters how fit they are to lead, while this leader has a trouble. The question is that for their room
-//! (`disk_room::others`), whose answer has a second header.
+//! Collects the reports of the other voters (`peers::report`), while this member is behind or leads with a trouble.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_runtime::select;
 use quorate_store::Member as StoredMember;
 use quorate_types::MemberId;
 
 use super::Fitness;
-use crate::maintenance::disk_room::others::{self, NO_ROOM, ROOM_HEADER};
 use crate::parts::{Core, MemberParts};
+use crate::peers::report::{self, Question, Reply};
 
-/// The header in which a member tells its worst recent lag in milliseconds, or anything else if it is unfit.
-pub const LAG_HEADER: HeaderName = HeaderName::from_static("x-quorate-lag-ms");
-
-/// The value of [`LAG_HEADER`] for a member's own fitness.
-pub fn header_of(fitness: Fitness) -> HeaderValue {
-    match fitness {
-        Fitness::Unfit => HeaderValue::from_static("unfit"),
-        Fitness::Lags(lag) => u32::try_from(lag.as_millis()).unwrap_or(u32::MAX).into(),
-    }
-}
-
-/// etcd tells no lag, and is taken to have `unknown_lag`.
-fn fitness_in(headers: &HeaderMap, unknown_lag: Duration) -> Fitness {
-    if headers.get(ROOM_HEADER).is_some_and(|room| room == NO_ROOM) {
-        return Fitness::Unfit;
-    }
-    let Some(told) = headers.get(LAG_HEADER) else { return Fitness::Lags(unknown_lag) };
-    let lag_ms = told.to_str().ok().and_then(|text| text.parse::<u32>().ok());
-    lag_ms.map_or(Fitness::Unfit, |ms| Fitness::Lags(Duration::from_millis(ms.into())))
+/// Where a voter is asked.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Port {
+    Peers,
+    /// A firewall or an expired certificate may shut only the peer port.
+    Clients,
 }
 
 /// Runs until the member stops.
@@ -41,15 +25,24 @@ pub async fn run(parts: Arc<MemberParts>) {
     let core = &parts.core;
     let surveys = async {
         // Each voter has its own question, so that a silent one does not delay the next question to the others.
-        let (mut questions, mut asked) = (FuturesUnordered::new(), BTreeSet::new());
+        let (mut questions, mut asked, mut silent) = (FuturesUnordered::new(), BTreeSet::new(), BTreeSet::new());
         loop {
             select! {
                 biased;
-                Some(id) = questions.next() => asked.retain(|other| *other != id),
+                Some((id, port, has_answered)) = questions.next() => {
+                    asked.remove(&(id, port));
+                    if port == Port::Peers && has_answered {
+                        silent.remove(&id);
+                    }
+                }
                 () = core.status.health.wants_survey.notified() => {
                     let members = core.reader.view().members().to_vec();
-                    let voters = members.into_iter().filter(|member| !member.is_learner && member.id != core.own);
-                    questions.extend(voters.filter(|voter| asked.insert(voter.id)).map(|voter| ask(core, voter)));
+                    for voter in members.iter().filter(|member| !member.is_learner && member.id != core.own) {
+                        let is_cut_off = !silent.insert(voter.id) && core.status.leader().is_none();
+                        let ports = [Port::Peers].into_iter().chain(is_cut_off.then_some(Port::Clients));
+                        let unasked = ports.filter(|port| asked.insert((voter.id, *port)));
+                        questions.extend(unasked.map(|port| ask(core, voter.clone(), port)));
+                    }
                 }
             }
         }
@@ -61,37 +54,32 @@ pub async fn run(parts: Arc<MemberParts>) {
     }
 }
 
-/// Notes what `voter` answers, and returns its id.
-async fn ask(core: &Core, voter: StoredMember) -> MemberId {
+/// Notes what `voter` answers. The flag is false if it does not answer.
+async fn ask(core: &Core, voter: StoredMember, port: Port) -> (MemberId, Port, bool) {
     let (asked_at, election) = (core.rt.mono_now(), core.config.election_timeout());
-    let without = core.status.health.findings().stuck.clone();
-    let answer = others::headers_of(&core.rt, &voter, &without, core.config.peer_dial_timeout() + election).await;
+    let question = Question::State { without: core.status.health.findings().stuck.clone() };
+    let urls = if port == Port::Peers { &voter.peer_urls } else { &voter.client_urls };
+    let report = report::ask(&core.rt, urls, &question, core.config.peer_dial_timeout() + election).await;
     let mut findings = core.status.health.findings();
-    match answer.as_ref().is_some_and(others::tells_of_a_majority) {
-        true => findings.with_majority.insert(voter.id),
-        false => findings.with_majority.remove(&voter.id),
-    };
-    match answer {
-        Some(headers) => findings.peers.insert(voter.id, (asked_at, fitness_in(&headers, election))),
-        None => findings.peers.remove(&voter.id),
-    };
-    voter.id
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_peer_is_as_fit_as_its_headers_say() {
-        let unknown = Duration::from_secs(1);
-        let read = |headers: Vec<_>| fitness_in(&HeaderMap::from_iter(headers), unknown);
-        let quick = Fitness::Lags(Duration::from_millis(200));
-        for fitness in [Fitness::Unfit, quick] {
-            assert_eq!(read(vec![(LAG_HEADER, header_of(fitness))]), fitness);
-        }
-        assert_eq!(read(Vec::new()), Fitness::Lags(unknown));
-        let short = (ROOM_HEADER, HeaderValue::from_static(NO_ROOM));
-        assert_eq!(read(vec![short, (LAG_HEADER, header_of(quick))]), Fitness::Unfit);
+    // A client URL may lead to any server, for example if it names `localhost`.
+    if let Some((_, age)) = report.as_ref().and_then(|it| it.age).filter(|(cluster, _)| *cluster == core.cluster_id) {
+        findings.note_current_peer(asked_at, age);
     }
+    if port == Port::Peers {
+        match report.as_ref().is_some_and(|report| report.reply == Reply::Majority) {
+            true => findings.with_majority.insert(voter.id),
+            false => findings.with_majority.remove(&voter.id),
+        };
+        match &report {
+            Some(report) if report.reply == Reply::NoRoom => {
+                findings.peers.insert(voter.id, (asked_at, Fitness::Unfit))
+            }
+            // etcd tells no lag.
+            Some(report) => {
+                findings.peers.insert(voter.id, (asked_at, report.fitness.unwrap_or(Fitness::Lags(election))))
+            }
+            None => findings.peers.remove(&voter.id),
+        };
+    }
+    (voter.id, port, report.is_some())
 }

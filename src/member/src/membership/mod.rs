@@ -39,8 +39,8 @@ use quorate_types::{Error, LogIndex, MemberId};
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
 use crate::ids;
-use crate::maintenance::disk_room::others::{self, NO_ROOM};
 use crate::messages::RaftCommand;
+use crate::peers::report::{Question, Reply, ask};
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 use context::ConfChangeContext;
@@ -238,9 +238,9 @@ impl Reconfigurer {
         let Some(stored) = stored else { return Ok(()) };
         // One that has stepped aside is silent, but may have nearly all of the log.
         if progress.iter().any(|peer| peer.id == id && !peer.is_active)
-            && others::answer_of(&self.rt, &stored, self.config.election_timeout())
+            && ask(&self.rt, &stored.peer_urls, &Question::STATE, self.config.election_timeout())
                 .await
-                .is_some_and(|it| it == NO_ROOM)
+                .is_some_and(|it| it.reply == Reply::NoRoom)
         {
             tracing::warn!(learner_id = %id, "rejecting promote learner: its volume is nearly full");
             return Err(Error::LearnerNotReady);

@@ -21,12 +21,14 @@ pub struct PeerContacts {
     followers: BTreeMap<MemberId, MonoTime>,
     /// The peers whose process has ended, and that have sent nothing since.
     gone: BTreeSet<MemberId>,
+    /// The commit index that a leader has announced last, and when.
+    announced: Option<(MonoTime, LogIndex)>,
 }
 
 impl PeerContacts {
     /// Begins without a message from any member.
     pub fn new(status: &Arc<PublishedStatus>) -> Self {
-        Self { status: Arc::clone(status), followers: BTreeMap::new(), gone: BTreeSet::new() }
+        Self { status: Arc::clone(status), followers: BTreeMap::new(), gone: BTreeSet::new(), announced: None }
     }
 
     /// Notes messages that arrived at `now`. `raft` is Raft's status before it has handled them.
@@ -49,7 +51,13 @@ impl PeerContacts {
         };
         if let Some(committed) = messages.iter().filter(is_leaders).map(committed).max() {
             self.status.read_age.note(now, LogIndex(committed));
+            self.announced = Some((now, LogIndex(committed)));
         }
+    }
+
+    /// When the leader has last announced a commit, if this member's log still ends before it, at `last`.
+    pub fn committed_beyond(&self, last: LogIndex) -> Option<MonoTime> {
+        self.announced.filter(|(_, committed)| *committed > last).map(|(at, _)| at)
     }
 
     /// Notes that the process of `peer` has ended.

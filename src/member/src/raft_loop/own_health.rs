@@ -10,6 +10,7 @@ use quorate_types::{GoDuration, MemberId};
 
 use super::RaftLoop;
 use crate::health::policy::{self, Patience, Peer, Reason, Symptoms};
+use crate::health::proof::{Look, Proof};
 use crate::health::{Fitness, Health};
 
 /// A change of leader is remembered for this many election timeouts.
@@ -34,6 +35,9 @@ pub struct HealthRecord {
     committed: Unchanged,
     was_stalled: bool,
     first_look_at: Option<MonoTime>,
+    proof: Proof,
+    /// When the peers were last asked for a proof.
+    asked_at: Option<MonoTime>,
 }
 
 /// A value at the last look, and since when it has been so.
@@ -98,11 +102,32 @@ impl RaftLoop {
         let stuck = if is_overdue { self.stuck_voters(now) } else { Vec::new() };
         let cannot_commit = !stuck.is_empty();
         shared.findings().stuck = stuck;
+        let state_age = self.context.status.read_age.age(now, self.applied.0).unwrap_or(since_start);
+        let (watchers_waited, peer_age) = {
+            let mut findings = shared.findings();
+            if let Some(at) = self.heard.committed_beyond(self.node.last_index()) {
+                findings.note_current_peer(at, Duration::ZERO);
+            }
+            (findings.watchers_waited(now), findings.peer_age(now))
+        };
+        let own_age = state_age.max(watchers_waited);
+        self.record.proof.note(
+            now,
+            Look { own_age, peer_age, has_leader: self.raft_status.leader.is_some() },
+            &patience,
+        );
+        let is_due = self.record.asked_at.is_none_or(|at| now - at >= limits.election / 2);
+        if patience.sends_clients_away && own_age > limits.election && is_due {
+            self.record.asked_at = Some(now);
+            shared.wants_survey.notify_one();
+        }
         let symptoms = Symptoms {
             role: self.heard.role(&self.node),
             room: shared.findings().room,
             is_damaged: self.context.stopping.damage().is_some(),
-            state_age: self.context.status.read_age.age(now, self.applied.0).unwrap_or(since_start),
+            state_age,
+            watchers_waited,
+            proof: self.record.proof,
             backlog,
             // Peers begin their flush up to an interval later. If theirs hangs too, they report that by now.
             database_hangs: hang.is_some_and(|age| age > limits.request_timeout + limits.quiet_flush_interval),
@@ -116,9 +141,12 @@ impl RaftLoop {
         let worst_lag = self.record.worst_lag(now, backlog.lag.max(hang.unwrap_or_default()), limits.election);
         let is_fit = health == Health::Serving && !symptoms.is_damaged;
         shared.findings().own = if is_fit { Fitness::Lags(worst_lag) } else { Fitness::Unfit };
-        self.context.metrics.health_state.set(health as i64);
-        let is_aside = health == Health::Aside;
-        if (shared.replace(health) == Health::Aside) != is_aside {
+        self.context.metrics.health_state.set(health.metric());
+        let (before, is_aside) = (shared.replace(health), health == Health::Aside);
+        if health != before {
+            tell_of(health, own_age);
+        }
+        if (before == Health::Aside) != is_aside {
             self.node.stand_aside(is_aside);
             self.context.metrics.stepped_aside.set(is_aside.into());
         }
@@ -197,6 +225,20 @@ impl RaftLoop {
             "{why}: leadership is handed over"
         );
         self.node.transfer_leader(successor);
+    }
+}
+
+/// Logs a change of health that ends streams. The monitor of the disk tells when the member steps aside.
+fn tell_of(health: Health, age: Duration) {
+    let waited = GoDuration::from(age);
+    match health {
+        Health::LeftOut | Health::Stale => {
+            tracing::warn!(%waited, "the cluster goes on without this member: streams end, so that their clients move");
+        }
+        Health::Unreadable => {
+            tracing::warn!(%waited, "a read for watchers hangs: streams end, so that their clients move")
+        }
+        Health::Serving | Health::OutOfTouch | Health::Aside => {}
     }
 }
 

@@ -57,8 +57,7 @@ pub fn spawn(
     let reader = || parts.core.reader.clone();
     let (proposer, linearizer) = (|| Arc::clone(&parts.proposer), || Arc::clone(&parts.linearizer));
 
-    let patience = config.fast_failover.then(|| config.request_timeout());
-    parts.watches.drive(rt, &reader(), &parts.readers, &stopping(), &status(), patience);
+    parts.watches.drive(rt, &reader(), &parts.readers, &stopping(), &status());
     let publisher = Publisher {
         rt: rt.clone(),
         own,

@@ -3,10 +3,9 @@
 //! Members of etcd 3.6 and later skip such an entry (the transport wraps it for them). So no such entry may enter the log
 //! while there is a member that is not known to apply them.
 //!
-//! To find out, this member sends `GET /version` with the header `READS_V2` to the other member's peer port. A member
-//! that can read v2 entries has the same header in its answer. Members that have answered are written into the
-//! replicated state after the next write. So each member is asked only once, and the death of a known member does not
-//! stop writes. A member that has not started yet does stop writes, because it could be an etcd.
+//! To find out, this member asks for the other member's report (`peers::report`). Members that have answered are
+//! written into the replicated state after the next write. So each member is asked only once, and the death of a known
+//! member does not stop writes. A member that has not started yet does stop writes, because it could be an etcd.
 //!
 //! A member keeps its id when it is converted to etcd. So a member whose streams an etcd has dialed stops writes, too.
 
@@ -15,12 +14,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
-use http::header::{HeaderName, HeaderValue};
-use http::{HeaderMap, Method};
 use quorate_proto::etcdserverpb::Request;
-use quorate_raft::transport::{READS_V2, Transport};
+use quorate_raft::transport::Transport;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{Rt, mark, sync};
 use quorate_store::v2::{self, ErrorCode, READERS_PATH};
@@ -28,10 +24,7 @@ use quorate_store::{Member as StoredMember, StoreReader};
 use quorate_types::MemberId;
 
 use crate::calls::proposer::Proposer;
-use crate::peers::peer_http;
-use crate::versions::version::VersionResponse;
-
-const READS_V2_NAME: HeaderName = HeaderName::from_static(READS_V2);
+use crate::peers::report::{self, Question};
 
 /// After a failed question, requests get the same error for this long.
 const ASKED_AGAIN_AFTER: Duration = Duration::from_secs(1);
@@ -104,18 +97,13 @@ impl V2Readers {
 
     /// Asks a member. The error says what is wrong with it.
     async fn ask(&self, member: &StoredMember) -> Result<(), String> {
-        for url in &member.peer_urls {
-            let headers = HeaderMap::from_iter([(READS_V2_NAME, HeaderValue::from_static("?"))]);
-            let answer =
-                peer_http::call(&self.rt, url, Method::GET, "/version", headers, Bytes::new(), self.limit).await;
-            let Ok((_, headers, body)) = answer else { continue };
-            if headers.contains_key(READS_V2) {
-                return Ok(());
+        match report::ask(&self.rt, &member.peer_urls, &Question::Release, self.limit).await {
+            Some(report) if report.reads_v2 => Ok(()),
+            Some(report) => {
+                Err(format!("is an etcd {} without v2", report.release.as_deref().unwrap_or("of an unknown version")))
             }
-            let version = serde_json::from_slice(&body).map(|told: VersionResponse| told.release);
-            return Err(format!("is an etcd {} without v2", version.as_deref().unwrap_or("of an unknown version")));
+            None => Err("does not answer, and might be an etcd 3.6 or later without v2".to_owned()),
         }
-        Err("does not answer, and might be an etcd 3.6 or later without v2".to_owned())
     }
 
     /// Writes the known members into the replicated state, unless they are there already. Called after a write, because

@@ -17,9 +17,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
-use http::{HeaderMap, Method, StatusCode};
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::membershippb::ClusterVersionSetRequest;
 use quorate_runtime::{Rt, bug, clock, select};
@@ -27,11 +25,11 @@ use quorate_store::{Member as StoredMember, StoreReader, View};
 use quorate_types::{Error, MemberId};
 
 use crate::calls::proposer::Proposer;
-use crate::peers::peer_http;
+use crate::peers::report::{self, Question};
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 use crate::versions::downgrade::Downgrades;
-use crate::versions::version::{Version, VersionResponse};
+use crate::versions::version::Version;
 
 /// The longest time between two rounds of questions.
 const LOOK_INTERVAL: Duration = Duration::from_secs(4);
@@ -187,13 +185,8 @@ impl VersionMonitor {
     }
 
     async fn ask(&self, url: &str) -> Result<String, String> {
-        let (headers, limit) = (HeaderMap::new(), self.request_timeout);
-        let answer = peer_http::call(&self.rt, url, Method::GET, "/version", headers, Bytes::new(), limit).await;
-        let (status, _, body) = answer.map_err(|error| error.to_string())?;
-        if status != StatusCode::OK {
-            return Err(format!("it answers with status {status}"));
-        }
-        serde_json::from_slice(&body).map(|told: VersionResponse| told.release).map_err(|error| error.to_string())
+        let report = report::ask_at(&self.rt, url, &Question::Release, self.request_timeout).await?;
+        report.release.ok_or_else(|| "its answer names no version".to_owned())
     }
 }
 

@@ -263,6 +263,17 @@ impl WatchHub {
         Ok(())
     }
 
+    /// Queues a progress notification for each watch that is in step, whether it wants one or not, and even if the stream
+    /// has no room. It is for a stream that ends: a client resumes a quiet watch after the last revision that it was
+    /// told, and an old revision may be compacted.
+    pub fn tell_last_progress(&mut self, stream: StreamId) {
+        for (id, watcher) in self.streams[stream.0].watchers.clone() {
+            if self.is_at(watcher, self.revision) {
+                self.push(stream, WatchAnswer::Progress { watch_id: Some(id), revision: self.revision });
+            }
+        }
+    }
+
     /// True if the watcher was sent everything up to `revision`, and if the hub has reached the watcher's start.
     fn is_at(&self, watcher: usize, revision: i64) -> bool {
         let watcher = &self.watchers[watcher];

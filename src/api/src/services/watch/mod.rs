@@ -7,8 +7,8 @@
 //! does not delay others. If many such clients hold too much together, their calls end (`stream_pieces`).
 //!
 //! A call ends when its client leaves, when the client requires a leader and there is none ([`crate::calls::leader_watch`]),
-//! or when the server drains or is stale, so that the client can continue on another member. As in etcd, a client that has sent its
-//! last request still gets events.
+//! when the server drains, or when the cluster goes on without this member ([`elsewhere`]). In the last case each watch
+//! first gets a progress notification. As in etcd, a client that has sent its last request still gets events.
 //!
 //! If clients must log in, a watch is refused unless the user may read all its keys. If the user loses a right later, a
 //! watch is cancelled as soon as it would show a key that the user may no longer read (`rights`).
@@ -38,6 +38,7 @@ use tonic::{Code, Status};
 use self::encode::{HeaderIds, WatchEncoder};
 use self::record::WatchRecord;
 use self::rights::WatchRights;
+use crate::calls::elsewhere::{self, STALE};
 use crate::calls::leader_watch::LeaderLost;
 use crate::calls::messages::{Chunk, Messages};
 use crate::calls::request_stream::RequestStream;
@@ -61,7 +62,8 @@ impl Api {
         let call = WatchCall {
             watches: self.member.open_watch_stream(),
             progress: ProgressTimer::begin(&self),
-            end: self.end_of_stream(leader_lost),
+            end: self.end_of_watches(leader_lost, incoming.is_resumed),
+            has_told_progress: false,
             rights: WatchRights::default(),
             record: WatchRecord::new(&self, incoming.remote.clone()),
             encoder: WatchEncoder::new(tunable!("watch-fragment-bytes", self.message_bytes_max)),
@@ -89,6 +91,8 @@ struct WatchCall {
     progress: ProgressTimer,
     /// Completes when the server ends the call.
     end: BoxFuture<'static, Status>,
+    /// True once the last progress notifications are queued. The call ends when they are sent.
+    has_told_progress: bool,
     rights: WatchRights,
     record: WatchRecord,
     encoder: WatchEncoder,
@@ -139,7 +143,7 @@ impl WatchCall {
             }
             select! {
                 biased;
-                error = &mut self.end => return Err(error),
+                error = &mut self.end => self.begin_to_end(error)?,
                 () = self.watches.news() => {}
                 request = self.incoming.next(), if self.is_asking => self.handle(request).await?,
                 () = &mut self.progress.timer => {
@@ -150,6 +154,19 @@ impl WatchCall {
                 }
             }
         }
+    }
+
+    /// Returns the error that ends the call, unless its watches must first be told where to resume.
+    fn begin_to_end(&mut self, error: Status) -> Result<(), Status> {
+        if error.message() != STALE {
+            return Err(error);
+        }
+        if std::mem::replace(&mut self.has_told_progress, true) {
+            return Err(elsewhere::send_on(&self.api, STALE));
+        }
+        self.watches.tell_last_progress();
+        self.end = Box::pin(std::future::ready(error));
+        Ok(())
     }
 
     /// The next request, if it has arrived already.

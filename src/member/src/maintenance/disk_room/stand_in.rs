@@ -15,9 +15,10 @@ use quorate_runtime::{Rt, bug, mark, select};
 use quorate_types::MemberId;
 
 use super::monitor::{DiskRoomMonitor, NOTE, remove_note, write_note};
-use super::others::{self, KEEP_ALARM, NO_ROOM, Others};
+use super::others::{self, Others};
 use super::{DiskRoom, LOOK_INTERVAL, is_raised_by};
 use crate::config::MemberConfig;
+use crate::peers::report::{self, Question, Reply};
 
 /// Takes back the disk's alarm of a member that is down or lacks room, when that member would. Never returns.
 pub async fn for_unable_members(monitor: &DiskRoomMonitor, room: &DiskRoom) {
@@ -57,11 +58,11 @@ async fn look_at(monitor: &DiskRoomMonitor, accused: MemberId, known_at: MonoTim
     let (rt, limit) = (&monitor.rt, monitor.config.peer_dial_timeout());
     let (members, stands) = (monitor.reader.view().members().to_vec(), is_raised_by(&monitor.reader, accused));
     let trouble = match members.iter().find(|member| stands && member.id == accused) {
-        Some(member) => match others::answer_to(rt, member, KEEP_ALARM, limit).await {
+        Some(member) => match report::ask(rt, &member.peer_urls, &Question::KeepsAlarm, limit).await {
             None => Some("is down"),
             // It sees the cluster differently, and would raise the alarm again at once.
-            Some(answer) if answer == KEEP_ALARM => return Some(rt.mono_now()),
-            Some(answer) => (answer == NO_ROOM && !bug!("unseen-alarm-stays")).then_some("lacks room"),
+            Some(answer) if answer.reply == Reply::KeepsAlarm => return Some(rt.mono_now()),
+            Some(answer) => (answer.reply == Reply::NoRoom && !bug!("unseen-alarm-stays")).then_some("lacks room"),
         },
         None => None,
     };

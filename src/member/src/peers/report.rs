@@ -1,0 +1,239 @@
+//! The channel through which members learn of each other's state: a [`Question`] goes out, and a [`Report`] comes back.
+//!
+//! Both are headers of `GET /version`, which every member answers. etcd tells only its release, and a member that waits
+//! to join or repairs itself says that it has no room. A fact that a peer does not tell has the default of its field.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
+use quorate_raft::transport::READS_V2;
+use quorate_runtime::Rt;
+use quorate_types::{ClusterId, MemberId};
+
+use super::peer_http;
+use crate::Member;
+use crate::health::Fitness;
+use crate::maintenance::disk_room;
+use crate::versions::version::VersionResponse;
+
+/// Has the question, and the [`Reply`].
+const ROOM: HeaderName = HeaderName::from_static("x-quorate-room");
+const LAG: HeaderName = HeaderName::from_static("x-quorate-lag-ms");
+/// The cluster's ID, a space, and [`Report::age`].
+const AGE: HeaderName = HeaderName::from_static("x-quorate-age-ms");
+const V2: HeaderName = HeaderName::from_static(READS_V2);
+
+const ALARM_OF: &str = "alarm of ";
+const KEEP_ALARM: &str = "keep alarm";
+
+/// What one member asks another.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Question {
+    /// Which release does it run, and what can it read? The report has nothing else.
+    Release,
+    /// How is it? If voters are named: does it also find a majority without them?
+    State { without: Vec<MemberId> },
+    /// Would it raise its NOSPACE alarm again?
+    KeepsAlarm,
+    /// Tells that the NOSPACE alarm of this member is for its disk (`disk_room::stand_in`).
+    AlarmOf(MemberId),
+}
+
+impl Question {
+    /// The question that names no voter.
+    pub const STATE: Self = Self::State { without: Vec::new() };
+
+    fn headers(&self) -> HeaderMap {
+        let (name, text) = match self {
+            Self::Release => (V2, "?".to_owned()),
+            Self::State { without } if without.is_empty() => (ROOM, "?".to_owned()),
+            Self::State { without } => (ROOM, Vec::from_iter(without.iter().map(|id| id.0.to_string())).join(",")),
+            Self::KeepsAlarm => (ROOM, KEEP_ALARM.to_owned()),
+            Self::AlarmOf(id) => (ROOM, format!("{ALARM_OF}{}", id.0)),
+        };
+        HeaderMap::from_iter([(name, HeaderValue::try_from(text).expect("it has only letters, digits and signs"))])
+    }
+
+    /// `None` if the request is no question. A question of a later release counts as [`Question::STATE`].
+    fn of(headers: &HeaderMap) -> Option<Self> {
+        let Some(text) = headers.get(ROOM) else { return headers.contains_key(V2).then_some(Self::Release) };
+        let (text, id) = (text.to_str().unwrap_or_default(), |id: &str| id.parse().ok().map(MemberId));
+        Some(match text.strip_prefix(ALARM_OF).and_then(id) {
+            Some(id) => Self::AlarmOf(id),
+            None if text == KEEP_ALARM => Self::KeepsAlarm,
+            None => Self::State { without: text.split(',').map(id).collect::<Option<_>>().unwrap_or_default() },
+        })
+    }
+}
+
+/// What a member says about its room, or in reply to a question that goes further.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Reply {
+    /// It has room and a leader. etcd counts as such a member: it stops, or raises the alarm, if it has no room.
+    #[default]
+    Enough,
+    EnoughWithoutLeader,
+    /// The asking member must not count on it.
+    NoRoom,
+    /// The other voters can go on without those that the question has named.
+    Majority,
+    KeepsAlarm,
+}
+
+impl Reply {
+    const ALL: [Self; 5] = [Self::Enough, Self::EnoughWithoutLeader, Self::NoRoom, Self::Majority, Self::KeepsAlarm];
+
+    fn word(self) -> &'static str {
+        match self {
+            Self::Enough => "enough",
+            Self::EnoughWithoutLeader => "enough, no leader",
+            Self::NoRoom => "short",
+            Self::Majority => "majority without you",
+            Self::KeepsAlarm => KEEP_ALARM,
+        }
+    }
+}
+
+/// What a member tells of itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Report {
+    /// The release of etcd that it is, or claims to be.
+    pub release: Option<String>,
+    /// True if it can apply entries about v2 keys.
+    pub reads_v2: bool,
+    pub reply: Reply,
+    pub fitness: Option<Fitness>,
+    /// Its cluster, and how long ago its watchers last had all commits.
+    pub age: Option<(ClusterId, Duration)>,
+}
+
+impl Report {
+    fn of(headers: &HeaderMap, body: &[u8]) -> Self {
+        let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
+        let time = |ms: &str| ms.parse::<u32>().ok().map(|ms| Duration::from_millis(ms.into()));
+        let age = |text: &str| {
+            let (cluster, ms) = text.split_once(' ')?;
+            Some((ClusterId(u64::from_str_radix(cluster, 16).ok()?), time(ms)?))
+        };
+        Self {
+            release: serde_json::from_slice(body).ok().map(|told: VersionResponse| told.release),
+            reads_v2: headers.contains_key(V2),
+            reply: Reply::ALL.into_iter().find(|reply| text(ROOM) == Some(reply.word())).unwrap_or_default(),
+            fitness: text(LAG).map(|ms| time(ms).map_or(Fitness::Unfit, Fitness::Lags)),
+            age: text(AGE).and_then(age),
+        }
+    }
+
+    /// The release is in the body of the page.
+    fn headers(&self) -> HeaderMap {
+        let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+        let lag = |fitness| if let Fitness::Lags(lag) = fitness { ms(lag).to_string() } else { "unfit".to_owned() };
+        let all = [
+            (V2, self.reads_v2.then(|| "true".to_owned())),
+            (ROOM, Some(self.reply.word().to_owned())),
+            (LAG, self.fitness.map(lag)),
+            (AGE, self.age.map(|(cluster, age)| format!("{cluster} {}", ms(age)))),
+        ];
+        all.into_iter().filter_map(|(name, text)| Some((name, HeaderValue::try_from(text?).ok()?))).collect()
+    }
+}
+
+/// Asks the member at `url`, which has `limit` to answer. The error says why there is no report.
+pub async fn ask_at(rt: &Rt, url: &str, question: &Question, limit: Duration) -> Result<Report, String> {
+    match peer_http::call(rt, url, Method::GET, "/version", question.headers(), Bytes::new(), limit).await {
+        Ok((StatusCode::OK, headers, body)) => Ok(Report::of(&headers, &body)),
+        Ok((status, ..)) => Err(format!("it answers with status {status}")),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Asks at one of a member's `urls` after the other, and returns the first report.
+pub async fn ask(rt: &Rt, urls: &[String], question: &Question, limit: Duration) -> Option<Report> {
+    for url in urls {
+        if let Ok(report) = ask_at(rt, url, question, limit).await {
+            return Some(report);
+        }
+    }
+    None
+}
+
+/// The headers with which a process answers `GET /version` at the peer port while it waits to join, or repairs itself.
+pub fn report_without_data() -> HeaderMap {
+    Report { reads_v2: true, reply: Reply::NoRoom, ..Report::default() }.headers()
+}
+
+impl Member {
+    /// The headers with which the peer port answers a `GET /version` that has the headers `asked`.
+    pub async fn report(&self, asked: &HeaderMap) -> HeaderMap {
+        let report = match Question::of(asked) {
+            None => return HeaderMap::new(),
+            Some(Question::Release) => Report::default(),
+            Some(question) => Report {
+                reply: Box::pin(disk_room::answer::to(&self.parts, question)).await,
+                fitness: Some(self.parts.core.status.health.findings().own),
+                age: self.reported_age(),
+                ..Report::default()
+            },
+        };
+        Report { reads_v2: true, ..report }.headers()
+    }
+
+    /// The header with which a client port answers a `GET /version` that has the headers `asked`. Anyone may ask there,
+    /// so the question has no effect, and the answer has only the age.
+    pub fn public_report(&self, asked: &HeaderMap) -> Option<(HeaderName, HeaderValue)> {
+        Question::of(asked)?;
+        Some((AGE, Report { age: self.reported_age(), ..Report::default() }.headers().remove(AGE)?))
+    }
+
+    fn reported_age(&self) -> Option<(ClusterId, Duration)> {
+        let core = &self.parts.core;
+        let waited = core.status.health.findings().watchers_waited(core.rt.mono_now());
+        Some((core.cluster_id, self.read_age()?.max(waited)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn headers(all: &[(&'static str, &'static str)]) -> HeaderMap {
+        all.iter().map(|(name, text)| (HeaderName::from_static(name), HeaderValue::from_static(text))).collect()
+    }
+
+    #[test]
+    fn questions_have_the_headers_that_release_0_4_reads() {
+        for (question, header) in [
+            (Question::Release, ("x-quorate-reads-v2", "?")),
+            (Question::STATE, ("x-quorate-room", "?")),
+            (Question::State { without: vec![MemberId(7), MemberId(26)] }, ("x-quorate-room", "7,26")),
+            (Question::KeepsAlarm, ("x-quorate-room", "keep alarm")),
+            (Question::AlarmOf(MemberId(26)), ("x-quorate-room", "alarm of 26")),
+        ] {
+            assert_eq!(question.headers(), headers(&[header]));
+            assert_eq!(Question::of(&headers(&[header])), Some(question));
+        }
+        assert_eq!(Question::of(&headers(&[("x-quorate-room", "7,later")])), Some(Question::STATE));
+        assert_eq!(Question::of(&HeaderMap::new()), None);
+    }
+
+    #[test]
+    fn etcd_and_release_0_4_tell_no_age() {
+        let body = br#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0"}"#;
+        let of_etcd = Report { release: Some("3.7.3".to_owned()), ..Report::default() };
+        assert_eq!(Report::of(&HeaderMap::new(), body), of_etcd);
+        let older = headers(&[("x-quorate-room", "enough, no leader"), ("x-quorate-lag-ms", "unfit")]);
+        let expected = Report { reply: Reply::EnoughWithoutLeader, fitness: Some(Fitness::Unfit), ..of_etcd };
+        assert_eq!(Report::of(&older, body), expected);
+    }
+
+    #[test]
+    fn a_report_is_read_as_it_was_written() {
+        let time = Duration::from_millis(200);
+        for (reply, fitness) in Reply::ALL.into_iter().zip([Fitness::Unfit, Fitness::Lags(time)].into_iter().cycle()) {
+            let (fitness, age) = (Some(fitness), Some((ClusterId(0xabc), time)));
+            let report = Report { release: None, reads_v2: true, reply, fitness, age };
+            assert_eq!(Report::of(&report.headers(), b""), report);
+        }
+    }
+}
