@@ -169,12 +169,11 @@ impl Member {
         let report = match Question::of(asked) {
             None => return HeaderMap::new(),
             Some(Question::Release) => Report::default(),
-            Some(question) => Report {
-                reply: Box::pin(disk_room::answer::to(&self.parts, question)).await,
-                fitness: Some(self.parts.core.status.health.findings().own),
-                age: self.reported_age(),
-                ..Report::default()
-            },
+            Some(question) => {
+                let reply = Box::pin(disk_room::answer::to(&self.parts, question)).await;
+                let fitness = Some(self.parts.core.status.health.findings().own);
+                Report { reply, fitness, age: self.reported_age(), ..Report::default() }
+            }
         };
         Report { reads_v2: true, ..report }.headers()
     }
