@@ -116,8 +116,7 @@ def check(report: Report, options: Namespace, work: Path) -> None:
 
     runs: list[tuple[str, str, str, Command, list[str], tuple[str, ...]]] = []
     runs += [(f"go-{kind}", scenario, etcd, fixed(*go, kind), [kind], ()) for kind, scenario in MISTAKES.items()]
-    # Quorate ends the watches of a stale member, so only etcd lets a program make that mistake.
-    runs += [(f"python-{kind}", MISTAKES[kind], etcd if kind == "stale-watch" else quorate, fixed(*python, kind), [kind], ()) for kind in IN_PYTHON]
+    runs += [(f"python-{kind}", MISTAKES[kind], quorate, fixed(*python, kind), [kind], ()) for kind in IN_PYTHON]
     for scenario in scenarios:
         # kube-apiserver does keep lost objects in its caches. That is why it needs a restore with --bump-revision.
         known = ("future-revision",) if scenario == "restore" else ()

@@ -50,6 +50,7 @@ use quorate_runtime::witness::{self, StateReport, V2Applied};
 pub use self::archive::{ArchiveEvidence, ArchivedState, Pruning, Restore};
 pub use self::archive_claims::{ArchiveClaims, LagClaim};
 pub use self::case::Case;
+pub use self::connections::Departure;
 pub use self::equal_tellings::Telling;
 use crate::history::access::{Access, Caller};
 use crate::history::alarm::AlarmCall;
@@ -199,6 +200,8 @@ pub struct Evidence {
     pub kept_until: Option<SimTime>,
     /// How members treated their clients' connections.
     pub conduct: Conduct,
+    /// The times in which members ended streams, and sent their clients away.
+    pub departures: Vec<Departure>,
     /// When members were killed, in order.
     pub crashes: Vec<SimTime>,
     /// True if a link between two machines was ever cut.

@@ -20,6 +20,7 @@ mod mending;
 mod outage;
 mod pages;
 mod peers;
+mod proofs;
 mod protocols;
 mod times;
 mod top;

@@ -10,6 +10,7 @@ use quorate_types::Error;
 use serde_json::json;
 
 use super::bench::{Bench, until};
+use super::proofs;
 use super::times::{queued, to_wait};
 use super::verdict::{Verdict, demand, patiently, same, took, wait, within};
 use super::wire::{Ask, Door, base64};
@@ -33,7 +34,8 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     Box::pin(lose_the_quorum(&mut bench, last, other)).await?;
     // The first leader is still down. The prober must warn of that, but may have found it healthy and reports only 30 s later.
     wait(30_000).await;
-    Ok(())
+    bench.start(ranked[0]).await?;
+    Box::pin(proofs::sit(&mut bench)).await
 }
 
 /// Root's password changes while a follower is cut off for a moment. The old token must not change roles through it.
@@ -74,10 +76,8 @@ async fn fall_out_of_touch(bench: &mut Bench, leader: usize, follower: usize) ->
         examiner.ask(Method::Put, &json!({"key": base64("b")})).await?;
     }
     examiner.ask(Method::Put, &key).await?;
-    demand(
-        within(Duration::from_secs(9), watcher.next()).await.is_some(),
-        "a watch stays silent at a follower that is not heard",
-    )?;
+    let ended = within(Duration::from_secs(9), async { while watcher.more().await.is_ok() {} }).await;
+    demand(ended.is_some(), "a watch stays open at a follower that is not heard")?;
 
     others().for_each(|other| world.net.cut(other, own));
     bench.stop(follower).await?;

@@ -41,6 +41,7 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("error unmarshalling raft message", "pages peers", &[]),
     ("error processing raft message", "peers", &["members"]),
     ("ignored streaming request; ID mismatch", "peers", &["mending"]),
+    ("the cluster goes on without this member", "outage", &[STOPS]),
     // Power failures.
     ("repaired WAL", "", &[POWER_FAILURES]),
     ("the log ended in a write that was never acknowledged", "", &[POWER_FAILURES]),

@@ -11,6 +11,7 @@ mod archive;
 pub mod audit;
 pub mod coverage;
 pub mod demands;
+mod departures;
 mod ending;
 mod exam;
 mod inspection;
@@ -51,7 +52,7 @@ use crate::timeline::DeedLog;
 use crate::workloads::users::{self, UserLogin};
 use crate::workloads::{Knowledge, SimClient, auth, quota};
 use crate::world::clock::{self, ClockErrors, SimTime, by};
-use crate::world::cluster::{Cluster, client_machine, client_runtime};
+use crate::world::cluster::{CLIENT_PORT, Cluster, client_machine, client_runtime};
 use crate::world::disk::DiskCounters;
 use crate::world::{World, restored};
 
@@ -125,6 +126,12 @@ async fn play(
         cluster.start(machine);
     }
     let archive_auditor = ArchiveAuditor::start(&world, &cluster);
+    if is_random && world.dice("cuts spare client ports").percent(50) {
+        world.net.spare_port(cluster.machines.iter().map(|of| of.machine).collect(), CLIENT_PORT);
+    }
+    let (is_watching, end) = quorate_runtime::sync::oneshot::channel();
+    let departures =
+        world.new_node("departures").spawn(departures::watch(Arc::clone(&world), Arc::clone(&cluster), end));
     let client_count = plan.clients.len() as u64;
     // One more client reads the final state.
     let auditor_number = client_count;
@@ -299,7 +306,9 @@ async fn play(
         Some(auditor) => Box::pin(auditor.examine()).await,
         None => ArchiveEvidence::default(),
     };
+    drop(is_watching);
     let mut evidence = Evidence {
+        departures: departures.await.expect("it runs to its end"),
         archive,
         operations: recorder.operations(),
         watches: recorder.watches(),

@@ -102,12 +102,9 @@ func TestGeneratedRequests(t *testing.T) {
 // run sends `count` requests that follow from the seed to both servers.
 func (p phase) run(t *testing.T, seed int64, count int, tally *Tally) {
 	pair, g := p.start(t), newGenerator(seedOf(seed, p.name))
-	draws, began := p.draws(), time.Now()
+	draws := p.draws()
 	var asked []Request
 	for tally.Requests < count {
-		if p.name == alone && time.Since(began) > aloneMax {
-			pair, began, asked = p.start(t), time.Now(), nil
-		}
 		asked = append(asked, g.next(draws))
 		r := &asked[len(asked)-1]
 		v := askBoth(pair, r, tally)

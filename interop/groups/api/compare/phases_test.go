@@ -25,15 +25,9 @@ const (
 	grpcOverheadBytes = 512 << 10
 )
 
-const (
-	alone = "alone"
-	// After 70 s without a quorum, quorate sends its clients away, unlike etcd. So that phase gets new servers after this time.
-	aloneMax = 40 * time.Second
-)
-
 // phases begin with the slowest ones.
 var phases = []phase{
-	{alone, 15, 60, startAlone, aloneDraws},
+	{"alone", 15, 60, startAlone, aloneDraws},
 	{"plain", 880, 0, func(t *testing.T) Pair { return single(t) }, plainDraws},
 	{"small", 40, 350, func(t *testing.T) Pair {
 		return single(t, fmt.Sprintf("--max-txn-ops=%d", smallTxnOps), fmt.Sprintf("--max-request-bytes=%d", smallRequestBytes))

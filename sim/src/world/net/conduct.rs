@@ -9,7 +9,7 @@ use super::connection::{End, TcpConnection};
 use super::{ListenKey, MachineId, NetState, SimNet};
 use crate::world::clock::{self, SimTime};
 
-/// The highest number of events of each kind that are noted. One is enough for a failure.
+/// The highest number of long turns that are noted. One is enough for a failure.
 const NOTED_MAX: usize = 10;
 
 /// The cases in which servers mistreated connections.
@@ -27,10 +27,14 @@ pub struct Conduct {
 /// it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HangUp {
+    /// When the connection was made.
+    pub opened: SimTime,
     /// When the connection ended.
     pub at: SimTime,
     /// The machine that had connected.
     pub caller: MachineId,
+    /// The machine that has ended it.
+    pub server: MachineId,
     /// The address at which the server listens.
     pub address: SocketAddr,
 }
@@ -104,9 +108,16 @@ impl NetState {
             connection.met_the_lobby || self.starting.get(&connection.machine_of(End::Accepter)) == Some(&true);
         let (is_excused, is_hang_up) = (is_starting || connection.may_time_out, connection.is_heard_by(End::Accepter));
         self.conduct.judged_ends.push(!(is_hang_up && is_excused));
-        if is_hang_up && !is_excused && self.conduct.hang_ups.len() < NOTED_MAX {
-            let caller = connection.machine_of(End::Opener);
-            self.conduct.hang_ups.push(HangUp { at: clock::now(), caller, address: *address });
+        // All are noted, because the checker excuses those of a member that sends its clients away.
+        if is_hang_up && !is_excused {
+            let (caller, server) = (connection.machine_of(End::Opener), connection.machine_of(End::Accepter));
+            self.conduct.hang_ups.push(HangUp {
+                opened: connection.opened,
+                at: clock::now(),
+                caller,
+                server,
+                address: *address,
+            });
         }
     }
 }

@@ -42,7 +42,9 @@ pub struct TcpConnection {
     opener_address: Address,
     /// The number of the listener that has accepted the connection.
     listener: u64,
-    opened: SimTime,
+    pub(super) opened: SimTime,
+    /// True if its segments also cross a link that is cut.
+    pub(super) is_spared: bool,
     /// True if the clock of the accepting machine leapt within `HANDSHAKE_LIMIT` after the connection was opened. The
     /// leap may have made the handshake time out. Also true after `allow_hang_up`.
     pub(super) may_time_out: bool,
@@ -142,6 +144,7 @@ impl TcpConnection {
             opener_address,
             listener,
             opened: clock::now(),
+            is_spared: false,
             may_time_out: false,
             met_the_lobby: false,
             pipes: [Pipe::default(), Pipe::default()],
@@ -274,7 +277,7 @@ impl NetState {
     fn arrival(&mut self, id: u64, end: End) -> SimTime {
         let connection = &self.connections[&id];
         let (from, to) = (connection.machines[end.other() as usize], connection.machines[end as usize]);
-        if self.cut.contains_key(&(from, to)) {
+        if self.cut.contains_key(&(from, to)) && !connection.is_spared {
             return SimTime::NEVER;
         }
         let last = connection.pipes[end as usize].last_arrival;

@@ -107,6 +107,8 @@ struct NetState {
     names: BTreeMap<String, IpAddr>,
     /// The links that are cut, and since when.
     cut: BTreeMap<(MachineId, MachineId), SimTime>,
+    /// Between these machines a cut spares the connections to this port, as a firewall may.
+    spared: Option<(Vec<MachineId>, u16)>,
     /// For each link that was mended: from its cut until its senders have tried again.
     past_cuts: Vec<Range<SimTime>>,
     listeners: BTreeMap<ListenKey, Backlog>,
@@ -168,6 +170,7 @@ impl SimNet {
                 machines: BTreeMap::new(),
                 names: BTreeMap::new(),
                 cut: BTreeMap::new(),
+                spared: None,
                 past_cuts: Vec::new(),
                 listeners: BTreeMap::new(),
                 connections: BTreeMap::new(),
@@ -201,6 +204,17 @@ impl SimNet {
     /// True if the link in either direction is cut.
     pub(crate) fn is_cut(&self, one: MachineId, other: MachineId) -> bool {
         [(one, other), (other, one)].iter().any(|link| self.state().cut.contains_key(link))
+    }
+
+    /// True if `to` gets something of what `from` sends, at least through a port that cuts spare.
+    pub(crate) fn carries(&self, from: MachineId, to: MachineId) -> bool {
+        let state = self.state();
+        !state.cut.contains_key(&(from, to)) || state.spared_port(from, to).is_some()
+    }
+
+    /// From now on, cuts between `machines` spare new connections to `port`.
+    pub(crate) fn spare_port(&self, machines: Vec<MachineId>, port: u16) {
+        self.state().spared = Some((machines, port));
     }
 
     /// Changes how the network behaves.
@@ -472,6 +486,10 @@ impl NetState {
         travel_ns
     }
 
+    fn spared_port(&self, from: MachineId, to: MachineId) -> Option<u16> {
+        self.spared.as_ref().filter(|(among, _)| among.contains(&from) && among.contains(&to)).map(|(_, port)| *port)
+    }
+
     fn try_connect(&mut self, from: MachineId, key: &ListenKey) -> ConnectAttempt {
         let target = match key {
             ListenKey::Unix(machine, _) => Some(*machine),
@@ -481,7 +499,8 @@ impl NetState {
         };
         let Some(to) = target else { return ConnectAttempt::NoAnswer };
         let is_cut = self.cut.contains_key(&(from, to)) || self.cut.contains_key(&(to, from));
-        if is_cut || !self.machines[&to].powered {
+        let is_spared = matches!(key, ListenKey::Tcp(address) if self.spared_port(from, to) == Some(address.port()));
+        if (is_cut && !is_spared) || !self.machines[&to].powered {
             return ConnectAttempt::NoAnswer;
         }
         let opener_address = {
@@ -497,7 +516,9 @@ impl NetState {
             waiter.wake();
         }
         let listener = backlog.listener;
-        self.connections.insert(id, TcpConnection::new(from, to, Address::Tcp(opener_address), listener));
+        let mut connection = TcpConnection::new(from, to, Address::Tcp(opener_address), listener);
+        connection.is_spared = is_spared;
+        self.connections.insert(id, connection);
         self.counters.connections += 1;
         self.trace.note(TraceEvent::Connection, &[id, from, to], b"open");
         ConnectAttempt::Connected(id)
