@@ -46,8 +46,8 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("repaired WAL", "", &[POWER_FAILURES]),
     ("the log ended in a write that was never acknowledged", "", &[POWER_FAILURES]),
     // Slow members.
-    ("leader failed to send out heartbeat on time", "", &["failover"]),
-    ("slow fdatasync", "", &["failover"]),
+    ("leader failed to send out heartbeat on time", "", &["failover outage"]),
+    ("slow fdatasync", "", &["failover outage"]),
     ("disk is much slower than the others", "", &["failover"]),
     // Changes of members and versions.
     ("validation on configuration change failed", "members", &[V3]),
