@@ -8,6 +8,7 @@ pub(crate) mod peer_inbox;
 pub(crate) mod peer_outbox;
 pub(crate) mod peer_statistics;
 pub(crate) mod report;
+pub(crate) mod reporter;
 pub(crate) mod snapshot_sender;
 
 use std::collections::BTreeMap;

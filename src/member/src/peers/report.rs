@@ -1,7 +1,8 @@
 //! The channel through which members learn of each other's state: a [`Question`] goes out, and a [`Report`] comes back.
 //!
-//! Both are headers of `GET /version`, which every member answers. etcd tells only its release, and a member that waits
-//! to join or repairs itself says that it has no room. A fact that a peer does not tell has the default of its field.
+//! Both are headers of `GET /version`, which every member answers (`reporter`). etcd tells only its release, and a member
+//! that waits to join or repairs itself says that it has no room.
+//! A fact that a peer does not tell has the default of its field.
 
 use std::time::Duration;
 
@@ -12,16 +13,14 @@ use quorate_runtime::Rt;
 use quorate_types::{ClusterId, MemberId};
 
 use super::peer_http;
-use crate::Member;
 use crate::health::Fitness;
-use crate::maintenance::disk_room;
 use crate::versions::version::VersionResponse;
 
 /// Has the question, and the [`Reply`].
 const ROOM: HeaderName = HeaderName::from_static("x-quorate-room");
 const LAG: HeaderName = HeaderName::from_static("x-quorate-lag-ms");
 /// The cluster's ID, a space, and [`Report::age`].
-const AGE: HeaderName = HeaderName::from_static("x-quorate-age-ms");
+pub(super) const AGE: HeaderName = HeaderName::from_static("x-quorate-age-ms");
 const V2: HeaderName = HeaderName::from_static(READS_V2);
 
 const ALARM_OF: &str = "alarm of ";
@@ -56,7 +55,7 @@ impl Question {
     }
 
     /// `None` if the request is no question. A question of a later release counts as [`Question::STATE`].
-    fn of(headers: &HeaderMap) -> Option<Self> {
+    pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
         let Some(text) = headers.get(ROOM) else { return headers.contains_key(V2).then_some(Self::Release) };
         let (text, id) = (text.to_str().unwrap_or_default(), |id: &str| id.parse().ok().map(MemberId));
         Some(match text.strip_prefix(ALARM_OF).and_then(id) {
@@ -126,7 +125,7 @@ impl Report {
     }
 
     /// The release is in the body of the page.
-    fn headers(&self) -> HeaderMap {
+    pub(super) fn headers(&self) -> HeaderMap {
         let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         let lag = |fitness| if let Fitness::Lags(lag) = fitness { ms(lag).to_string() } else { "unfit".to_owned() };
         let all = [
@@ -156,40 +155,6 @@ pub async fn ask(rt: &Rt, urls: &[String], question: &Question, limit: Duration)
         }
     }
     None
-}
-
-/// The headers with which a process answers `GET /version` at the peer port while it waits to join, or repairs itself.
-pub fn report_without_data() -> HeaderMap {
-    Report { reads_v2: true, reply: Reply::NoRoom, ..Report::default() }.headers()
-}
-
-impl Member {
-    /// The headers with which the peer port answers a `GET /version` that has the headers `asked`.
-    pub async fn report(&self, asked: &HeaderMap) -> HeaderMap {
-        let report = match Question::of(asked) {
-            None => return HeaderMap::new(),
-            Some(Question::Release) => Report::default(),
-            Some(question) => {
-                let reply = Box::pin(disk_room::answer::to(&self.parts, question)).await;
-                let fitness = Some(self.parts.core.status.health.findings().own);
-                Report { reply, fitness, age: self.reported_age(), ..Report::default() }
-            }
-        };
-        Report { reads_v2: true, ..report }.headers()
-    }
-
-    /// The header with which a client port answers a `GET /version` that has the headers `asked`. Anyone may ask there,
-    /// so the question has no effect, and the answer has only the age.
-    pub fn public_report(&self, asked: &HeaderMap) -> Option<(HeaderName, HeaderValue)> {
-        Question::of(asked)?;
-        Some((AGE, Report { age: self.reported_age(), ..Report::default() }.headers().remove(AGE)?))
-    }
-
-    fn reported_age(&self) -> Option<(ClusterId, Duration)> {
-        let core = &self.parts.core;
-        let waited = core.status.health.findings().watchers_waited(core.rt.mono_now());
-        Some((core.cluster_id, self.read_age()?.max(waited)))
-    }
 }
 
 #[cfg(test)]
