@@ -103,6 +103,10 @@ async fn move_go_clients_with_a_proof(bench: &mut Bench) -> Verdict {
     let ranked = bench.by_rank().await?;
     let (own, go) = (ranked[2], of_go(bench, ranked[2]));
     let (mut moved, mut kept) = (watch(&go).await?, watch(&bench.examiner(own)).await?);
+    // The gRPC proxy watches like this.
+    let request = json!({"create_request": {"key": base64("proof"), "progress_notify": true}});
+    let mut strict = bench.examiner(own).with("hasleader", "true").begin(Method::Watch, &request).await?;
+    strict.more().await?;
     let put: pb::PutResponse = bench.examiner(own).call(Method::Put, &json!({"key": base64("b")})).await?;
     bench.world.net.spare_port(bench.founders().map(|host| host as u64 + 1).collect(), CLIENT_PORT);
     bench.cut(own, bench.founders());
@@ -112,6 +116,8 @@ async fn move_go_clients_with_a_proof(bench: &mut Bench) -> Verdict {
     took("the end of a Go client's watch", began, 6500..=9000)?;
     let revision = |header: Option<pb::ResponseHeader>| header.map(|header| header.revision);
     same("the revision of its last progress", revision(progress.header), revision(put.header))?;
+    let progress: pb::WatchResponse = strict.read().await?;
+    same("the last progress of a watch that requires a leader", revision(progress.header), revision(put.header))?;
     let is_sent_on = |end: Verdict| end.is_err_and(|why| why.contains("out of touch"));
     demand(is_sent_on(moved.more().await.map(drop).map_err(Into::into)), "a Go client's watch does not end")?;
     wait(100).await;

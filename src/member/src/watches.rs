@@ -282,9 +282,9 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Queues a progress notification for each watch that is in step, before the stream ends.
-    pub fn tell_last_progress(&self) {
-        self.hub.with(|state| state.hub.tell_last_progress(self.id));
+    /// Queues a progress notification for each watch that wants them, or `to_all`, before the stream ends.
+    pub fn tell_last_progress(&self, to_all: bool) {
+        self.hub.with(|state| state.hub.tell_last_progress(self.id, to_all));
     }
 
     /// Moves waiting answers into `taken`, in order, until there are `answers_max` or they have `bytes_max` bytes. Their

@@ -263,12 +263,12 @@ impl WatchHub {
         Ok(())
     }
 
-    /// Queues a progress notification for each watch that is in step, whether it wants one or not, and even if the stream
-    /// has no room. It is for a stream that ends: a client resumes a quiet watch after the last revision that it was
-    /// told, and an old revision may be compacted.
-    pub fn tell_last_progress(&mut self, stream: StreamId) {
+    /// Queues a progress notification for each watch that is in step and wants them, or `to_all` that are in step, even
+    /// if the stream has no room. It is for a stream that ends: a client resumes a quiet watch after the last revision
+    /// that it was told, and an old revision may be compacted.
+    pub fn tell_last_progress(&mut self, stream: StreamId, to_all: bool) {
         for (id, watcher) in self.streams[stream.0].watchers.clone() {
-            if self.is_at(watcher, self.revision) {
+            if (to_all || self.watchers[watcher].quiet.is_some()) && self.is_at(watcher, self.revision) {
                 self.push(stream, WatchAnswer::Progress { watch_id: Some(id), revision: self.revision });
             }
         }

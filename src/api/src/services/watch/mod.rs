@@ -33,6 +33,7 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{BoxFuture, select, tunable};
 use quorate_serve::grpc;
 use quorate_store::watch::{NewWatch, WatchAnswer};
+use quorate_types::Error;
 use tonic::{Code, Status};
 
 use self::encode::{HeaderIds, WatchEncoder};
@@ -158,13 +159,12 @@ impl WatchCall {
 
     /// Returns the error that ends the call, unless its watches must first be told where to resume.
     fn begin_to_end(&mut self, error: Status) -> Result<(), Status> {
-        if error.message() != STALE {
-            return Err(error);
+        let is_stale = error.message() == STALE;
+        if std::mem::replace(&mut self.has_told_progress, true) || error.message() == Error::Stopped.message() {
+            return Err(if is_stale { elsewhere::send_on(&self.api, STALE) } else { error });
         }
-        if std::mem::replace(&mut self.has_told_progress, true) {
-            return Err(elsewhere::send_on(&self.api, STALE));
-        }
-        self.watches.tell_last_progress();
+        // etcd ends a stream for a lost leader too, so then a client gets only a kind of message that it has asked for.
+        self.watches.tell_last_progress(is_stale);
         self.end = Box::pin(std::future::ready(error));
         Ok(())
     }
