@@ -81,9 +81,7 @@ pub use auth::{SimpleTokens, TokenChange, simple_token};
 pub use calls::trace;
 pub use config::desired::{DesiredSource, DesiredState};
 pub use config::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, PeerSecret, REVISION_INTERVAL};
-pub use health::survey::LAG_HEADER;
 pub use leases::{HAND_OVER_PATH, LeasePeerAnswer, TimeToLive};
-pub use maintenance::disk_room::others::{NO_ROOM, ROOM_HEADER};
 pub use maintenance::save::{SavedSnapshot, SnapshotPiece};
 pub use membership::promotion::UNKNOWN_TOKEN;
 pub use membership::promotion::refusal_text;
@@ -95,6 +93,7 @@ pub use metrics::{Metrics, Operation, RequestTimes};
 pub use peers::append_traffic::AppendRate;
 pub use peers::peer_http;
 pub use peers::peer_statistics::{FollowerStatistics, PeerStatistics};
+pub use peers::reporter::report_without_data;
 pub use prefix_limits::{Admitted, NotAdmitted, PrefixLimits, PrefixRules, PrefixRulesSource};
 pub use raft_loop::held::REQUEST_BYTES_MAX;
 pub use readers::ReadLength;
@@ -738,22 +737,6 @@ impl Member {
         status.read_age.age(self.parts.core.rt.mono_now(), status.raft().applied)
     }
 
-    /// True while this member is cut off or far behind, and the other members may well have a quorum without it.
-    pub fn is_out_of_touch(&self) -> bool {
-        self.parts.core.status.health.get() >= Health::OutOfTouch
-    }
-
-    /// True while this member has stepped aside, or has been [out of touch](Member::is_out_of_touch) for longer than the
-    /// request timeout. A client that waits for commits must do so at another member.
-    pub fn is_stale(&self) -> bool {
-        self.parts.core.status.health.get() >= Health::Stale
-    }
-
-    /// Completes while this member [is stale](Member::is_stale), or a read for its watchers hangs.
-    pub async fn until_stale(&self) {
-        self.parts.core.status.health.until_streams_starve().await;
-    }
-
     /// Why this member takes no part in its cluster for now; `None` if it does.
     pub fn stepped_aside(&self) -> Option<&'static str> {
         let is_aside = self.parts.core.status.health.get() == Health::Aside;
@@ -764,22 +747,6 @@ impl Member {
     pub fn unwritable(&self) -> Option<String> {
         let lacking = quorate_types::HumanBytes(self.parts.core.status.flush_lacks_bytes.load(Ordering::Relaxed));
         (lacking.0 > 0).then(|| format!("the database cannot be written: free another {lacking} on its volume"))
-    }
-
-    /// What this member tells a peer that asks with the header [`ROOM_HEADER`].
-    pub async fn room_for_peers(&self) -> &'static str {
-        disk_room::answer::own(&self.parts).await
-    }
-
-    /// The answer to the value `question` of that header.
-    pub async fn answer_about_room(&self, question: &http::HeaderValue) -> &'static str {
-        let own_answer = self.room_for_peers().await;
-        Box::pin(disk_room::answer::to(&self.parts, question, own_answer)).await
-    }
-
-    /// What this member tells such a peer in the header [`LAG_HEADER`].
-    pub fn lag_for_peers(&self) -> http::HeaderValue {
-        health::survey::header_of(self.parts.core.status.health.findings().own)
     }
 
     /// Statistics of the messages between this member and its peers.
