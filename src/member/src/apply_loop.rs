@@ -526,7 +526,7 @@ impl ApplyLoop {
             disk_room::raise_for_quota(&self.context.proposer, self.context.own);
         }
         let unread = self.store.take_unread();
-        waiters.answer_later(request_id, ProposalOutcome { result, apply_began_at: Some(start), unread });
+        waiters.answer_later(request_id, ProposalOutcome { result, apply_began_at: Some(start), unread }, now - start);
         Ok(Some(now))
     }
 

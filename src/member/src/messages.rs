@@ -14,7 +14,7 @@ use quorate_runtime::sync::oneshot;
 use quorate_store::{AuthInfo, KeyAccess, Response, UnreadAnswer};
 use quorate_types::{Error, LeaseId, LogIndex, MemberId, Term};
 
-use crate::admission::queue::Place;
+use crate::admission::writes::Admitted;
 use crate::leases::ahead::LeaseDecision;
 
 /// The result of a proposal, as its caller gets it. `LeaderChanged` means that it will never be applied.
@@ -49,7 +49,7 @@ pub struct ProposalWaiter {
     /// Propose only if no lease of this decision is another one by now; otherwise answer `LeaseNotFound`.
     pub decision: Option<Box<LeaseDecision>>,
     /// Its share of the bound on writes, which lasts even if the caller gives up.
-    pub _place: Option<Place>,
+    pub admitted: Option<Admitted>,
     /// The reactor on which the caller's task runs.
     pub reactor: usize,
     pub reply: OutcomeSender,
@@ -58,7 +58,7 @@ pub struct ProposalWaiter {
 impl ProposalWaiter {
     /// A caller without conditions.
     pub fn new(request_id: u64, deadline: MonoTime, reactor: usize, reply: OutcomeSender) -> Self {
-        Self { request_id, deadline, only_in: None, decision: None, _place: None, reactor, reply }
+        Self { request_id, deadline, only_in: None, decision: None, admitted: None, reactor, reply }
     }
 }
 

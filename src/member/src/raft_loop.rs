@@ -278,7 +278,7 @@ impl RaftLoop {
                     gathered = None;
                 }
                 // While a write is under way, proposals stay in their queue and become the next batch.
-                Some(proposal) = proposals.recv(), if log_is_idle && self.raft_status.takes_proposals => {
+                Some(proposal) = proposals.recv(), if log_is_idle && self.raft_status.takes_proposals && self.held.has_room() => {
                     self.held.hold(proposal);
                     self.take_proposals(&mut proposals);
                 }

@@ -17,6 +17,11 @@ const SHORT_WORKERS: usize = 16;
 /// Long reads mainly take the processor. The API lets four very long ones begin at a time, so two workers remain.
 const LONG_WORKERS: usize = 6;
 
+/// The least and the most that a read costs in the queue. A read for nothing could starve others, and a list's first piece
+/// only measures its rows.
+const COST_BYTES_MIN: usize = 1 << 10;
+const COST_BYTES_MAX: usize = 1 << 20;
+
 /// How much a read may have to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadLength {
@@ -48,7 +53,8 @@ impl Readers {
         length: ReadLength,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        self.run_for(Ticket::default(), length, read).await
+        let size_bytes = if length == ReadLength::Short { COST_BYTES_MIN } else { COST_BYTES_MAX };
+        self.run_for(Ticket { size_bytes, caller: None }, length, read).await
     }
 
     /// Runs `read` on a worker. If all are busy, it waits as `ticket` says.
@@ -58,6 +64,7 @@ impl Readers {
         length: ReadLength,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
+        let ticket = Ticket { size_bytes: ticket.size_bytes.clamp(COST_BYTES_MIN, COST_BYTES_MAX), ..ticket };
         if length == ReadLength::Short { &self.short } else { &self.long }.run_for(ticket, read).await
     }
 }

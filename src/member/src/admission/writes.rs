@@ -2,6 +2,13 @@
 //!
 //! An entry in the log must be applied, also if its caller has given up, and reads and renewals wait behind it. So each
 //! write takes places in a [`Queue`] for what it costs to apply. A write that is given up there costs nothing.
+//!
+//! Only the apply loop finds out how long it waits for a write's keys. So such a write takes many places at first. If others
+//! of its kind were just applied, it keeps only as many as the last of them needed.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_runtime::{bug, mark, tunable};
@@ -16,44 +23,111 @@ const PLACES_EACH_MAX: usize = 960;
 
 /// What takes a further place.
 const PLACE_BYTES: usize = 16 << 10;
-const PLACE_DELETED_KEYS: usize = 16;
+const PLACE_KEYS: usize = 16;
+const PLACE_TIME: Duration = Duration::from_micros(50);
 /// The places for a key that the apply loop has to wait for.
 const AWAITED_KEY_PLACES: usize = 96;
 
-/// The places for writes.
-pub struct WriteBound(Queue);
-
-/// The places of a write of `bytes`.
-pub fn places(bytes: usize, ApplyCost { awaited_keys, deleted_keys }: ApplyCost) -> usize {
-    let awaited = awaited_keys.saturating_mul(AWAITED_KEY_PLACES).min(PLACES);
-    let own = tunable!("write-places", 1_usize) + bytes / PLACE_BYTES;
-    (own + deleted_keys / PLACE_DELETED_KEYS + awaited).min(PLACES_EACH_MAX)
+/// The places of one write.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WriteCost {
+    known: usize,
+    awaited: usize,
 }
 
-/// The places of `request`, which has `bytes`. Only writes of keys have any: leases and alarms must work under overload.
-pub fn places_of(request: &InternalRaftRequest, bytes: usize, store: &StoreReader) -> usize {
-    match request {
-        InternalRaftRequest { put: Some(put), .. } if !put.ignore_value => places(bytes, ApplyCost::default()),
-        InternalRaftRequest { put: None, txn: None, delete_range: None, .. } => 0,
-        _ => places(bytes, store.view().apply_cost(request)),
+impl WriteCost {
+    /// The cost of a write of `bytes`.
+    pub fn new(bytes: usize, ApplyCost { awaited_keys, written_keys }: ApplyCost) -> Self {
+        let known = tunable!("write-places", 1_usize) + bytes / PLACE_BYTES + written_keys / PLACE_KEYS;
+        Self { known, awaited: awaited_keys.min(PLACES) * AWAITED_KEY_PLACES }
     }
+
+    /// The cost of `request`, which has `bytes`. Only writes of keys have one: leases and alarms must work under overload.
+    pub fn of(request: &InternalRaftRequest, bytes: usize, store: &StoreReader) -> Self {
+        match request {
+            InternalRaftRequest { put: Some(put), .. } if !put.ignore_value => Self::new(bytes, ApplyCost::default()),
+            InternalRaftRequest { put: None, txn: None, delete_range: None, .. } => Self::default(),
+            _ => Self::new(bytes, store.view().apply_cost(request)),
+        }
+    }
+}
+
+/// The places for writes.
+pub struct WriteBound {
+    queue: Queue,
+    /// The places that the last write with awaited keys has needed for them.
+    last_awaited: Arc<AtomicUsize>,
+}
+
+/// The places of a write that is under way. They are free again when this is dropped.
+#[derive(Debug)]
+pub struct Admitted {
+    _place: Place,
+    last_awaited: Option<Arc<AtomicUsize>>,
 }
 
 impl WriteBound {
     pub fn new() -> Self {
-        Self(Queue::new(PLACES))
+        Self { queue: Queue::new(PLACES), last_awaited: Arc::default() }
     }
 
     /// Waits until a write of `caller` may be proposed. Keep the result until the write is applied or lost.
-    pub async fn enter(&self, caller: Option<u64>, places: usize) -> Option<Place> {
-        if places == 0 || bug!("writes-enter-the-log-at-any-lag") {
+    pub async fn enter(&self, caller: Option<u64>, WriteCost { known, awaited }: WriteCost) -> Option<Admitted> {
+        if known == 0 || bug!("writes-enter-the-log-at-any-lag") {
             return None;
         }
-        if let Some(place) = self.0.try_enter(places) {
-            return Some(place);
+        let places = (known + awaited).min(PLACES_EACH_MAX);
+        let last_awaited = (awaited > 0).then(|| Arc::clone(&self.last_awaited));
+        if let Some(place) = self.queue.try_enter(places) {
+            // An earlier write may have been of quite another kind.
+            last_awaited.iter().for_each(|last| last.store(PLACES, Ordering::Relaxed));
+            return Some(Admitted { _place: place, last_awaited });
         }
         mark!("write_waits_for_places");
         // Boxed, because each proposal copies this future.
-        Some(Box::pin(self.0.enter(Ticket { size_bytes: places * PLACE_BYTES, caller }, places)).await)
+        let mut place = Box::pin(self.queue.enter(Ticket { size_bytes: places * PLACE_BYTES, caller }, places)).await;
+        place.shrink_to(known + self.last_awaited.load(Ordering::Relaxed));
+        Some(Admitted { _place: place, last_awaited })
+    }
+}
+
+impl Admitted {
+    /// Notes how long the write took to apply.
+    pub fn applied_in(self, took: Duration) {
+        let places = (took.div_duration_f64(PLACE_TIME) as usize).min(PLACES);
+        self.last_awaited.iter().for_each(|last| last.store(places, Ordering::Relaxed));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    /// How many of 1,000 writes are under way at once: at first, and after the first of them has taken `took`.
+    fn under_way(cost: ApplyCost, took: Duration) -> (usize, usize) {
+        let bound = WriteBound::new();
+        let mut waiting = Vec::from_iter((0..1000).map(|_| Box::pin(bound.enter(Some(1), WriteCost::new(100, cost)))));
+        let mut admit = |admitted: &mut Vec<Admitted>| {
+            waiting.retain_mut(|write| write.now_or_never().map(|it| admitted.extend(it)).is_none());
+            admitted.len()
+        };
+        let mut admitted = Vec::new();
+        let first = admit(&mut admitted);
+        admitted.remove(0).applied_in(took);
+        (first, admit(&mut admitted))
+    }
+
+    #[test]
+    fn writes_with_awaited_keys_stay_few_only_if_they_prove_slow() {
+        let cost = ApplyCost { awaited_keys: 2500, written_keys: 1 };
+        assert_eq!(under_way(cost, Duration::from_millis(40)), (4, 4));
+        assert_eq!(under_way(cost, Duration::ZERO), (4, 260));
+    }
+
+    #[test]
+    fn a_transaction_counts_by_the_keys_that_it_writes() {
+        assert_eq!(under_way(ApplyCost { awaited_keys: 0, written_keys: 128 }, Duration::ZERO), (455, 455));
     }
 }

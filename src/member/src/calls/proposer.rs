@@ -18,7 +18,7 @@ use quorate_store::v2::V2Answer;
 use quorate_store::{ApplyCost, Response, StoreError, StoreReader, UnreadAnswer};
 use quorate_types::{Error, MemberId, Term};
 
-use crate::admission::writes::{self, WriteBound};
+use crate::admission::writes::{WriteBound, WriteCost};
 use crate::calls::timed_out::TimeoutCauses;
 use crate::calls::trace;
 use crate::config::MemberConfig;
@@ -42,7 +42,7 @@ struct Conditions {
     decision: Option<Box<LeaseDecision>>,
     /// The client, and the places that its write takes in [`Proposer::bound`].
     caller: Option<u64>,
-    places: usize,
+    cost: WriteCost,
     /// True if it is proposed again after it was lost with its leader.
     repeats: bool,
 }
@@ -147,9 +147,9 @@ impl Proposer {
         if self.is_overloaded(request) {
             return Err(Error::TooManyRequests);
         }
-        let places = writes::places_of(request, data.len(), &self.reader);
+        let cost = WriteCost::of(request, data.len(), &self.reader);
         let only_in = decision.as_ref().map(|it| it.term);
-        let conditions = Conditions { only_in, decision, caller, places, repeats: true };
+        let conditions = Conditions { only_in, decision, caller, cost, repeats: true };
         self.submit(request_id, conditions, begun_at, ProposalBody::Request(data)).await
     }
 
@@ -168,8 +168,8 @@ impl Proposer {
         }
         // An expiration is computed before the wait, which would shorten the time to live.
         let repeats = request.expiration == 0;
-        let places = if repeats { writes::places(data.len(), ApplyCost::default()) } else { 0 };
-        let conditions = Conditions { places, repeats, ..Conditions::default() };
+        let cost = if repeats { WriteCost::new(data.len(), ApplyCost::default()) } else { WriteCost::default() };
+        let conditions = Conditions { cost, repeats, ..Conditions::default() };
         let outcome = self.submit(request.id, conditions, self.rt.mono_now(), ProposalBody::Request(data)).await?;
         match outcome.result? {
             Response::V2(answer) => Ok(answer),
@@ -203,7 +203,7 @@ impl Proposer {
     async fn submit(
         &self,
         request_id: u64,
-        Conditions { only_in, decision, caller, places, repeats }: Conditions,
+        Conditions { only_in, decision, caller, cost, repeats }: Conditions,
         begun_at: MonoTime,
         body: ProposalBody,
     ) -> Result<ProposalOutcome, Error> {
@@ -213,10 +213,10 @@ impl Proposer {
         let (deadline, reactor) = (begun_at + self.config.request_timeout(), self.rt.current_reactor());
         let answered = pin!(async {
             loop {
-                let _place = self.bound.enter(caller, places).await;
+                let admitted = self.bound.enter(caller, cost).await;
                 let (reply, outcome) = oneshot::channel();
                 let plain = ProposalWaiter::new(request_id, deadline, reactor, reply);
-                let waiter = ProposalWaiter { only_in, decision: decision.clone(), _place, ..plain };
+                let waiter = ProposalWaiter { only_in, decision: decision.clone(), admitted, ..plain };
                 if self.proposals.send(Proposal { body: body.clone(), waiter }).await.is_err() {
                     return Error::Stopped.into();
                 }

@@ -13,15 +13,15 @@ use super::lookahead::Lookahead;
 pub struct ApplyCost {
     /// The keys that it compares or keeps, if they are many or need the disk. All later entries wait for these.
     pub awaited_keys: usize,
-    /// The keys in the ranges that it deletes.
-    pub deleted_keys: usize,
+    /// The keys that its operations put or delete.
+    pub written_keys: usize,
 }
 
 impl ApplyCost {
     pub(crate) fn of(keys: KeySnapshot<'_>, request: &InternalRaftRequest) -> Self {
-        let mut cost = Self { awaited_keys: request.put.iter().len(), deleted_keys: 0 };
+        let mut cost = Self { awaited_keys: request.put.iter().len(), written_keys: 0 };
         request.txn.iter().for_each(|txn| cost.add_txn(&keys, txn));
-        request.delete_range.iter().for_each(|it| cost.deleted_keys += count(&keys, &it.key, &it.range_end));
+        request.delete_range.iter().for_each(|it| cost.written_keys += count(&keys, &it.key, &it.range_end));
         let is_at_hand = || keys.within(ReadLimits::for_client(usize::MAX), |keys| Lookahead::of(keys, request));
         if cost.awaited_keys > 0 && matches!(is_at_hand(), Ok(Some(_))) {
             cost.awaited_keys = 0;
@@ -33,8 +33,11 @@ impl ApplyCost {
         self.awaited_keys += txn.compare.iter().map(|it| count(keys, &it.key, &it.range_end)).sum::<usize>();
         for operation in txn.success.iter().chain(&txn.failure) {
             match &operation.request {
-                Some(Request::RequestPut(put)) => self.awaited_keys += usize::from(put.ignore_value),
-                Some(Request::RequestDeleteRange(it)) => self.deleted_keys += count(keys, &it.key, &it.range_end),
+                Some(Request::RequestPut(put)) => {
+                    self.written_keys += 1;
+                    self.awaited_keys += usize::from(put.ignore_value);
+                }
+                Some(Request::RequestDeleteRange(it)) => self.written_keys += count(keys, &it.key, &it.range_end),
                 Some(Request::RequestTxn(nested)) => self.add_txn(keys, nested),
                 // The caller reads a range, after the entry is applied.
                 Some(Request::RequestRange(_)) | None => {}

@@ -76,7 +76,7 @@ impl RunningCompaction {
         }
     }
 
-    /// Notes new rows in the database. Two more are deleted for each, so that writes never outrun the compaction.
+    /// Notes new rows in the database. Two more are deleted for each, up to a whole batch in a transaction.
     pub(crate) fn on_written(&mut self, rows: u64) {
         self.extra_rows += 2 * rows as usize;
     }

@@ -123,7 +123,7 @@ fn only_comparisons_of_many_keys_and_deletions_cost_more_than_their_bytes() {
         let compare = Compare { result: compare::CompareResult::NotEqual as i32, ..compare };
         let txn = Some(TxnRequest { compare: vec![compare], ..txn(vec![operation]) });
         let cost = bench.store.reader().view().apply_cost(&InternalRaftRequest { txn, ..Default::default() });
-        (cost.awaited_keys, cost.deleted_keys)
+        (cost.awaited_keys, cost.written_keys)
     };
     let list = || Request::RequestRange(RangeRequest { key: "a".into(), range_end: "z".into(), ..Default::default() });
     let delete = DeleteRangeRequest { key: "a".into(), range_end: "f".into(), prev_kv: false };
