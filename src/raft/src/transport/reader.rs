@@ -3,6 +3,9 @@
 //! `Transport` starts two reading tasks for each other member, one for each stream. A task dials, reads until the
 //! stream ends, and dials again, mostly after [`REDIAL_INTERVAL`]. A stream that brings nothing for the read limit (5
 //! s by default), not even a link heartbeat, counts as dead. The stream also ends if its bytes cannot be decoded.
+//!
+//! Raft never repeats a proposal that a follower has passed on. So a dead stream is still read for proposals, for as long
+//! again: they arrive if the network heals while their callers wait.
 
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -11,7 +14,9 @@ use std::time::Duration;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
+use quorate_proto::raftpb::MessageType;
 use quorate_runtime::clock::timeout;
+use quorate_runtime::sync::mpsc;
 
 use super::answer::read_text;
 use super::codec::{CodecError, Decoder, Frame, StreamKind};
@@ -56,15 +61,33 @@ enum StreamEnd {
     Unreadable(#[from] CodecError),
 }
 
+/// An open stream.
+struct Frames {
+    body: Incoming,
+    decoder: Decoder,
+    is_dead: bool,
+}
+
 /// Reads one stream of `peer`. Runs until it is dropped.
 pub async fn read(peer: Arc<Peer>, kind: StreamKind) {
+    let (to_dead, mut dead) = mpsc::channel::<(Connection, Frames)>(1);
+    let late_proposals = async {
+        while let Some((mut connection, mut frames)) = dead.recv().await {
+            let reading = connection.drive(read_frames(&peer, kind, &mut frames));
+            _ = timeout(&**peer.rt(), peer.local().read_limit(), reading).await;
+        }
+    };
+    quorate_runtime::join!(dial_and_read(&peer, kind, to_dead), late_proposals);
+}
+
+async fn dial_and_read(peer: &Peer, kind: StreamKind, to_dead: mpsc::Sender<(Connection, Frames)>) {
     // A failure is logged once, not with each dial, which would be ten times a second.
     let mut last_failure = String::new();
     // A wrong URL is refused too, so a refusal counts only after a stream that has worked.
     let mut has_worked = false;
     loop {
         let (started, mut interval) = (peer.rt().mono_now(), REDIAL_INTERVAL);
-        match dial(&peer, kind).await {
+        match dial(peer, kind).await {
             Ok((mut connection, body)) => {
                 peer.activate();
                 last_failure.clear();
@@ -77,8 +100,12 @@ pub async fn read(peer: Arc<Peer>, kind: StreamKind) {
                     %remote_peer_id,
                     "established TCP streaming connection with remote peer"
                 );
-                let mut wait_limit = WaitLimit::new(peer.rt().clone(), peer.local().read_limit());
-                let ended = connection.drive(read_frames(&peer, kind, body, &mut wait_limit)).await;
+                let decoder = Decoder::new(kind, local_member_id, remote_peer_id, peer.local().config.limits.codec);
+                let mut frames = Frames { body, decoder, is_dead: false };
+                let ended = connection.drive(read_frames(peer, kind, &mut frames)).await;
+                if matches!((&ended, kind), (StreamEnd::Silent(_), StreamKind::Message)) {
+                    _ = to_dead.try_send((connection, Frames { is_dead: true, ..frames }));
+                }
                 tracing::warn!(
                     stream_reader_type,
                     %local_member_id,
@@ -97,7 +124,7 @@ pub async fn read(peer: Arc<Peer>, kind: StreamKind) {
                         let text = format!("its cluster is {theirs}, ours is {}", peer.local().config.cluster_id);
                         peer.deactivate(kind.name(), "dial", headers::CLUSTER_ID_MISMATCH);
                         if text != last_failure {
-                            log_other_cluster(&peer, &theirs);
+                            log_other_cluster(peer, &theirs);
                         }
                         text
                     }
@@ -179,9 +206,9 @@ async fn dial(peer: &Peer, kind: StreamKind) -> Result<(Connection, Incoming), O
     result
 }
 
-async fn read_frames(peer: &Peer, kind: StreamKind, mut body: Incoming, wait_limit: &mut WaitLimit) -> StreamEnd {
-    let local = peer.local();
-    let mut decoder = Decoder::new(kind, local.config.id, peer.id(), local.config.limits.codec);
+async fn read_frames(peer: &Peer, kind: StreamKind, frames: &mut Frames) -> StreamEnd {
+    let (local, Frames { body, decoder, is_dead }) = (peer.local(), frames);
+    let mut wait_limit = WaitLimit::new(peer.rt().clone(), local.read_limit());
     let mut dropping = false;
     loop {
         let data = match wait_limit.wait(body.frame()).await {
@@ -200,6 +227,7 @@ async fn read_frames(peer: &Peer, kind: StreamKind, mut body: Incoming, wait_lim
                 Err(error) => return error.into(),
                 Ok(None) => break,
                 Ok(Some(Frame::LinkHeartbeat)) => continue,
+                Ok(Some(Frame::Message(message))) if *is_dead && message.r#type() != MessageType::MsgProp => continue,
                 Ok(Some(Frame::Message(message))) => message,
             };
             let delivered = local.deliver(message);
