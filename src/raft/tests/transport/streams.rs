@@ -247,6 +247,25 @@ fn a_silent_stream_is_given_up_and_dialed_again() {
         let again_after = accepted_at[3].since(accepted_at[0]);
         assert!(again_after >= PEER_LIMIT_MIN && again_after < 2 * PEER_LIMIT_MIN, "{again_after:?}");
         assert!(one.transport.status()[&MemberId(5)].disconnects > 0);
+
+        // The network heals, and the dead streams bring what was sent into them. Only the proposal still counts.
+        let message = |kind: raftpb::MessageType| raftpb::Message {
+            r#type: Some(kind as i32),
+            from: Some(5),
+            to: Some(1),
+            entries: vec![raftpb::Entry { data: Some("late".into()), ..Default::default() }],
+            ..Default::default()
+        };
+        let sent = [raftpb::MessageType::MsgHeartbeatResp, raftpb::MessageType::MsgProp].map(message);
+        let frame = |it: &raftpb::Message| [&(it.encoded_len() as u64).to_be_bytes()[..], &it.encode_to_vec()].concat();
+        let frames = sent.each_ref().map(frame).concat();
+        let chunk = [format!("{:x}\r\n", frames.len()).as_bytes(), &frames, b"\r\n"].concat();
+        for stream in &mut held[..3] {
+            // The other two are closed by now.
+            _ = stream.write_all(&chunk).await;
+        }
+        let arrived = one.until("the proposal", |told| Some(told.messages.clone()).filter(|all| !all.is_empty()));
+        assert_eq!(arrived.await, sent[1..]);
     });
 }
 
