@@ -672,7 +672,8 @@ impl SimClient {
     }
 
     fn classify<Q: Service>(&self, status: &tonic::Status) -> Outcome<Q::Answer> {
-        if status.message().contains(TOO_MUCH) {
+        // The same reason on a single stream only drops a response that was read too slowly.
+        if status.message().contains(TOO_MUCH) && !status.message().contains("stream error received") {
             self.stage
                 .cluster
                 .complain(format!("client {}'s connection was ended for its calls: {status:?}", self.number));
