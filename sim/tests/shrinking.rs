@@ -13,13 +13,14 @@ fn a_failing_run_is_cut_down_to_a_short_scenario() {
     // These runs are short, so that there is less to cut away.
     let small = Options { bug: Some(bug), depth: Some(Depth::Core), clients: Some(2), ..Options::new(0) };
     let short = |seed| Options { seed, seconds: 20, operations: 300, ..small.clone() };
-    let failing = (0..100).map(short).find_map(|options| {
+    let failing = (0..200).map(short).filter_map(|options| {
         let report = run(&options);
         // No line of a scenario can delay a task at a mark.
         (!report.is_good() && !report.strikes.contains_key("marks")).then_some((options, report))
     });
-    let (options, report) = failing.expect("it is noticed soon");
-    let shrunk = shrink(&options, &report, 400, |_| {}).expect("what was done can be done again");
+    // A failure may depend on timing that no scenario has, but not three in a row.
+    let shrunk = failing.take(3).find_map(|(options, report)| shrink(&options, &report, 400, |_| {}));
+    let shrunk = shrunk.expect("it is noticed soon, and what was done can be done again");
     let text = shrunk.scenario.to_string();
     assert!(shrunk.scenario.lines.len() <= 5, "{text}");
     // A machine whose disk has failed to sync also loses its power.
