@@ -99,12 +99,15 @@ fn a_compaction_deletes_faster_than_writes_add_rows() {
     write(&mut bench, 10_000);
     let compaction = CompactionRequest { revision: 10_000, physical: false };
     bench.apply(entry(|request| request.compaction = Some(compaction)));
-    let mut written = 0;
+    let (mut written, mut has_begun) = (0, false);
     while bench.store.reader().view().finished_compact_revision() < Revision(10_000) {
         let job = bench.store.take_job(bench.now);
+        // In tests, the hash before it takes thousands of jobs.
+        has_begun |= job.as_ref().is_some_and(|job| job.compacts());
         let (outcome, millis) = job.map_or((None, 1), |job| (Some(job.run(&bench.disk)), 25));
-        write(&mut bench, 10 * millis);
-        (written, bench.now) = (written + 10 * millis, bench.now + Duration::from_millis(millis));
+        let rows = if has_begun { 10 * millis } else { 0 };
+        write(&mut bench, rows);
+        (written, bench.now) = (written + rows, bench.now + Duration::from_millis(millis));
         outcome
             .into_iter()
             .for_each(|outcome| drop(bench.store.finish_job(outcome, bench.now).expect("a healthy disk")));
