@@ -12,12 +12,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
-use quorate_runtime::{clock, join, select, spawn, tunable};
+use quorate_runtime::{clock, join, mark, select, spawn, tunable};
 use quorate_store::{RowLengths, StoreError, View};
 use quorate_types::{Revision, escaped_key};
 
-use super::early::{EarlyCounts, Stage};
+use super::early::{EarlyCounts, Stage, count_slice};
 use super::{PrefixLimits, PrefixRules};
+use crate::admission::queue::Ticket;
 use crate::metrics::registry::register;
 use crate::parts::MemberParts;
 use crate::start::publish;
@@ -209,6 +210,39 @@ impl PrefixLimits {
         // A snapshot or a defragmentation has replaced the database. The next attempt reads the new one.
         if !matches!(error, StoreError::Closed { .. }) {
             self.core.stopping.read_failed("the count of limited prefixes", error);
+        }
+    }
+}
+
+impl PrefixLimits {
+    /// Waits until the books have the rows of `prefix` from before the start.
+    pub(super) async fn until_counted(&self, prefix: &[u8]) {
+        let mut stage = self.stage.subscribe();
+        select! {
+            biased;
+            () = async { _ = stage.wait_for(|stage| *stage == Stage::Counted).await } => {}
+            Some(()) = self.count_early(prefix) => {}
+        }
+    }
+
+    /// `None` if the write must rely on the first count. That count also reports rows that cannot be read.
+    async fn count_early(&self, prefix: &[u8]) -> Option<()> {
+        self.stage.subscribe().wait_for(|stage| *stage != Stage::Starting).await.ok()?;
+        let turn = self.books().early.as_mut()?.of(prefix).turn.clone();
+        let _turn = turn.enter(Ticket::default(), 1).await;
+        loop {
+            let counting = {
+                let mut books = self.books();
+                let (rules, early) = (Arc::clone(&books.tally.rules), books.early.as_mut()?);
+                let Some(from) = early.of(prefix).next.clone() else { return Some(()) };
+                let (view, prefix) = (Arc::clone(&early.view), prefix.to_vec());
+                move || count_slice(&view, &rules, &prefix, &from)
+            };
+            let (bytes, next) = self.early_workers.run(counting).await.ok()?.ok()?;
+            mark!("prefix_counted_by_a_write");
+            let mut books = self.books();
+            let progress = books.early.as_mut()?.of(prefix);
+            (progress.bytes, progress.next) = (progress.bytes + bytes, next);
         }
     }
 }

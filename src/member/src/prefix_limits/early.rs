@@ -7,11 +7,10 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use quorate_runtime::{mark, select};
 use quorate_store::{RowLengths, StoreError, View};
 
-use super::{PrefixLimits, PrefixRules};
-use crate::{Queue, Ticket};
+use super::rules::PrefixRules;
+use crate::admission::queue::Queue;
 
 /// The workers mainly wait for the disk, which serves many reads at once.
 pub(super) const WORKERS: usize = 8;
@@ -32,16 +31,16 @@ pub(super) enum Stage {
 
 /// The rows from before the start, as far as writes have counted them.
 pub(super) struct EarlyCounts {
-    view: Arc<View>,
+    pub view: Arc<View>,
     prefixes: BTreeMap<Vec<u8>, Progress>,
 }
 
-struct Progress {
+pub(super) struct Progress {
     /// One write at a time counts.
-    turn: Queue,
-    bytes: u64,
+    pub turn: Queue,
+    pub bytes: u64,
     /// The first key that is not counted. `None` at the end.
-    next: Option<Vec<u8>>,
+    pub next: Option<Vec<u8>>,
 }
 
 impl EarlyCounts {
@@ -53,47 +52,14 @@ impl EarlyCounts {
         self.prefixes.get(prefix).map_or(0, |progress| progress.bytes)
     }
 
-    fn of(&mut self, prefix: &[u8]) -> &mut Progress {
+    pub fn of(&mut self, prefix: &[u8]) -> &mut Progress {
         let begin = || Progress { turn: Queue::new(1), bytes: 0, next: Some(prefix.to_vec()) };
         self.prefixes.entry(prefix.to_vec()).or_insert_with(begin)
     }
 }
 
-impl PrefixLimits {
-    /// Waits until the books have the rows of `prefix` from before the start.
-    pub(super) async fn until_counted(&self, prefix: &[u8]) {
-        let mut stage = self.stage.subscribe();
-        select! {
-            biased;
-            () = async { _ = stage.wait_for(|stage| *stage == Stage::Counted).await } => {}
-            Some(()) = self.count_early(prefix) => {}
-        }
-    }
-
-    /// `None` if the write must rely on the first count. That count also reports rows that cannot be read.
-    async fn count_early(&self, prefix: &[u8]) -> Option<()> {
-        self.stage.subscribe().wait_for(|stage| *stage != Stage::Starting).await.ok()?;
-        let turn = self.books().early.as_mut()?.of(prefix).turn.clone();
-        let _turn = turn.enter(Ticket::default(), 1).await;
-        loop {
-            let counting = {
-                let mut books = self.books();
-                let (rules, early) = (Arc::clone(&books.tally.rules), books.early.as_mut()?);
-                let Some(from) = early.of(prefix).next.clone() else { return Some(()) };
-                let (view, prefix) = (Arc::clone(&early.view), prefix.to_vec());
-                move || count_slice(&view, &rules, &prefix, &from)
-            };
-            let (bytes, next) = self.early_workers.run(counting).await.ok()?.ok()?;
-            mark!("prefix_counted_by_a_write");
-            let mut books = self.books();
-            let progress = books.early.as_mut()?.of(prefix);
-            (progress.bytes, progress.next) = (progress.bytes + bytes, next);
-        }
-    }
-}
-
 /// The bytes of some keys of `prefix`, beginning with `from`, and the key that follows them. Blocking.
-fn count_slice(
+pub(super) fn count_slice(
     view: &View,
     rules: &PrefixRules,
     prefix: &[u8],
