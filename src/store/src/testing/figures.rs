@@ -99,11 +99,12 @@ fn a_compaction_deletes_faster_than_writes_add_rows() {
     write(&mut bench, 10_000);
     let compaction = CompactionRequest { revision: 10_000, physical: false };
     bench.apply(entry(|request| request.compaction = Some(compaction)));
-    let (mut written, mut has_begun) = (0, false);
+    let in_use_bytes = |bench: &TestBench| bench.store.reader().view().db_size_in_use_bytes();
+    let (mut written, mut has_begun, full_bytes) = (0, false, in_use_bytes(&bench));
     while bench.store.reader().view().finished_compact_revision() < Revision(10_000) {
         let job = bench.store.take_job(bench.now);
         // In tests, the hash before it takes thousands of jobs.
-        has_begun |= job.as_ref().is_some_and(|job| job.compacts());
+        has_begun |= in_use_bytes(&bench) < full_bytes;
         let (outcome, millis) = job.map_or((None, 1), |job| (Some(job.run(&bench.disk)), 25));
         let rows = if has_begun { 10 * millis } else { 0 };
         write(&mut bench, rows);
