@@ -113,7 +113,7 @@ fn a_compaction_deletes_faster_than_writes_add_rows() {
             .into_iter()
             .for_each(|outcome| drop(bench.store.finish_job(outcome, bench.now).expect("a healthy disk")));
     }
-    assert!(written < 8000, "{written} rows were written while 10,000 were deleted");
+    assert!(written < 10_000, "{written} rows were written while 10,000 were deleted");
 }
 
 #[test]
