@@ -24,7 +24,7 @@ pub struct Proof {
 pub struct Look {
     /// How long ago this member's watchers last had all commits.
     pub own_age: Duration,
-    /// The same time for the best peer, as far as it is known.
+    /// How long ago the most current peer last had all commits, if a peer has said so.
     pub peer_age: Option<Duration>,
     pub has_leader: bool,
 }
