@@ -10,13 +10,12 @@ use quorate_types::history::History;
 use quorate_types::{ClusterId, MemberId};
 
 use super::record::{Continued, Record};
-use super::restore;
+use super::restore::{self, backup_to_restore, names_a_backup};
 use super::waiting::{Mender, PATIENCE, Rounds};
 use super::wire::{self, Admission, JoinRequest, Refusal, Standing};
 use super::{aside, holdings, trust};
-use crate::archiving;
 use crate::bootstrap::{self, FoundingPlan, JoinPlan};
-use crate::config::desired::{DesiredState, Restore};
+use crate::config::desired::DesiredState;
 use crate::config::{ClusterState, MemberConfig};
 use crate::start::data_dir;
 use crate::stopping::Due;
@@ -131,30 +130,6 @@ pub async fn join(mender: &Mender<'_>, trouble: Option<(Due, String)>) -> Result
             }
         }
         rounds.next(rt, &refusals).await.map_err(Refusal::Never)?;
-    }
-}
-
-/// True if an empty archive must be a mistake.
-fn names_a_backup(desired: &DesiredState) -> bool {
-    desired.restore.as_ref().is_some_and(|from| *from != Restore::default())
-}
-
-/// When all founders are empty: what this member restores, or `None` for an empty cluster. The error says why it waits.
-async fn backup_to_restore(mender: &Mender<'_>, desired: DesiredState) -> Result<Option<Restore>, String> {
-    if !names_a_backup(&desired) && !archiving::has_data(mender.rt, &mender.config, None).await? {
-        return Ok(None);
-    }
-    // All founders have the same list, in any order.
-    let first = mender.config.initial_cluster.iter().map(|(name, _)| name).min().expect("this member is listed");
-    match desired.restore {
-        Some(from) if *first == mender.config.name => Ok(Some(from)),
-        Some(_) => Err(format!("{first} restores the cluster; see its log output")),
-        None if mender.config.desired.is_some() => {
-            Err("the archive has data, and all volumes are empty. Mount the volumes, or \
-            add `restore` to the desired state (Helm: restore.enabled=true). To begin empty, give another archive"
-                .to_owned())
-        }
-        None => Err(archiving::HAS_DATA.to_owned()),
     }
 }
 

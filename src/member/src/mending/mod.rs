@@ -23,6 +23,7 @@ pub(crate) mod admit;
 pub(crate) mod aside;
 pub(crate) mod barriers;
 mod continuing;
+pub(crate) mod divergence;
 pub(crate) mod give;
 mod holdings;
 mod join;

@@ -1,16 +1,11 @@
-//! The decisions of a running member: when to leave for a repair, when to take a CORRUPT alarm back, and when to ask for
-//! its own promotion.
+//! The decisions of a running member: when to leave for a repair, and when to ask for its own promotion.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use quorate_proto::etcdserverpb::AlarmType;
-use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::{clock, mark};
-use quorate_store::HashKv;
-use quorate_types::{MemberId, Revision};
 
 use super::give::hashing_time;
 use super::record::Record;
@@ -27,7 +22,7 @@ use crate::stopping::Due;
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The pause after the others were asked in vain. Each time they hash all their rows, which is added to it.
-const ASK_PAUSE: Duration = Duration::from_secs(2);
+pub(super) const ASK_PAUSE: Duration = Duration::from_secs(2);
 
 /// The time for the calls that are under way when this member leaves.
 const DRAIN: Duration = Duration::from_millis(500);
@@ -117,70 +112,8 @@ pub async fn vote_while_needed(parts: &MemberParts) {
     core.stopping.fail(reason);
 }
 
-/// While a CORRUPT alarm stands: leaves if this member differs from a majority. The leader takes the alarm back once all
-/// members agree.
-pub async fn repair_divergence(parts: &MemberParts) {
-    let core = &parts.core;
-    if core.config.auto_repair != AutoRepair::Diverged {
-        return;
-    }
-    loop {
-        core.rt.sleep(ASK_PAUSE).await;
-        let view = core.reader.view();
-        let corrupt = view.alarms().iter().filter(|alarm| alarm.alarm() == AlarmType::Corrupt);
-        let (accused, pause) = (Vec::from_iter(corrupt.map(|alarm| MemberId(alarm.member_id))), hashing_time(&view));
-        drop(view);
-        if accused.is_empty() {
-            continue;
-        }
-        if let Some(own) = newest_hash(parts).await {
-            if differs_from_majority(parts, &own).await == Some(true) {
-                return leave(parts, "the corruption check shows that this member differs from a majority".into())
-                    .await;
-            }
-            if core.status.is_leader() && all_agree(parts, &own).await {
-                disarm(parts, &accused).await;
-            }
-        }
-        core.rt.sleep(pause).await;
-    }
-}
-
-async fn newest_hash(parts: &MemberParts) -> Option<HashKv> {
-    parts.linearizer.linearize().await.ok()?;
-    parts.hasher.hash_kv(Revision(0)).await.ok()
-}
-
-async fn differs_from_majority(parts: &MemberParts, own: &HashKv) -> Option<bool> {
-    let Confirmation { revision, compact_revision, hash, .. } = confirmation(parts).await?;
-    // The two can be compared only if nothing was written in between.
-    parts.linearizer.linearize().await.ok()?;
-    let (view, hashed) = (parts.core.reader.view(), (own.hash_revision, own.compact_revision));
-    let is_same = (Revision(revision), Revision(compact_revision)) == hashed && hash == own.hash;
-    ((view.revision(), view.compact_revision()) == hashed).then_some(!is_same)
-}
-
-async fn all_agree(parts: &MemberParts, own: &HashKv) -> bool {
-    let (core, view) = (&parts.core, parts.core.reader.view());
-    let (peers, limit) = (ask::peers_of(&view, core.own), core.config.request_timeout() + hashing_time(&view));
-    drop(view);
-    let wanted = (own.hash_revision.0, own.compact_revision.0, own.hash);
-    let answers = ask::ask_all(&core.rt, core.cluster_id, &peers, Revision(0), limit).await;
-    let agrees = |answer: ask::HashAnswer| (answer.current_revision(), answer.compact_revision, answer.hash) == wanted;
-    !answers.is_empty() && answers.into_iter().all(|peer| peer.answer.is_ok_and(agrees))
-}
-
-async fn disarm(parts: &MemberParts, accused: &[MemberId]) {
-    for id in accused {
-        if parts.proposer.propose_alarm(AlarmAction::Deactivate, AlarmType::Corrupt, *id).await.is_ok() {
-            parts.core.metrics.mending.count("alarm_disarmed");
-            tracing::info!(accused = %id, "all members have the same data again; the CORRUPT alarm is taken back");
-        }
-    }
-}
-
 /// The first confirmation of a state that a majority of the others has.
-async fn confirmation(parts: &MemberParts) -> Option<Confirmation> {
+pub(super) async fn confirmation(parts: &MemberParts) -> Option<Confirmation> {
     let core = &parts.core;
     let is_damaged = core.stopping.damage().is_some();
     let request = RepairRequest { cluster: core.cluster_id.0, id: core.own.0, is_damaged, ..RepairRequest::default() };
@@ -197,7 +130,7 @@ async fn confirmation(parts: &MemberParts) -> Option<Confirmation> {
     None
 }
 
-async fn leave(parts: &MemberParts, reason: String) {
+pub(super) async fn leave(parts: &MemberParts, reason: String) {
     let core = &parts.core;
     if let Err(why) = parts.record.check_count(&core.config, core.rt.wall_now().unix_secs()) {
         return tracing::error!(reason = why, "this member cannot mend itself");

@@ -13,15 +13,39 @@ use sha2::{Digest as _, Sha256};
 use super::repair::WholeLog;
 use super::waiting::Mender;
 use crate::config::MemberConfig;
-use crate::config::desired::Restore;
-use crate::history;
+use crate::config::desired::{DesiredState, Restore};
 use crate::start::data_dir;
 use crate::start::raise::keeps_revisions_marker;
+use crate::{archiving, history};
 
 /// Where the tool writes.
 fn staged(config: &MemberConfig) -> MemberConfig {
     let (data_dir, wal_dir) = (config.snap_dir().join("restoring"), Some(config.wal_path().join("restoring")));
     MemberConfig { data_dir, wal_dir, ..config.clone() }
+}
+
+/// True if an empty archive must be a mistake.
+pub fn names_a_backup(desired: &DesiredState) -> bool {
+    desired.restore.as_ref().is_some_and(|from| *from != Restore::default())
+}
+
+/// When all founders are empty: what this member restores, or `None` for an empty cluster. The error says why it waits.
+pub async fn backup_to_restore(mender: &Mender<'_>, desired: DesiredState) -> Result<Option<Restore>, String> {
+    if !names_a_backup(&desired) && !archiving::has_data(mender.rt, &mender.config, None).await? {
+        return Ok(None);
+    }
+    // All founders have the same list, in any order.
+    let first = mender.config.initial_cluster.iter().map(|(name, _)| name).min().expect("this member is listed");
+    match desired.restore {
+        Some(from) if *first == mender.config.name => Ok(Some(from)),
+        Some(_) => Err(format!("{first} restores the cluster; see its log output")),
+        None if mender.config.desired.is_some() => {
+            Err("the archive has data, and all volumes are empty. Mount the volumes, or \
+            add `restore` to the desired state (Helm: restore.enabled=true). To begin empty, give another archive"
+                .to_owned())
+        }
+        None => Err(archiving::HAS_DATA.to_owned()),
+    }
 }
 
 /// Makes the empty volume with the number `volume` a restored member.

@@ -36,7 +36,7 @@ use crate::maintenance::corruption::CorruptionMonitor;
 use crate::maintenance::disk_room::DiskRoom;
 use crate::maintenance::disk_room::monitor::DiskRoomMonitor;
 use crate::maintenance::{defragment, files_guard};
-use crate::mending::{monitor, scrub};
+use crate::mending::{divergence, monitor, scrub};
 use crate::parts::{Core, MemberParts};
 use crate::start::publish::Publisher;
 use crate::start::raise;
@@ -200,7 +200,7 @@ pub fn spawn_mending(parts: &Arc<MemberParts>, flush_worker: Arc<dyn Worker>, hi
                 scrub::run(&parts, Arc::clone(&flush_worker), interval).await;
             }
         };
-        let (damage, divergence) = (monitor::repair_damage(&parts), monitor::repair_divergence(&parts));
+        let (damage, divergence) = (monitor::repair_damage(&parts), divergence::repair_divergence(&parts));
         let breakdown = Box::pin(monitor::vote_while_needed(&parts));
         let keeping = Box::pin(history::monitor::keep(&parts.core, history_file, &*flush_worker));
         let yielding = Box::pin(history::monitor::yield_to_rivals(&parts));

@@ -1,0 +1,151 @@
+//! Opens the files of a member that does not run, and checks that they belong together.
+
+use quorate_proto::raftpb;
+use quorate_raft::log::EntryId;
+use quorate_raft::wal::{self, Recovered, SnapshotPosition, Wal};
+use quorate_runtime::{Rt, bug};
+use quorate_store::Store;
+use quorate_types::history::History;
+use quorate_types::{ClusterId, LogIndex, MemberId};
+
+use super::wal_options;
+use crate::config::MemberConfig;
+use crate::history::file::{self as history_file, HistoryFile};
+use crate::history::{self, LogOutline};
+use crate::maintenance::etcd_db;
+use crate::mending::record::Record;
+use crate::peers::incoming;
+use crate::start::data_dir::DataDirError;
+use crate::start::start_error::StartError;
+
+/// The data of a member that does not run, as its next start finds them. The offline tools use them too.
+pub struct StoppedMember {
+    /// The member's id.
+    pub id: MemberId,
+    /// The id of its cluster.
+    pub cluster_id: ClusterId,
+    /// The database. Entries after [`Store::durable_index`] were not applied to it.
+    pub store: Store,
+    /// The log, open for appending.
+    pub wal: Wal,
+    /// The position before the first of `entries`. It is not beyond the database.
+    pub base: EntryId,
+    /// The log's entries after `base`, committed or not.
+    pub entries: Vec<raftpb::Entry>,
+    /// Term, vote and commit index as the log has them. The database may know that more is committed.
+    pub hard_state: raftpb::HardState,
+}
+
+impl StoppedMember {
+    /// Opens the data. Finishes what a crash has interrupted: a snapshot that was received takes effect, and the torn
+    /// end of the log is cut off. The caller holds the directory's lock.
+    pub fn open(rt: &Rt, config: &MemberConfig) -> Result<Self, StartError> {
+        // Tools open members on read-only disks, too.
+        let _ = etcd_db::link_equal_copy(rt, &config.snap_dir());
+        incoming::settle(rt, config)?;
+        let store = Store::open(rt, &config.database_path(), config.store_options())?;
+        let durable = store.durable_index();
+        let wal_path = config.wal_path();
+        let base = wal::newest_snapshot(rt, &wal_path, durable)?.unwrap_or(SnapshotPosition::START);
+        let (wal, recovered) = Wal::open(rt.clone(), &wal_path, base, durable, wal_options(config))?;
+        let Recovered { metadata, hard_state, entries, torn, .. } = recovered;
+        if let Some(torn) = torn {
+            tracing::warn!(
+                file = %torn.file.display(),
+                offset = torn.offset_bytes,
+                lost_bytes = torn.lost_bytes,
+                "the log ended in a write that was never acknowledged; it was cut off"
+            );
+        }
+        let id = MemberId(metadata.node_id.unwrap_or(0));
+        let cluster_id = ClusterId(metadata.cluster_id.unwrap_or(0));
+        let base = EntryId { index: base.index.0, term: base.term.0 };
+        Ok(Self { id, cluster_id, store, wal, base, entries, hard_state })
+    }
+
+    /// Returns an error if the log ends before the last entry that the database holds.
+    pub fn check_log_end(&self, config: &MemberConfig) -> Result<(), StartError> {
+        let (last, durable) = (self.last_index(), self.store.durable_index());
+        if last >= durable {
+            return Ok(());
+        }
+        Err(StartError::mismatch(
+            &config.wal_path(),
+            &format!(
+                "the log ends at entry {last}, yet the database holds entries up to {durable}: the log was lost in part"
+            ),
+        ))
+    }
+
+    /// The history in the member's file; empty if there is none.
+    pub fn saved_history(&self, rt: &Rt, config: &MemberConfig) -> std::io::Result<History> {
+        let saved = history_file::read(rt, config)?.filter(|(of, _)| *of == (self.id, self.cluster_id));
+        Ok(saved.map(|(_, history)| history).unwrap_or_default())
+    }
+
+    /// Why the database is not a state of this log, although it may end in the right term.
+    pub fn foreign_database(&self, saved: &History) -> Option<String> {
+        let (store, revision) = (&self.store, self.store.revision());
+        // A database that was just bootstrapped or restored has no request yet.
+        if store.applied().1.0 == 1 && saved.id() != 0 && !saved.may_begin_with(revision.0, content(store)) {
+            return Some(format!(
+                "it was bootstrapped or restored at revision {revision}, and the WAL's cluster began with other data"
+            ));
+        }
+        let (index, id) = store.last_request()?;
+        let entry = self.entries.iter().find(|entry| entry.index() == index.0)?;
+        (history::request_id(entry) != id).then(|| format!("they have different requests at index {index}"))
+    }
+
+    /// The last entry of the log.
+    pub fn last_index(&self) -> LogIndex {
+        LogIndex(self.entries.last().and_then(|entry| entry.index).unwrap_or(self.base.index))
+    }
+}
+
+/// The saved history, with what the log and the database add to it.
+pub(super) fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMember) -> Result<History, StartError> {
+    let (owner, path) = ((found.id, found.cluster_id), history_file::path(config));
+    let io = |source| DataDirError::Io { path: path.clone(), source };
+    let saved = found.saved_history(rt, config).map_err(io)?;
+    let (applied, last) = (found.store.applied(), found.last_index().0);
+    let commit = found.hard_state.commit().max(applied.0.0);
+    // Only a bootstrap or a restore writes term 1, whichever tool has made it.
+    let mut history = if found.hard_state.term() == 1 && commit == last && last > 0 {
+        History::begin(found.store.revision().0, last, if saved.id() == 0 { saved.parent() } else { 0 })
+            .with_content(content(&found.store))
+    } else {
+        saved.up_to(if config.force_new_cluster { commit } else { last })
+    };
+    if history.end() < saved.end() {
+        // The log may get other entries at these indexes.
+        HistoryFile::open(rt, config, owner).and_then(|file| file.save(&history)).map_err(io)?;
+    }
+    // Without an id, the oldest entries are what tells this log from another one.
+    let whole = (history.id() == 0).then(|| LogOutline::read(rt, config)).filter(|(.., read)| read.is_ok());
+    let mut outline = whole.map(|(outline, ..)| outline).unwrap_or_default();
+    outline.cut_after(found.base.index);
+    found.entries.iter().for_each(|entry| outline.push(entry));
+    history.note_founders(&Record::read(rt, config).map_err(io)?.founders);
+    outline.add_to(&mut history, commit).map_err(|why| {
+        let what = format!(
+            "the WAL in {} is of another history than this directory: {why}. Check --wal-dir and the mounts. If both belong \
+             together, remove this file",
+            config.wal_path().display()
+        );
+        StartError::Mismatch { path: path.clone(), what }
+    })?;
+    let mut of_database = History::default();
+    of_database.reach(applied.0.0, applied.1.0);
+    let why = history.conflict(&of_database).filter(|_| saved.id() != 0).or_else(|| found.foreign_database(&saved));
+    if let Some(why) = why {
+        return Err(StartError::other_database(config, &why));
+    }
+    history.adopt(&of_database);
+    Ok(history)
+}
+
+/// The hash of a database that was just bootstrapped or restored. It is 0 for a damaged one, which is left to the repair.
+pub(super) fn content(store: &Store) -> u64 {
+    store.reader().view().hash_of_data().ok().filter(|_| !bug!("restores-told-by-their-revision")).unwrap_or(0)
+}
