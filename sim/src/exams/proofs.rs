@@ -16,7 +16,8 @@ use crate::world::cluster::CLIENT_PORT;
 
 pub async fn sit(bench: &mut Bench) -> Verdict {
     Box::pin(keep_streams_without_a_proof(bench)).await?;
-    Box::pin(move_go_clients_with_a_proof(bench)).await
+    Box::pin(move_go_clients_with_a_proof(bench)).await?;
+    Box::pin(keep_a_watch_that_no_peer_could_resume(bench)).await
 }
 
 fn of_go(bench: &Bench, host: usize) -> Examiner {
@@ -129,4 +130,19 @@ async fn move_go_clients_with_a_proof(bench: &mut Bench) -> Verdict {
 
     recover(bench, own).await?;
     same("the events of another client's watch", kept.read::<pb::WatchResponse>().await?.events.len(), 1)
+}
+
+/// The others go on, and compact what the cut-off member lacks. As on etcd, its watcher gets all events after the cut.
+async fn keep_a_watch_that_no_peer_could_resume(bench: &mut Bench) -> Verdict {
+    let ranked = bench.by_rank().await?;
+    let (own, leader) = (ranked[2], bench.examiner(ranked[0]));
+    let mut kept = watch(&of_go(bench, own)).await?;
+    bench.world.net.spare_port(bench.founders().map(|host| host as u64 + 1).collect(), CLIENT_PORT);
+    bench.cut(own, bench.founders());
+    leader.ask(Method::Put, &key()).await?;
+    let put: pb::PutResponse = leader.call(Method::Put, &json!({"key": base64("b")})).await?;
+    leader.ask(Method::Compact, &json!({"revision": put.header.map_or(0, |header| header.revision)})).await?;
+    wait(12_000).await;
+    recover(bench, own).await?;
+    same("the events of a Go client's watch", kept.read::<pb::WatchResponse>().await?.events.len(), 1)
 }

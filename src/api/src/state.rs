@@ -319,7 +319,7 @@ impl Api {
             select! {
                 biased;
                 () = api.stopped() => grpc::status(Error::Stopped),
-                () = elsewhere::when_streams_end(&api, is_resumed) => Status::unavailable(STALE),
+                () = elsewhere::when_watches_end(&api, is_resumed) => Status::unavailable(STALE),
                 () = leader_lost.told() => grpc::status(Error::NoLeader),
             }
         })

@@ -52,7 +52,10 @@ pub fn may_refuse(api: &Api) -> bool {
 
 /// True if this member has been out of touch for the request timeout, so that a read would most probably wait in vain.
 pub fn is_long_out_of_touch(api: &Api) -> bool {
-    api.member.is_out_of_touch() && api.member.read_age().is_none_or(|age| age > api.member.config().request_timeout())
+    // Health and age are measured at ticks, so a member that has just become ready may have neither yet.
+    let is_long =
+        api.member.read_age().map_or(!api.member.is_ready(), |age| age > api.member.config().request_timeout());
+    api.member.is_out_of_touch() && is_long
 }
 
 /// Returns the refusal if the client should make a new call at another member. `request` is the encoded request.
@@ -141,6 +144,18 @@ pub async fn when_streams_end(api: &Api, client_resumes: bool) {
         std::future::pending::<()>().await;
     }
     api.member.until_streams_end(client_resumes).await;
+}
+
+/// Completes once a stream of watches must end. Watches that no peer could resume stay at a member that is only cut off:
+/// there they get their events when the cut ends.
+pub async fn when_watches_end(api: &Api, client_resumes: bool) {
+    loop {
+        when_streams_end(api, client_resumes).await;
+        if ends_streams(api, false) || api.member.peers_have_next_revision() {
+            return;
+        }
+        api.rt.sleep(api.member.config().election_timeout()).await;
+    }
 }
 
 /// Completes with the error for a stream of renewals, once streams end and this member cannot pass renewals on.

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::{Notify, watch};
-use quorate_types::MemberId;
+use quorate_types::{MemberId, Revision};
 
 /// How well this member can serve clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +103,8 @@ pub struct Findings {
     pub with_majority: BTreeSet<MemberId>,
     /// The last moment at which a peer is known to have had all commits: so long before this time.
     current_peer: Option<(MonoTime, Duration)>,
+    /// The highest revision at which a peer is known to have compacted.
+    pub compacted_at_peers: Revision,
     /// For each reactor whose watch hub waits for a read: when the read began, and how long its watchers had waited by then.
     pub watch_reads: BTreeMap<usize, (MonoTime, Duration)>,
 }

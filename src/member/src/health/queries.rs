@@ -26,6 +26,12 @@ impl Member {
         self.parts.core.status.health.get().ends_streams(client_resumes)
     }
 
+    /// False if a peer has compacted revisions that this member lacks, so that a watch could not move there.
+    pub fn peers_have_next_revision(&self) -> bool {
+        let compacted = self.parts.core.status.health.findings().compacted_at_peers;
+        compacted.0 <= self.view().revision().0 + 1
+    }
+
     /// Completes while this member [ends such a stream](Member::ends_streams).
     pub async fn until_streams_end(&self, client_resumes: bool) {
         let mut changed = self.parts.core.status.health.changed.subscribe();

@@ -62,8 +62,9 @@ async fn ask(core: &Core, voter: StoredMember, port: Port) -> (MemberId, Port, b
     let report = report::ask(&core.rt, urls, &question, core.config.peer_dial_timeout() + election).await;
     let mut findings = core.status.health.findings();
     // A client URL may lead to any server, for example if it names `localhost`.
-    if let Some((_, age)) = report.as_ref().and_then(|it| it.age).filter(|(cluster, _)| *cluster == core.cluster_id) {
-        findings.note_current_peer(asked_at, age);
+    if let Some(told) = report.as_ref().and_then(|it| it.age).filter(|told| told.cluster == core.cluster_id) {
+        findings.note_current_peer(asked_at, told.age);
+        findings.compacted_at_peers = findings.compacted_at_peers.max(told.compacted);
     }
     if port == Port::Peers {
         match report.as_ref().is_some_and(|report| report.reply == Reply::Majority) {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use quorate_raft::transport::READS_V2;
 use quorate_runtime::Rt;
-use quorate_types::{ClusterId, MemberId};
+use quorate_types::{ClusterId, MemberId, Revision};
 
 use super::peer_http;
 use crate::health::Fitness;
@@ -19,7 +19,7 @@ use crate::versions::version::VersionResponse;
 /// Has the question, and the [`Reply`].
 const ROOM: HeaderName = HeaderName::from_static("x-quorate-room");
 const LAG: HeaderName = HeaderName::from_static("x-quorate-lag-ms");
-/// The cluster's ID, a space, and [`Report::age`].
+/// The fields of an [`Age`], separated by spaces.
 pub(super) const AGE: HeaderName = HeaderName::from_static("x-quorate-age-ms");
 const V2: HeaderName = HeaderName::from_static(READS_V2);
 
@@ -103,8 +103,16 @@ pub struct Report {
     pub reads_v2: bool,
     pub reply: Reply,
     pub fitness: Option<Fitness>,
-    /// Its cluster, and how long ago its watchers last had all commits.
-    pub age: Option<(ClusterId, Duration)>,
+    pub age: Option<Age>,
+}
+
+/// What a watcher would find at a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Age {
+    pub cluster: ClusterId,
+    /// How long ago its watchers last had all commits.
+    pub age: Duration,
+    pub compacted: Revision,
 }
 
 impl Report {
@@ -112,8 +120,9 @@ impl Report {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let time = |ms: &str| ms.parse::<u32>().ok().map(|ms| Duration::from_millis(ms.into()));
         let age = |text: &str| {
-            let (cluster, ms) = text.split_once(' ')?;
-            Some((ClusterId(u64::from_str_radix(cluster, 16).ok()?), time(ms)?))
+            let mut words = text.split(' ');
+            let cluster = ClusterId(u64::from_str_radix(words.next()?, 16).ok()?);
+            Some(Age { cluster, age: time(words.next()?)?, compacted: Revision(words.next()?.parse().ok()?) })
         };
         Self {
             release: serde_json::from_slice(body).ok().map(|told: VersionResponse| told.release),
@@ -132,7 +141,7 @@ impl Report {
             (V2, self.reads_v2.then(|| "true".to_owned())),
             (ROOM, Some(self.reply.word().to_owned())),
             (LAG, self.fitness.map(lag)),
-            (AGE, self.age.map(|(cluster, age)| format!("{cluster} {}", ms(age)))),
+            (AGE, self.age.map(|told| format!("{} {} {}", told.cluster, ms(told.age), told.compacted))),
         ];
         all.into_iter().filter_map(|(name, text)| Some((name, HeaderValue::try_from(text?).ok()?))).collect()
     }
@@ -195,7 +204,8 @@ mod tests {
     fn a_report_is_read_as_it_was_written() {
         let time = Duration::from_millis(200);
         for (reply, fitness) in Reply::ALL.into_iter().zip([Fitness::Unfit, Fitness::Lags(time)].into_iter().cycle()) {
-            let (fitness, age) = (Some(fitness), Some((ClusterId(0xabc), time)));
+            let (fitness, age) =
+                (Some(fitness), Some(Age { cluster: ClusterId(0xabc), age: time, compacted: Revision(7) }));
             let report = Report { release: None, reads_v2: true, reply, fitness, age };
             assert_eq!(Report::of(&report.headers(), b""), report);
         }

@@ -1,11 +1,8 @@
 //! Answers the questions of other members (`report`).
 
-use std::time::Duration;
-
 use http::{HeaderMap, HeaderName, HeaderValue};
-use quorate_types::ClusterId;
 
-use super::report::{AGE, Question, Reply, Report};
+use super::report::{AGE, Age, Question, Reply, Report};
 use crate::Member;
 use crate::maintenance::disk_room;
 
@@ -36,9 +33,10 @@ impl Member {
         Some((AGE, Report { age: self.reported_age(), ..Report::default() }.headers().remove(AGE)?))
     }
 
-    fn reported_age(&self) -> Option<(ClusterId, Duration)> {
+    fn reported_age(&self) -> Option<Age> {
         let core = &self.parts.core;
         let waited = core.status.health.findings().watchers_waited(core.rt.mono_now());
-        Some((core.cluster_id, self.read_age()?.max(waited)))
+        let (age, compacted) = (self.read_age()?.max(waited), self.view().compact_revision());
+        Some(Age { cluster: core.cluster_id, age, compacted })
     }
 }

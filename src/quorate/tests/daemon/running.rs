@@ -526,3 +526,22 @@ fn profiles_are_served_only_with_their_flag_or_the_log_level_debug() {
         }
     }
 }
+
+/// A member that has waited for its first election counts as cut off until its next tick.
+#[test]
+fn a_member_that_says_it_is_ready_passes_its_probe() {
+    let dir = tempfile::tempdir().unwrap();
+    let start = |name: &str, election_ms: u32| {
+        let flags = format!(
+            "--name={name} --data-dir={name}.etcd --listen-peer-urls=unix://{name} --initial-advertise-peer-urls=unix://{name} \
+             --initial-cluster=a=unix://a,b=unix://b,c=unix://c --heartbeat-interval=300 --election-timeout={election_ms} \
+             --initial-election-tick-advance=false"
+        );
+        Daemon::start(quorate(dir.path()).args(&FREE_PORTS[1..3]).args(flags.split(' ')))
+    };
+    let mut followers = [start("b", 50_000), start("c", 50_000)];
+    followers.iter_mut().for_each(|follower| drop(follower.wait_for("starting local member")));
+    let mut leader = start("a", 1500);
+    let (head, body) = get(&serving(&mut leader), "/readyz");
+    assert!(head.starts_with("HTTP/1.1 200"), "{body}");
+}

@@ -161,7 +161,7 @@ impl WatchCall {
     fn begin_to_end(&mut self, error: Status) -> Result<(), Status> {
         let is_stale = error.message() == STALE;
         if std::mem::replace(&mut self.has_told_progress, true) || error.message() == Error::Stopped.message() {
-            return Err(if is_stale { elsewhere::send_on(&self.api, STALE) } else { error });
+            return Err(ended(&self.api, error));
         }
         // etcd ends a stream for a lost leader too, so then a client gets only a kind of message that it has asked for.
         self.watches.tell_last_progress(is_stale);
@@ -265,13 +265,18 @@ impl WatchCall {
         let reader = member.store_reader().clone();
         let listed = select! {
             biased;
-            error = &mut self.end => return Err(error),
+            error = &mut self.end => return Err(ended(&self.api, error)),
             listed = member.on_reader_for(ticket, ReadLength::Long, move || reader.list_previous(&answers)) => listed,
         };
         let (lengths, rows) = listed.map_err(grpc::status)?.map_err(|error| self.api.read_failed(error.into()))?;
         self.encoder.expect_unread(lengths);
         Ok(Box::new(Listed { rows, member, caller: ticket.caller, turn: None, failed: errors::read_failed }))
     }
+}
+
+/// The error with which the server ends a call. A client that is to move also gets GOAWAY.
+fn ended(api: &Api, error: Status) -> Status {
+    if error.message() == STALE { elsewhere::send_on(api, STALE) } else { error }
 }
 
 /// Converts a request for the hub. Unknown filters are ignored.
