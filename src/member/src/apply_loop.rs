@@ -55,7 +55,7 @@ use crate::leases::{self, LeaseChange, Lessor};
 use crate::maintenance::defragment::DefragmentQueue;
 use crate::maintenance::disk_room;
 use crate::membership::follow::MembershipFollower;
-use crate::mending::barriers::{self, Barriers};
+use crate::barriers::{self, Barriers};
 use crate::messages::{ApplyCommand, ApplyToRaft, ProposalOutcome, RaftToApply};
 use crate::metrics::{AlarmMetrics, Metrics, Operation};
 use crate::peers::incoming;

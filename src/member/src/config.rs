@@ -324,8 +324,8 @@ impl MemberConfig {
     }
 
     /// True if the settings let a start do this work.
-    pub(crate) fn allows(&self, due: Due) -> bool {
-        !self.force_new_cluster && if due == Due::Repair { self.auto_repair != AutoRepair::Off } else { self.auto_join }
+    pub fn allows(&self, due: Due) -> bool {
+        if due == Due::Repair { self.auto_repair != AutoRepair::Off } else { self.auto_join }
     }
 
     /// The number of ticks in an election timeout.

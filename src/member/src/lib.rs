@@ -27,7 +27,7 @@
 //!
 //! `start` opens the data (`bootstrap`), connects the parts, and runs the loops. After a crash, `bootstrap` finds out
 //! how far the database got, and the log is replayed from there. `background` lists the tasks that run beside the
-//! loops. `messages` has everything that the handles and the loops send each other. The tools for a stopped member use
+//! loops. `messages` has everything that the handles and the loops send each other. `quorate_steward` decides whether a member may start, and uses `inner`. The tools for a stopped member use
 //! `offline`; they copy a running member with `backup`.
 
 mod admission;
@@ -35,23 +35,24 @@ mod apply_loop;
 mod archiving;
 mod auth;
 pub mod backup;
+mod barriers;
 mod bootstrap;
 mod calls;
 mod config;
-mod desired;
 mod health;
 mod history;
 pub mod ids;
+pub mod inner;
 mod leases;
 mod maintenance;
 mod membership;
-mod mending;
 mod messages;
 mod metrics;
 pub mod offline;
 mod parts;
 mod peers;
 mod prefix_limits;
+mod promises;
 mod raft_loop;
 mod readers;
 mod start;
@@ -66,7 +67,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::{InternalRaftRequest, Request};
-use quorate_raft::transport::{Carrier, Transport};
+use quorate_raft::transport::Transport;
 use quorate_runtime::Rt;
 use quorate_store::v2::V2Watcher;
 use quorate_store::{Auth, AuthInfo, HashKv, KeyAccess, Member as StoredMember, ReadError, Response, StoreError, View};
@@ -79,15 +80,12 @@ pub use auth::Credentials;
 #[cfg(feature = "testing")]
 pub use auth::{SimpleTokens, TokenChange, simple_token};
 pub use calls::trace;
-pub use config::desired::{DesiredSource, DesiredState};
+pub use config::desired::{Access, DesiredSource, DesiredState, Restore};
 pub use config::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, PeerSecret, REVISION_INTERVAL};
 pub use leases::{HAND_OVER_PATH, LeasePeerAnswer, TimeToLive};
 pub use maintenance::save::{SavedSnapshot, SnapshotPiece};
 pub use membership::promotion::UNKNOWN_TOKEN;
 pub use membership::promotion::refusal_text;
-pub use mending::lobby::Lobby;
-pub use mending::record::ask_for_repair;
-pub use mending::wire::{JOIN_PATH, OWN_PROMOTION, REPAIR_PATH, STANDING_PATH};
 pub use messages::DefragmentError;
 pub use metrics::{Metrics, Operation, RequestTimes};
 pub use peers::append_traffic::AppendRate;
@@ -107,7 +105,6 @@ pub use watches::WatchStream;
 
 use health::Health;
 use maintenance::{disk_room, save};
-use mending::wire;
 use parts::MemberParts;
 use start::publish;
 use versions::version::Version;
@@ -120,42 +117,28 @@ pub struct Member {
     parts: Arc<MemberParts>,
 }
 
+impl From<Arc<MemberParts>> for Member {
+    fn from(parts: Arc<MemberParts>) -> Self {
+        Self { parts }
+    }
+}
+
 /// Starting and stopping.
 impl Member {
     /// Founds or recovers the member, or has it join a cluster, and starts its loops on the reactor that calls this.
-    /// Returns once they run; a leader may come later (see [`Member::ready`]).
+    /// Returns once they run; a leader may come later (see [`Member::ready`]). Such a member has no steward, so it is for tests.
     ///
     /// # Errors
     /// See [`StartError`].
     pub async fn start(rt: Rt, config: MemberConfig) -> Result<Member, StartError> {
-        Self::start_with_carrier(rt, config, None).await
+        let config = start::fit_to_volumes(&rt, config, &rt.worker("flush")).await;
+        let opened = Box::pin(start::open(rt, config, bootstrap::Plan::ByFlags, Vec::new())).await?;
+        Ok(Member { parts: Box::pin(start::run(opened, None)).await?.parts })
     }
 
-    /// Starts the member like [`Member::start`]. Messages to other members go through `carrier`, if there is one,
-    /// instead of byte streams.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub async fn start_with_carrier(
-        rt: Rt,
-        config: MemberConfig,
-        carrier: Option<Arc<dyn Carrier>>,
-    ) -> Result<Member, StartError> {
-        Ok(Member { parts: start::start(rt, config, carrier, None).await? })
-    }
-
-    /// Starts the member like [`Member::start_with_carrier`]. First it repairs its database or joins by itself, if that is
-    /// needed and the settings allow it. The caller must answer on the member's ports from `lobby` while that is open.
-    ///
-    /// # Errors
-    /// See [`StartError`].
-    pub async fn start_mending(
-        rt: &Rt,
-        config: &MemberConfig,
-        carrier: Option<Arc<dyn Carrier>>,
-        lobby: &Lobby,
-    ) -> Result<Member, StartError> {
-        Ok(Member { parts: mending::start::start(rt, config, carrier, lobby).await? })
+    /// The member's parts, for its steward.
+    pub fn parts(&self) -> &MemberParts {
+        &self.parts
     }
 
     /// Waits until the member belongs to a working cluster, which is when it has applied its own name. Also returns
@@ -167,16 +150,6 @@ impl Member {
     /// True once the member belongs to a working cluster; see [`Member::ready`].
     pub fn is_ready(&self) -> bool {
         *self.parts.ready.borrow()
-    }
-
-    /// With a desired state: why the platform must not count on this member yet, or any more.
-    pub fn unavailable(&self) -> Option<&'static str> {
-        desired::presence::unavailable(&self.parts)
-    }
-
-    /// With a desired state: tells the peers that this member is to stop, and waits until the quorum can spare it.
-    pub async fn until_spared(&self) {
-        Box::pin(desired::presence::until_spared(&self.parts)).await;
     }
 
     /// Waits until the member is ready or stops, or until an election would have ended and it still has no leader.
@@ -666,29 +639,8 @@ impl Member {
     }
 }
 
-/// Mending: answers to peers, in the form of their paths.
+/// Damage.
 impl Member {
-    /// The answer to [`STANDING_PATH`].
-    pub fn standing(&self) -> bytes::Bytes {
-        wire::encode(&wire::Standing::Running(mending::monitor::standing(&self.parts)))
-    }
-
-    /// The answer to [`JOIN_PATH`].
-    pub async fn admit(&self, body: &[u8]) -> bytes::Bytes {
-        wire::encode(&mending::admit::answer(&self.parts, body).await)
-    }
-
-    /// True if `headers` are those of a learner that asks for its own promotion, and needs no login for that.
-    pub fn grants_own_promotion(&self, headers: &http::HeaderMap) -> bool {
-        let Some(shown) = headers.get(OWN_PROMOTION).filter(|_| self.config().auto_promote) else { return false };
-        mending::trust::check(&self.parts, shown.to_str().ok().and_then(|proof| proof.parse().ok())).is_ok()
-    }
-
-    /// The pieces of the answer to [`REPAIR_PATH`].
-    pub fn give_state(&self, body: bytes::Bytes) -> quorate_runtime::sync::mpsc::Receiver<bytes::Bytes> {
-        mending::give::answer(&self.parts, body)
-    }
-
     /// Notes `error` if it is damage that no client has met. The member goes on until a majority can repair it.
     pub fn note_damage(&self, error: &StoreError) {
         self.parts.core.stopping.note_damage(error);

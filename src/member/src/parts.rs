@@ -1,7 +1,7 @@
 //! Connects the parts that serve the calls of `Member`. The start of a member (`start`) makes them once, and all clones
 //! of `Member` share them.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use quorate_raft::transport::Transport;
 use quorate_runtime::sync::{mpsc, watch};
@@ -14,7 +14,6 @@ use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
 use crate::calls::timed_out::TimeoutCauses;
 use crate::config::MemberConfig;
-use crate::config::desired::DesiredState;
 use crate::history::OwnHistory;
 use crate::ids::RequestIds;
 use crate::leases::{LeaderClient, LeaderConnections, LeaseHandler, Lessor};
@@ -25,9 +24,7 @@ use crate::maintenance::erase::Eraser;
 use crate::maintenance::hasher::Hasher;
 use crate::maintenance::leadership::LeadershipTransfer;
 use crate::membership::Reconfigurer;
-use crate::mending::barriers::Barriers;
-use crate::mending::record::Record;
-use crate::mending::wire::Intent;
+use crate::barriers::Barriers;
 use crate::messages::{ApplyCommand, Proposal, RaftCommand, ReadWaiter};
 use crate::metrics::Metrics;
 use crate::prefix_limits::PrefixLimits;
@@ -39,6 +36,7 @@ use crate::versions::downgrade::Downgrades;
 use crate::watches::WatchHubs;
 
 /// The ids, settings and shared state that most parts of the member use.
+#[expect(missing_docs, reason = "the type of each field says what it is")]
 #[derive(Clone)]
 pub struct Core {
     pub rt: Rt,
@@ -66,8 +64,9 @@ pub struct HandleQueues {
     pub ready: watch::Receiver<bool>,
 }
 
-/// Everything that a handle of a member can reach. Only the start (`start`, `background`) and [`Member`](crate::Member)
+/// Everything that a handle of a member can reach. Only the start, the steward and [`Member`](crate::Member)
 /// see all of it; each loop and each background task gets only the parts that it uses.
+#[expect(missing_docs, reason = "the type of each field says what it is")]
 pub struct MemberParts {
     pub core: Core,
     pub transport: Arc<Transport>,
@@ -85,13 +84,6 @@ pub struct MemberParts {
     pub defragmenter: Defragmenter,
     pub eraser: Eraser,
     pub prefix_limits: Option<Arc<PrefixLimits>>,
-    /// The record of founding and repairs, as it was at the start.
-    pub record: Record,
-    /// The desired state that was read last.
-    pub desired: watch::Sender<Option<DesiredState>>,
-    pub intent: watch::Sender<Intent>,
-    /// Set once all peers that this member reaches have reached it.
-    pub was_reached: OnceLock<()>,
     /// The revision up to which compaction has removed rows.
     pub compacted: watch::Receiver<Revision>,
     /// True once the member may serve.
@@ -100,7 +92,7 @@ pub struct MemberParts {
 
 impl MemberParts {
     /// Makes all parts, and connects them to the loops' `queues` and to `transport`.
-    pub fn new(core: &Core, queues: HandleQueues, transport: &Arc<Transport>, hasher: Hasher, record: Record) -> Self {
+    pub(crate) fn new(core: &Core, queues: HandleQueues, transport: &Arc<Transport>, hasher: Hasher) -> Self {
         let Core { rt, config, own, reader, metrics, status, stopping, .. } = core;
         let own = *own;
         let HandleQueues { proposals, reads, raft_commands, apply_commands, compacted, ready } = queues;
@@ -213,15 +205,6 @@ impl MemberParts {
             eraser: Eraser { defragmenter: defragmenter.clone(), proposer: Arc::clone(&proposer), raft_commands },
             defragmenter,
             prefix_limits: PrefixLimits::of(core, &linearizer),
-            desired: watch::Sender::default(),
-            // Until its file is read, a member agrees with nobody.
-            intent: watch::Sender::new(Intent {
-                digest: config.desired.is_some().into(),
-                continued: record.continued.clone(),
-                ..Intent::default()
-            }),
-            was_reached: OnceLock::new(),
-            record,
             watches: WatchHubs::new(rt, config.watch_limits, metrics),
             transport: Arc::clone(transport),
             core: core.clone(),

@@ -59,7 +59,7 @@ use self::own_health::HealthRecord;
 use self::queues::EntryQueues;
 use self::slow_disk::SlowDisk;
 use crate::history::OwnHistory;
-use crate::mending::promises::{self, Promises};
+use crate::promises::{self, Promises};
 use crate::messages::{ApplyToRaft, Proposal, RaftCommand, RaftToApply, ReadWaiter};
 use crate::metrics::Metrics;
 use crate::peers::incoming::{self, SnapshotSlot};

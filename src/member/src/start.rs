@@ -1,9 +1,9 @@
 //! Starts a member: opens or creates its data, connects its parts, and spawns its loops and tasks. `Member::start`
-//! calls it.
+//! and `quorate_steward` call it.
 
 pub(crate) mod background;
-mod belonging;
-pub(crate) mod data_dir;
+pub mod data_dir;
+pub mod kept;
 pub(crate) mod new_log;
 pub(crate) mod publish;
 pub(crate) mod raise;
@@ -18,7 +18,7 @@ use quorate_raft::transport::{Carrier, Transport, TransportConfig, TransportLimi
 use quorate_runtime::disk::FileLock;
 use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::sync::{mpsc, oneshot, watch};
-use quorate_runtime::{Rt, mark, tunable};
+use quorate_runtime::{Rt, tunable};
 use quorate_store::Member as StoredMember;
 use quorate_types::{LogIndex, MemberId, Revision};
 
@@ -26,17 +26,16 @@ use crate::admission::shares;
 use crate::apply_loop::replaced::ReplacedDatabases;
 use crate::apply_loop::{ApplyContext, ApplyInbox, ApplyLoop};
 use crate::archiving;
-use crate::bootstrap::{self, JoinPlan, MemberData};
+use crate::bootstrap::{self, MemberData, Plan};
 use crate::config::MemberConfig;
 use crate::history::OwnHistory;
+use crate::history::file::HistoryFile;
 use crate::maintenance::corruption;
 use crate::maintenance::disk_room::volume;
 use crate::maintenance::files_guard::PinnedDirs;
 use crate::maintenance::hasher::Hasher;
 use crate::membership::follow::MembershipFollower;
 use crate::membership::report::MembershipReporter;
-use crate::mending::record::Record;
-use crate::mending::wire;
 use crate::messages::{ApplyToRaft, RaftToApply};
 use crate::metrics::Metrics;
 use crate::parts::{Core, HandleQueues, MemberParts};
@@ -49,24 +48,53 @@ use crate::raft_loop::log_writer::LogWriter;
 use crate::raft_loop::{self, RaftContext, RaftInbox, RaftLimits, RecoveredRaft};
 use crate::start::start_error::StartError;
 use crate::status::PublishedStatus;
-use crate::stopping::{Due, spawn_stopping_on_panic};
+use crate::stopping::spawn_stopping_on_panic;
 use crate::versions::version::Version;
 
 /// Requests that may wait for the raft loop. Further callers wait until the queue has room.
 const PROPOSAL_QUEUE: usize = 8192;
 
-/// Starts a member; see [`Member::start_with_carrier`](crate::Member::start_with_carrier).
-pub async fn start(
+/// A member whose files are open, and which has not run Raft yet.
+pub struct Opened {
     rt: Rt,
-    config: MemberConfig,
-    carrier: Option<Arc<dyn Carrier>>,
-    admitted: Option<JoinPlan>,
-) -> Result<Arc<MemberParts>, StartError> {
-    let archive = archiving::open(&rt, &config).map_err(StartError::Archive)?;
+    config: Arc<MemberConfig>,
+    archive: Option<archiving::Prepared>,
+    flush_worker: Arc<dyn Worker>,
+    data: MemberData,
+}
 
-    // Open or create the data.
-    let (wal_worker, flush_worker) = (rt.worker("wal"), rt.worker("flush"));
-    let config = fit_to_volumes(&rt, config, &flush_worker).await;
+/// A running member, with what the caller that has started it may take care of.
+pub struct Started {
+    /// The member's parts.
+    pub parts: Arc<MemberParts>,
+    /// The worker that writes the database.
+    pub flush_worker: Arc<dyn Worker>,
+    /// Where the history is saved; `None` if the file cannot be opened.
+    pub history_file: Option<HistoryFile>,
+    /// With a desired state, the member only says that it has published itself. The caller then makes it ready.
+    pub gate: Option<(watch::Receiver<bool>, watch::Sender<bool>)>,
+    /// Keeps the directory locked beyond the member's stop.
+    pub files: Arc<HeldFiles>,
+}
+
+/// Opens or creates a member's data, as `plan` says. `config` must [fit the volumes](fit_to_volumes).
+///
+/// # Errors
+/// See [`StartError`].
+pub async fn open(rt: Rt, config: Arc<MemberConfig>, plan: Plan, founders: Vec<u64>) -> Result<Box<Opened>, StartError> {
+    let archive = archiving::open(&rt, &config).map_err(StartError::Archive)?;
+    let flush_worker = rt.worker("flush");
+    let data = bootstrap::open(&rt, &config, &flush_worker, plan, founders).await?;
+    Ok(Box::new(Opened { rt, config, archive, flush_worker, data }))
+}
+
+/// Starts the loops on the reactor that calls this. Messages to other members go through `carrier`, if there is one.
+///
+/// # Errors
+/// The initial corruption check has failed.
+pub async fn run(opened: Box<Opened>, carrier: Option<Arc<dyn Carrier>>) -> Result<Started, StartError> {
+    let Opened { rt, config, archive, flush_worker, data } = *opened;
+    let wal_worker = rt.worker("wal");
     let MemberData {
         id: own,
         cluster_id,
@@ -77,14 +105,12 @@ pub async fn start(
         fingerprint,
         others,
         dropped,
-        members,
         history,
         history_file,
-        record,
         pinned,
         lock,
         awaits_raise,
-    } = bootstrap::open(&rt, &config, &flush_worker, admitted).await?;
+    } = data;
     let applied = store.applied();
     let core = Core {
         reader: store.reader(),
@@ -99,11 +125,6 @@ pub async fn start(
         rt,
     };
     let hasher = Hasher::new(&core.rt, core.reader.clone(), core.metrics.keys.clone());
-    Box::pin(belonging::check(&core, &record, &members, &hasher)).await?;
-    if store.last_request().is_none() {
-        Box::pin(belonging::compare_database(&core, &hasher)).await?;
-    }
-    check_promises(&core, (node.status().term.0, wal.last_index().0), &flush_worker).await?;
     compare_with_others(&core, &hasher).await?;
 
     // Connect the parts.
@@ -113,7 +134,7 @@ pub async fn start(
     let snapshot_reports = peers.reports.clone();
     let peer_inbox = make_peer_inbox(&core, peers, &snapshot_slot, &snapshot_worker, &dropped);
     let transport = open_transport(&core, peer_inbox, carrier);
-    let parts = Arc::new(MemberParts::new(&core, handles, &transport, hasher, record));
+    let parts = Arc::new(MemberParts::new(&core, handles, &transport, hasher));
 
     let (archive, archiver_ended) =
         archive.map(|archive| archiving::spawn(archive, &parts, fingerprint, !dropped.is_empty())).unzip();
@@ -160,15 +181,21 @@ pub async fn start(
 
     // Run everything.
     let guarded = Arc::downgrade(&pinned);
-    let files = HeldFiles { flush_worker: Arc::clone(&flush_worker), _pinned: pinned, _lock: lock };
-    run_loops(&parts, raft_loop, apply_loop.run(), archiver_ended, transport, files);
-    background::spawn(&parts, ready, guarded, awaits_raise);
-    background::spawn_mending(&parts, flush_worker, history_file);
-    Ok(parts)
+    let files = Arc::new(HeldFiles { flush_worker: Arc::clone(&flush_worker), _pinned: pinned, _lock: lock });
+    run_loops(&parts, raft_loop, apply_loop.run(), archiver_ended, transport, Arc::clone(&files));
+    let (publishes, gate) = match core.config.desired {
+        Some(_) => {
+            let (publishes, published) = watch::channel(false);
+            (publishes, Some((published, ready)))
+        }
+        None => (ready, None),
+    };
+    background::spawn(&parts, publishes, guarded, awaits_raise);
+    Ok(Started { parts, flush_worker, history_file, gate, files })
 }
 
 /// Lowers the sizes in the settings that are too large for the member's volumes.
-async fn fit_to_volumes(rt: &Rt, config: MemberConfig, worker: &Arc<dyn Worker>) -> Arc<MemberConfig> {
+pub async fn fit_to_volumes(rt: &Rt, config: MemberConfig, worker: &Arc<dyn Worker>) -> Arc<MemberConfig> {
     let rt = rt.clone();
     let fitted = spawn::run_on(&**worker, move || volume::fit(&rt, config)).await;
     Arc::new(fitted.unwrap_or_else(|_gone| unreachable!("the caller holds the worker")))
@@ -180,32 +207,6 @@ fn make_metrics(own: MemberId, config: &MemberConfig) -> Metrics {
     metrics.set_identity(&own.to_string(), config.server_version);
     metrics.quota_bytes.set(config.quota_bytes.unwrap_or(0) as f64);
     metrics
-}
-
-/// With `--auto-join`: fails, and makes a replacement due, if a peer knows of a promise beyond `log`, which is the term
-/// and the last index.
-async fn check_promises(core: &Core, log: (u64, u64), worker: &Arc<dyn Worker>) -> Result<(), StartError> {
-    if !core.config.allows(Due::Rejoin) {
-        return Ok(());
-    }
-    // Members that start together do not answer each other yet, so the wait is short.
-    let (peers, limit) = (peer_urls(core), core.config.election_timeout() / 2);
-    let Some((is_certain, reason)) =
-        wire::broken_promise(&core.rt, &peers, limit, core.own.0, log, &core.history.get()).await
-    else {
-        return Ok(());
-    };
-    if !is_certain {
-        let what = format!("{reason} Or that cluster has another history. {}", crate::history::CHOOSE);
-        return Err(StartError::Mismatch { path: core.config.wal_path(), what });
-    }
-    mark!("rollback_noticed_at_the_start");
-    let _ = make_due(core, (Due::Rejoin, reason.clone()), worker).await;
-    Err(StartError::mismatch(&core.config.wal_path(), &reason))
-}
-
-fn peer_urls(core: &Core) -> Vec<String> {
-    corruption::ask::peers_of(&core.reader.view(), core.own).into_iter().flat_map(|peer| peer.urls).collect()
 }
 
 /// Compares this member's rows with the other members', if the settings ask for that. A new member has nothing to
@@ -364,7 +365,7 @@ fn follow_membership(
 }
 
 /// A member's hold on its data directory.
-struct HeldFiles {
+pub struct HeldFiles {
     flush_worker: Arc<dyn Worker>,
     _pinned: Arc<PinnedDirs>,
     _lock: Box<dyn FileLock>,
@@ -377,15 +378,12 @@ fn run_loops(
     apply_loop: impl Future<Output = ()> + Send + 'static,
     archiver_ended: Option<oneshot::Receiver<()>>,
     transport: Arc<Transport>,
-    files: HeldFiles,
+    files: Arc<HeldFiles>,
 ) {
-    // One worker makes all changes of the record, so that no two overlap.
-    let (core, record_worker) = (&parts.core, Arc::clone(&parts.hasher.worker));
-    let (rt, stopping) = (&core.rt, Arc::clone(&core.stopping));
+    let (rt, stopping) = (&parts.core.rt, Arc::clone(&parts.core.stopping));
     // Each loop has a task of its own, so that a wake-up of one loop does not poll the other.
     let raft_ended = spawn_stopping_on_panic(rt, "raft loop", &stopping, raft_loop);
     let apply_ended = spawn_stopping_on_panic(rt, "apply loop", &stopping, apply_loop);
-    let core = core.clone();
     rt.spawn(Box::pin(async move {
         quorate_runtime::join!(raft_ended, apply_ended);
         transport.stop();
@@ -393,35 +391,10 @@ fn run_loops(
             // The sender is dropped when the last entries are written.
             let _ = ended.await;
         }
-        Box::pin(leave_word(&core, record_worker)).await;
         // An apply loop that has failed may have left a job, which closes the database when it ends.
         let _ = spawn::run_on(&*files.flush_worker, || ()).await;
         // Another process may take the directory only now: nothing of this member can write to it any more.
         drop(files);
         stopping.set_ended();
     }));
-}
-
-/// Tells the next start what to mend, if the member has stopped for something that can be mended.
-async fn leave_word(core: &Core, worker: Arc<dyn Worker>) {
-    let Some(due) = core.stopping.due().filter(|(due, _)| core.config.allows(*due)) else { return };
-    let view = core.reader.view();
-    let voters = Vec::from_iter(view.members().iter().filter(|member| !member.is_learner).map(|voter| voter.id));
-    // A member that still replays its log may know only the first of its founders.
-    let may_know_more = due.0 == Due::Rejoin && view.applied().0 < core.status.raft().committed;
-    if due.0 != Due::AskIfRemoved && voters.contains(&core.own) && voters.len() < 3 && !may_know_more {
-        return;
-    }
-    match make_due(core, due, &worker).await {
-        Ok(()) => core.stopping.set_starts_again(),
-        Err(error) => core.stopping.doubt_removal(&error),
-    }
-}
-
-/// Writes `due` to the record.
-async fn make_due(core: &Core, due: (Due, String), worker: &Arc<dyn Worker>) -> std::io::Result<()> {
-    let (rt, config, peers) = (core.rt.clone(), Arc::clone(&core.config), peer_urls(core));
-    let write = move || Record::change(&rt, &config, |record| (record.due, record.peers) = (Some(due), peers));
-    let written = spawn::run_on(&**worker, write).await.map_err(|_gone| std::io::Error::other("the process ends"))?;
-    written.map(drop).inspect_err(|error| tracing::warn!(%error, "cannot note what the next start is to mend"))
 }

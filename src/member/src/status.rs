@@ -13,7 +13,7 @@ use quorate_types::{LogIndex, MemberId, Term};
 
 use crate::health::SharedHealth;
 use crate::leases::ahead::Revocations;
-use crate::mending::promises::Promises;
+use crate::promises::Promises;
 use crate::peers::append_traffic::AppendTraffic;
 use crate::raft_loop::read_age::ReadAge;
 

@@ -36,6 +36,7 @@ use quorate_store::{Member as StoredMember, Membership, Store};
 use quorate_types::{ClusterId, MemberId};
 
 use super::RecoveredLog;
+use super::stopped::conf_change;
 use crate::config::MemberConfig;
 use crate::start::data_dir::DataDirError;
 use crate::start::raise;
@@ -166,12 +167,6 @@ pub fn raise_in_copy(
 fn is_only_voter(membership: &Membership, own: MemberId) -> bool {
     let mut voters = membership.members().iter().filter(|member| !member.is_learner);
     voters.next().is_some_and(|voter| voter.id == own) && voters.next().is_none()
-}
-
-pub(super) fn conf_change(entry: &raftpb::Entry) -> Option<raftpb::ConfChange> {
-    let is_change = entry.r#type() == raftpb::EntryType::EntryConfChange;
-    // It was decoded when it entered the log.
-    is_change.then(|| raftpb::ConfChange::decode(entry.data()).expect("a configuration change in the log"))
 }
 
 /// The changes that leave `own` alone. First `own` becomes a voter, if it is none, because there must always be one.

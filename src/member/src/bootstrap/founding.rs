@@ -23,7 +23,6 @@ use quorate_types::{ClusterId, MemberId};
 use serde::Serialize;
 
 use super::{initial_cluster, others};
-use crate::archiving;
 use crate::config::MemberConfig;
 use crate::ids;
 use crate::start::start_error::StartError;
@@ -58,25 +57,9 @@ pub async fn plan_restored(rt: &Rt, config: &MemberConfig) -> Result<FoundingPla
 
 /// Checks the flags, and asks the other members whether this one has been running before.
 pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<FoundingPlan, StartError> {
-    Ok(ask_others(rt, config).await?.0)
-}
-
-/// Plans the founding of a cluster without any data, which is refused beside that cluster's archive.
-pub(super) async fn plan_empty(rt: &Rt, config: &MemberConfig) -> Result<FoundingPlan, StartError> {
-    let (founding, is_running) = ask_others(rt, config).await?;
-    // `--auto-join` has looked already. Without it, an archive that cannot be reached does not prevent a start.
-    if !is_running && !config.auto_join && archiving::has_data(rt, config, Some(founding.cluster_id)).await == Ok(true)
-    {
-        return Err(StartError::Archive(archiving::HAS_DATA.to_owned()));
-    }
-    Ok(founding)
-}
-
-/// The plan, with true if the cluster has served already, so that this member is only late.
-async fn ask_others(rt: &Rt, config: &MemberConfig) -> Result<(FoundingPlan, bool), StartError> {
     initial_cluster::check_advertised(rt, config).await?;
     let founding = FoundingPlan::of(config)?;
-    let (own, mut is_running) = (founding.own, false);
+    let own = founding.own;
 
     // Unlike in etcd, all are asked at once, so that members that do not answer cost one second together.
     let asked = initial_cluster::urls_of_others(config).into_iter().map(|url| others::members(rt, url, ASK_LIMIT));
@@ -88,16 +71,11 @@ async fn ask_others(rt: &Rt, config: &MemberConfig) -> Result<(FoundingPlan, boo
             {
                 return Err(StartError::already_bootstrapped(own));
             }
-            // Founders that have not published may be a quorum, and would then serve without the others' data.
-            Ok(cluster) => {
-                let has_published = |id| cluster.get(id).is_some_and(|member| !member.client_urls.is_empty());
-                let published = founding.members.iter().filter(|founder| has_published(MemberId(founder.id))).count();
-                is_running |= cluster.id == founding.cluster_id && 2 * published >= founding.members.len();
-            }
+            Ok(_) => {}
             Err(reason) => tracing::debug!(reason, "asked a member whether this one has been running before"),
         }
     }
-    Ok((founding, is_running))
+    Ok(founding)
 }
 
 impl FoundingPlan {

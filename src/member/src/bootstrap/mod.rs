@@ -1,6 +1,6 @@
 //! Opens a member's data directory: the member founds a cluster, joins one, or restarts after a stop or a crash.
 //!
-//! The start of a member calls [`open`]. First [`plan`] decides what to do, and creates nothing. Then [`boot`] does it.
+//! The start of a member calls [`open`] with a [`Plan`]. `quorate_steward` has decided by then that the member may run.
 //!
 //! *Founding, joining or restarting.* A directory with a log is a restart; the flags about founding and joining are
 //! ignored then. Without a log, `--initial-cluster-state` says whether the member founds a cluster ([`founding`]) or
@@ -19,11 +19,12 @@
 //! start if its own membership says that it was removed.
 
 mod alone;
+mod examined;
 mod founding;
 mod initial_cluster;
 mod joining;
-pub(crate) mod others;
-pub(crate) mod peer_urls;
+mod others;
+mod peer_urls;
 mod stopped;
 #[cfg(test)]
 mod tests;
@@ -47,7 +48,6 @@ use crate::history::file::{self as history_file, HistoryFile};
 use crate::maintenance::disk_room::volume;
 use crate::maintenance::etcd_db;
 use crate::maintenance::files_guard::{self, PinnedDirs};
-use crate::mending::record::Record;
 use crate::start::data_dir::{self, DataDirError, DirContent};
 use crate::start::raise;
 use crate::start::start_error::StartError;
@@ -55,9 +55,10 @@ pub(crate) use alone::UNKNOWN_PEER_URL;
 pub use alone::{FORCING_NEW_CLUSTER, check_finished};
 pub use founding::{FoundingPlan, plan as plan_founding, plan_restored};
 pub use joining::JoinPlan;
-pub(crate) use joining::is_compatible;
+pub use joining::is_compatible;
 pub use stopped::StoppedMember;
-use stopped::{content, recover_history};
+use stopped::content;
+pub use examined::{Examined, examine};
 
 /// The opened data, with which a member runs.
 pub struct MemberData {
@@ -76,13 +77,9 @@ pub struct MemberData {
     /// Members that `--force-new-cluster` has removed from the cluster. The entries that say so are in the log, and are
     /// not applied yet.
     pub dropped: Vec<MemberId>,
-    /// After a restart: the members after the last committed entry, which the database may not have yet.
-    pub members: Vec<StoredMember>,
     pub history: History,
     /// `None` if the file cannot be opened.
     pub history_file: Option<HistoryFile>,
-    /// What the member remembers of its founding and its repairs.
-    pub record: Record,
     pub pinned: Arc<PinnedDirs>,
     /// Keeps other processes from using the directory.
     pub lock: Box<dyn FileLock>,
@@ -90,81 +87,54 @@ pub struct MemberData {
     pub awaits_raise: bool,
 }
 
-/// The way in which a member starts: it restarts, founds a cluster or joins one.
-enum StartPlan {
-    /// Restart with the data that is there.
-    Restart,
+/// How a member gets its data.
+pub enum Plan {
+    /// Restart if there is a log. Otherwise found or join a cluster as the flags say, like etcd.
+    ByFlags,
+    /// Restart with files that are open already.
+    Resume(Box<Examined>),
     /// Found a cluster, with others or alone.
     Found(FoundingPlan),
-    /// Join a cluster.
+    /// Join a cluster that has added this member.
     Join(JoinPlan),
 }
 
-/// Opens the member's data, or founds or joins a cluster. Files are read and written on `worker`. `admitted` is set if a
-/// cluster has just added this member at its own request.
+/// Opens the member's data, or founds or joins a cluster. Files are read and written on `worker`. `founders` are the numbers of
+/// the volumes with which the cluster was founded, if they are known.
 pub async fn open(
     rt: &Rt,
     config: &Arc<MemberConfig>,
     worker: &Arc<dyn Worker>,
-    admitted: Option<JoinPlan>,
+    mut plan: Plan,
+    founders: Vec<u64>,
 ) -> Result<MemberData, StartError> {
-    let plan = match admitted {
-        Some(joining) => StartPlan::Join(joining),
-        None => plan(rt, config, worker).await?,
-    };
+    let gone = |_| unreachable!("the caller holds the worker");
+    let (job_rt, job_config) = (rt.clone(), Arc::clone(config));
+    let has_member = move || data_dir::has_member(&job_rt, &job_config);
+    if matches!(plan, Plan::ByFlags) && !spawn::run_on(&**worker, has_member).await.unwrap_or_else(gone)? {
+        plan = match config.initial_cluster_state {
+            ClusterState::New => Plan::Found(founding::plan(rt, config).await?),
+            ClusterState::Existing => Plan::Join(joining::plan(rt, config).await?),
+        };
+    }
     let (rt, config) = (rt.clone(), Arc::clone(config));
-    let data = spawn::run_on(&**worker, move || boot(&rt, &config, plan)).await;
+    let data = spawn::run_on(&**worker, move || boot(&rt, &config, plan, &founders)).await;
     data.unwrap_or_else(|_gone| unreachable!("the caller holds the worker"))
 }
 
-/// Decides whether the member restarts, founds a cluster or joins one. Creates nothing.
-async fn plan(rt: &Rt, config: &Arc<MemberConfig>, worker: &Arc<dyn Worker>) -> Result<StartPlan, StartError> {
-    let looking = {
-        let (rt, config) = (rt.clone(), Arc::clone(config));
-        spawn::run_on(&**worker, move || data_dir::has_member(&rt, &config)).await
-    };
-    if looking.unwrap_or_else(|_gone| unreachable!("the caller holds the worker"))? {
-        return Ok(StartPlan::Restart);
-    }
-    match config.initial_cluster_state {
-        ClusterState::New => founding::plan_empty(rt, config).await.map(StartPlan::Found),
-        ClusterState::Existing => joining::plan(rt, config).await.map(StartPlan::Join),
-    }
-}
-
 /// Carries out `plan`. Blocking.
-fn boot(rt: &Rt, config: &MemberConfig, plan: StartPlan) -> Result<MemberData, StartError> {
-    let (found, lock) = data_dir::claim(rt, config)?;
-    if found == DirContent::Nothing && !(config.auto_join && matches!(plan, StartPlan::Found(_))) {
-        // The founders that the record names may be those of another history.
-        let forgotten = Record::change(rt, config, |record| record.founders.clear());
-        forgotten.map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;
-    }
-    let mut data = match (found, plan) {
-        (DirContent::Member, _) => restart(rt, config, lock),
-        (DirContent::Nothing, StartPlan::Found(founding)) => {
-            found_cluster(rt, config, &founding, lock).map_err(|error| volume::explain(rt, config, error))
-        }
-        (DirContent::Nothing, StartPlan::Join(joining)) => {
-            join_cluster(rt, config, joining, lock).map_err(|error| volume::explain(rt, config, error))
-        }
-        (DirContent::Nothing, StartPlan::Restart) => {
-            Err(StartError::mismatch(&config.wal_path(), "the log was there a moment ago, and is gone"))
-        }
+fn boot(rt: &Rt, config: &MemberConfig, plan: Plan, founders: &[u64]) -> Result<MemberData, StartError> {
+    let explain = |error| volume::explain(rt, config, error);
+    let mut data = match plan {
+        Plan::Resume(examined) => restart(rt, config, *examined),
+        Plan::ByFlags => restart(rt, config, examine(rt, config, founders)?),
+        plan => match (data_dir::claim(rt, config)?, plan) {
+            ((DirContent::Nothing, lock), Plan::Found(founding)) => found_cluster(rt, config, &founding, lock).map_err(explain),
+            ((DirContent::Nothing, lock), Plan::Join(joining)) => join_cluster(rt, config, joining, lock).map_err(explain),
+            ((_, lock), _) => restart(rt, config, Examined::of(rt, config, founders, lock)?),
+        },
     }?;
-    // The log may make promises from now on, so no founder may take this volume for an empty one any more.
-    let started = Record::change(rt, config, |record| {
-        (record.volume, record.due) = (None, None);
-        if config.force_new_cluster {
-            record.rivals.clear();
-        }
-        if let Some(token) = record.forces.take().filter(|_| config.force_new_cluster) {
-            record.continued.tokens.push(token.clone());
-            record.continued.forced.push(token);
-        }
-    });
-    data.record = started.map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;
-    data.history.note_founders(&data.record.founders);
+    data.history.note_founders(founders);
     // A full disk must not keep a member from starting. The next start tries again.
     let opened = HistoryFile::open(rt, config, (data.id, data.cluster_id));
     if let Err(error) = opened.and_then(|file| data.history_file.insert(file).save(&data.history)) {
@@ -238,22 +208,8 @@ fn new_database(rt: &Rt, config: &MemberConfig) -> Result<Store, StartError> {
     Ok(Store::create(rt, &path, config.store_options())?)
 }
 
-fn restart(rt: &Rt, config: &MemberConfig, lock: Box<dyn FileLock>) -> Result<MemberData, StartError> {
-    let found = StoppedMember::open(rt, config)?;
-    if !config.force_new_cluster && found.store.membership().is_removed(found.id) {
-        return Err(StartError::Removed { id: found.id });
-    }
-    found.check_log_end(config)?;
-    let path = config.snap_dir().join("db");
-    if etcd_db::is_other_database(rt, &config.snap_dir())
-        .map_err(|source| DataDirError::Io { path: path.clone(), source })?
-    {
-        let what = "this is another database than quorate.redb beside it, which has the member's data. Move it out of the \
-                    directory. To use its data instead, also move `member` away, and run `quorateutl snapshot restore FILE \
-                    --skip-hash-check`";
-        return Err(StartError::Mismatch { path, what: what.to_owned() });
-    }
-    let mut history = recover_history(rt, config, &found)?;
+fn restart(rt: &Rt, config: &MemberConfig, examined: Examined) -> Result<MemberData, StartError> {
+    let Examined { stopped: found, mut history, lock, .. } = examined;
     let last = found.last_index().0;
     let StoppedMember { id, cluster_id, store, wal, base, entries, mut hard_state } = found;
     let durable = store.durable_index();
@@ -281,17 +237,11 @@ fn restart(rt: &Rt, config: &MemberConfig, lock: Box<dyn FileLock>) -> Result<Me
     if !dropped.is_empty() {
         history.branch(log.hard_state.commit());
     }
-    let mut membership = store.membership();
-    let unapplied =
-        log.entries.iter().filter(|entry| (durable.0 + 1..=log.hard_state.commit()).contains(&entry.index()));
-    unapplied.filter_map(alone::conf_change).for_each(|change| _ = membership.apply(&change, config.max_learners));
-    let members = membership.members().to_vec();
     let marker = raise::keeps_revisions_marker(config);
     let keeps_revisions = rt.exists(&marker).map_err(|source| DataDirError::Io { path: marker, source })?;
     let awaits_raise = raise::is_due(&store) && !keeps_revisions && !bug!("restore-keeps-the-old-revision");
     Ok(MemberData {
         dropped,
-        members,
         history,
         awaits_raise,
         ..assemble(rt, config, (id, cluster_id), store, log, lock)?
@@ -351,10 +301,8 @@ fn assemble(
         fingerprint,
         others: Vec::new(),
         dropped: Vec::new(),
-        members: Vec::new(),
         history: History::default(),
         history_file: None,
-        record: Record::default(),
         pinned: Arc::new(files_guard::pin(rt, config).unwrap_or_default()),
         lock,
         awaits_raise: false,

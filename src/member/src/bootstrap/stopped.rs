@@ -1,5 +1,6 @@
 //! Opens the files of a member that does not run, and checks that they belong together.
 
+use prost::Message as _;
 use quorate_proto::raftpb;
 use quorate_raft::log::EntryId;
 use quorate_raft::wal::{self, Recovered, SnapshotPosition, Wal};
@@ -13,7 +14,6 @@ use crate::config::MemberConfig;
 use crate::history::file::{self as history_file, HistoryFile};
 use crate::history::{self, LogOutline};
 use crate::maintenance::etcd_db;
-use crate::mending::record::Record;
 use crate::peers::incoming;
 use crate::start::data_dir::DataDirError;
 use crate::start::start_error::StartError;
@@ -34,6 +34,12 @@ pub struct StoppedMember {
     pub entries: Vec<raftpb::Entry>,
     /// Term, vote and commit index as the log has them. The database may know that more is committed.
     pub hard_state: raftpb::HardState,
+}
+
+pub(super) fn conf_change(entry: &raftpb::Entry) -> Option<raftpb::ConfChange> {
+    let is_change = entry.r#type() == raftpb::EntryType::EntryConfChange;
+    // It was decoded when it entered the log.
+    is_change.then(|| raftpb::ConfChange::decode(entry.data()).expect("a configuration change in the log"))
 }
 
 impl StoppedMember {
@@ -104,7 +110,7 @@ impl StoppedMember {
 }
 
 /// The saved history, with what the log and the database add to it.
-pub(super) fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMember) -> Result<History, StartError> {
+pub(super) fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMember, founders: &[u64]) -> Result<History, StartError> {
     let (owner, path) = ((found.id, found.cluster_id), history_file::path(config));
     let io = |source| DataDirError::Io { path: path.clone(), source };
     let saved = found.saved_history(rt, config).map_err(io)?;
@@ -126,7 +132,7 @@ pub(super) fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMem
     let mut outline = whole.map(|(outline, ..)| outline).unwrap_or_default();
     outline.cut_after(found.base.index);
     found.entries.iter().for_each(|entry| outline.push(entry));
-    history.note_founders(&Record::read(rt, config).map_err(io)?.founders);
+    history.note_founders(founders);
     outline.add_to(&mut history, commit).map_err(|why| {
         let what = format!(
             "the WAL in {} is of another history than this directory: {why}. Check --wal-dir and the mounts. If both belong \

@@ -34,10 +34,10 @@ fn forced(founders: usize) -> MemberConfig {
 /// Starts a member whose other members do not answer.
 fn boot_alone(disk: &TestDisk, config: &MemberConfig) -> Result<MemberData, StartError> {
     let plan = match data_dir::has_member(&disk.rt(), config)? {
-        true => StartPlan::Restart,
-        false => StartPlan::Found(FoundingPlan::of(config)?),
+        true => Plan::ByFlags,
+        false => Plan::Found(FoundingPlan::of(config)?),
     };
-    boot(&disk.rt(), config, plan)
+    boot(&disk.rt(), config, plan, &[])
 }
 
 const JOINER: MemberId = MemberId(0xc1dc_01d9_eea5_8c70);
@@ -61,10 +61,10 @@ fn joining() -> JoinPlan {
 fn boot_joiner(disk: &TestDisk) -> Result<MemberData, StartError> {
     let config = MemberConfig { initial_cluster_state: ClusterState::Existing, ..config(3) };
     let plan = match data_dir::has_member(&disk.rt(), &config)? {
-        true => StartPlan::Restart,
-        false => StartPlan::Join(joining()),
+        true => Plan::ByFlags,
+        false => Plan::Join(joining()),
     };
-    boot(&disk.rt(), &config, plan)
+    boot(&disk.rt(), &config, plan, &[])
 }
 
 fn log(disk: &TestDisk) -> Recovered {
@@ -293,7 +293,7 @@ fn a_joiner_that_starts_again_ignores_the_flags_and_waits_for_the_leader() {
     drop(first);
     // The flags say `new` and have other names, and no other member answers.
     let elsewhere = MemberConfig { name: "x".to_owned(), initial_cluster: Vec::new(), ..config(3) };
-    let mut again = boot(&disk.rt(), &elsewhere, StartPlan::Restart).unwrap();
+    let mut again = boot(&disk.rt(), &elsewhere, Plan::ByFlags, &[]).unwrap();
     assert_eq!(again.id, JOINER);
     // The leader's first heartbeat has its term and commits nothing.
     let heartbeat = raftpb::Message {

@@ -1,8 +1,7 @@
 //! This member's history (`quorate_types::history`). The apply loop extends it, `file` keeps it over a restart, and
-//! `monitor` compares it with those of the peers.
+//! the steward compares it with those of the peers.
 
-pub(crate) mod file;
-pub(crate) mod monitor;
+pub mod file;
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -33,8 +32,9 @@ pub struct OwnHistory {
     refused: Mutex<BTreeSet<String>>,
     /// The longest history that a peer has shown, and that has fitted this one then.
     foreseen: Mutex<History>,
-    changed: Notify,
-    has_refused: Notify,
+    /// Notified when the history should be saved.
+    pub changed: Notify,
+    pub has_refused: Notify,
 }
 
 impl OwnHistory {
@@ -85,7 +85,8 @@ impl OwnHistory {
         foreseen.common_end(&self.lock()).is_some() && conflicts(request_id) && !conflicts(0)
     }
 
-    fn take_refused(&self) -> Vec<String> {
+    /// The peer URLs that were refused since the last call.
+    pub fn take_refused(&self) -> Vec<String> {
         Vec::from_iter(std::mem::take(&mut *self.refused.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 }

@@ -16,7 +16,7 @@ use quorate_types::Error;
 use super::defragment::Defragmenter;
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
-use crate::mending::aside;
+use crate::start::kept;
 use crate::messages::{ApplyCommand, DefragmentError, RaftCommand};
 
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ impl Eraser {
         let removed = self
             .defragmenter
             .disk_room
-            .on_worker(|rt, config| aside::places(config).iter().try_for_each(|kept| remove_all(&**rt, kept)));
+            .on_worker(|rt, config| kept::places(config).iter().try_for_each(|kept| remove_all(&**rt, kept)));
         removed
             .await
             .map_err(|error| DefragmentError::Failed(format!("the files that were moved aside: {error}").into()))?;

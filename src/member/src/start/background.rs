@@ -14,29 +14,23 @@
 //! | `leases` | revokes leases that have ended |
 //! | `v2` | lets v2 keys expire |
 //! | `auto_compaction` | compacts without being asked |
-//! | `mending` | reads all files, leaves for a repair, and asks for this learner's promotion |
-//! | `history` | saves the history, and compares it with the peers' |
-//! | `desired` | brings members and users to the desired state |
 //! | `backup` | writes a snapshot for a tool that asks for one in the data directory |
 //! | `prefix_limits` | reads the limits of prefixes, and counts their bytes |
 //! | `defragment` | defragments once after the start, if the settings say so |
 
 use std::sync::{Arc, Weak};
 
-use quorate_runtime::spawn::Worker;
 use quorate_runtime::sync::watch;
-use quorate_runtime::{join, select};
+use quorate_runtime::select;
 
 use crate::backup::BackupResponder;
 use crate::health::survey;
-use crate::history::{self, file::HistoryFile};
 use crate::leases::LeaseRevoker;
 use crate::maintenance::auto_compaction::AutoCompactor;
 use crate::maintenance::corruption::CorruptionMonitor;
 use crate::maintenance::disk_room::DiskRoom;
 use crate::maintenance::disk_room::monitor::DiskRoomMonitor;
 use crate::maintenance::{defragment, files_guard};
-use crate::mending::{divergence, monitor, scrub};
 use crate::parts::{Core, MemberParts};
 use crate::start::publish::Publisher;
 use crate::start::raise;
@@ -66,7 +60,7 @@ pub fn spawn(
         client_urls: config.advertise_client_urls.clone(),
         proposer: proposer(),
         stopping: stopping(),
-        ready: if config.desired.is_some() { spawn_desired(Arc::clone(parts), ready) } else { ready },
+        ready,
     };
     let restored = awaits_raise.then(|| Arc::clone(parts));
     rt.spawn(Box::pin(async move {
@@ -175,42 +169,4 @@ pub fn spawn(
     if let Some(threshold_bytes) = config.bootstrap_defrag_threshold_bytes {
         rt.spawn(Box::pin(defragment::at_start(parts.defragmenter.clone(), threshold_bytes)));
     }
-}
-
-/// Spawns the task that sets `ready` for a member with a desired state. Returns what the publisher sets instead.
-fn spawn_desired(parts: Arc<MemberParts>, ready: watch::Sender<bool>) -> watch::Sender<bool> {
-    let (publishes, published) = watch::channel(false);
-    parts.core.rt.clone().spawn(Box::pin(async move {
-        select! {
-            biased;
-            () = parts.core.stopping.asked() => {}
-            () = crate::desired::pursue(&parts, published, ready) => {}
-        }
-    }));
-    publishes
-}
-
-/// Spawns the task that finds damage and acts on it. `flush_worker` is the one that writes the database.
-pub fn spawn_mending(parts: &Arc<MemberParts>, flush_worker: Arc<dyn Worker>, history_file: Option<HistoryFile>) {
-    let (rt, parts) = (&parts.core.rt, Arc::clone(parts));
-    parts.core.metrics.mending.mended_at_secs.set(parts.record.mended_at.last().map_or(0, |at| at.cast_signed()));
-    rt.spawn(Box::pin(async move {
-        let scrubbing = async {
-            if let Some(interval) = parts.core.config.scrub_interval {
-                scrub::run(&parts, Arc::clone(&flush_worker), interval).await;
-            }
-        };
-        let (damage, divergence) = (monitor::repair_damage(&parts), divergence::repair_divergence(&parts));
-        let breakdown = Box::pin(monitor::vote_while_needed(&parts));
-        let keeping = Box::pin(history::monitor::keep(&parts.core, history_file, &*flush_worker));
-        let yielding = Box::pin(history::monitor::yield_to_rivals(&parts));
-        let all = Box::pin(async {
-            join!(keeping, yielding, scrubbing, damage, breakdown, divergence, monitor::promote_itself(&parts))
-        });
-        select! {
-            biased;
-            () = parts.core.stopping.asked() => {}
-            _ = all => {}
-        }
-    }));
 }

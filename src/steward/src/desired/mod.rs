@@ -1,9 +1,8 @@
-//! Brings a running cluster to its desired state. `mending` does the part of a member that starts.
+//! Brings a running cluster to its desired state. `decide` has the rules for `restore` and `continueFrom`.
 //!
 //! A platform changes the members' files one by one, so any file may be outdated. Therefore members and users are changed
 //! only while all members that answer want the same. Each step can be repeated, and any member may take it.
 
-mod continuation;
 mod members;
 pub(crate) mod presence;
 mod users;
@@ -44,13 +43,6 @@ pub async fn pursue(parts: &MemberParts, published: watch::Receiver<bool>, ready
         core.rt.sleep(LOOK_INTERVAL).await;
         parts.desired.borrow().clone().filter(|_| parts.intent.borrow().presence == Presence::Stays)
     };
-    let continuing = async {
-        let mut told = None;
-        loop {
-            let Some(state) = next().await else { continue };
-            tell("cannot follow continueFrom yet", continuation::step(parts, &state).await.err().as_ref(), &mut told);
-        }
-    };
     let changing = async {
         let (mut users, mut told) = (users::Users::default(), [None, None]);
         loop {
@@ -69,7 +61,7 @@ pub async fn pursue(parts: &MemberParts, published: watch::Receiver<bool>, ready
     if bug!("ready-before-authentication") {
         ready.send_replace(true);
     }
-    join!(Box::pin(reading), Box::pin(continuing), Box::pin(changing));
+    join!(Box::pin(reading), Box::pin(changing));
 }
 
 /// Logs a reason that is new.

@@ -8,11 +8,9 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use quorate_runtime::{clock, mark};
 
 use super::give::hashing_time;
-use super::record::Record;
 use super::repair::{self, Answer};
 use super::trust;
 use super::wire::{self, Confirmation, OWN_PROMOTION, Refusal, RepairRequest, Running, Standing};
-use crate::config::AutoRepair;
 use crate::maintenance::corruption::ask;
 use crate::parts::MemberParts;
 use crate::peers::peer_http;
@@ -37,12 +35,12 @@ pub fn standing(parts: &MemberParts) -> Running {
     Running {
         founders: parts.record.founders.clone(),
         promises: core.status.promises.borrow().clone().into_iter().collect(),
-        id: core.own.0,
-        history: core.history.lock().encode(),
+        is_current: parts.member.read_age().is_some_and(|age| age <= core.config.election_timeout()),
         serves_with: core.reader.view().members().iter().filter(|_| serves).map(|member| member.id.0).collect(),
         leader: core.status.leader().map_or(0, |leader| leader.0),
         is_damaged: core.stopping.damage().is_some(),
         intent: parts.intent.borrow().clone(),
+        ..Running::of(&core.config, core.own.0, &core.history.get(), core.reader.view().members())
     }
 }
 
@@ -53,11 +51,6 @@ pub async fn repair_damage(parts: &MemberParts) {
     let reason = core.stopping.until_damage().await;
     core.metrics.mending.is_damaged.set(1);
     tracing::error!(reason, "found damage in the database");
-    if core.config.force_new_cluster && core.config.auto_repair != AutoRepair::Off {
-        tracing::error!(
-            "this process has forced a new cluster, and repairs nothing; restart it, without --force-new-cluster"
-        );
-    }
     if trust::lacks_credential(parts) {
         tracing::error!(reason = trust::NO_CREDENTIAL, "this member cannot mend itself");
     }
@@ -176,9 +169,8 @@ pub async fn promote_itself(parts: &MemberParts) {
 async fn note_instance(parts: &MemberParts) {
     let instance = parts.core.config.auto_join_instance.clone();
     if instance != parts.record.instance && !parts.core.stopping.is_asked() {
-        let write = |rt: &_, config: &_| Record::change(rt, config, |record| record.instance = instance);
-        if let Err(error) = parts.defragmenter.disk_room.on_worker(write).await {
+        let _ = parts.note(|record| record.instance = instance).await.inspect_err(|error| {
             tracing::warn!(%error, "cannot note --auto-join-instance; if this member is removed, it will join again");
-        }
+        });
     }
 }

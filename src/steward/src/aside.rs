@@ -2,27 +2,16 @@
 //! block on the disk, and can be repeated after a crash.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_all;
 use quorate_store::second_name;
 
-use super::record::kept_database;
+use quorate_member::inner::kept::{self, kept_database, places_for};
 use crate::config::MemberConfig;
 use crate::history;
 use crate::peers::incoming;
-
-/// All places in which replaced files may be kept.
-pub fn places(config: &MemberConfig) -> Vec<PathBuf> {
-    let folders = [places_for(config, &config.wal_path(), "wal"), places_for(config, &config.snap_dir(), "snap")];
-    [&folders.concat()[..], &[kept_database(config)]].concat()
-}
-
-/// The place for the files of `dir`, and the one for a `dir` on another file system.
-fn places_for(config: &MemberConfig, dir: &Path, kind: &str) -> [PathBuf; 2] {
-    [config.member_dir().join(format!("{kind}.replaced")), dir.join("replaced")]
-}
 
 /// Leaves the database with one name, its own.
 fn drop_second_name(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
@@ -98,7 +87,7 @@ fn move_files(
 /// Deletes kept files while their volume lacks the space for a successor, which must be proven. Its database needs
 /// `database_bytes`.
 pub fn make_room(rt: &Rt, config: &MemberConfig, database_bytes: u64) -> io::Result<()> {
-    for kept in places(config) {
+    for kept in kept::places(config) {
         let needed_bytes =
             3 * config.wal_segment_bytes + if kept.starts_with(config.wal_path()) { 0 } else { database_bytes };
         let dir = quorate_runtime::disk::parent_dir(&kept);

@@ -1,5 +1,6 @@
-//! The file `member/quorate.mending`: what a member must remember about its repairs. It is replaced as a whole.
+//! The file `member/quorate.mending`: the facts that a member cannot see again after a restart. It is replaced as a whole.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
@@ -21,21 +22,27 @@ const COUNTED_SECS: u64 = 24 * 3600;
 pub struct Record {
     /// A random number that stands for this volume while it has made no promise. It goes before Raft runs.
     pub volume: Option<u64>,
+    /// The peer URLs at which that number was drawn.
+    pub volume_at: Vec<String>,
+    /// A member's data disappeared from this place while the member ran.
+    pub has_vanished: bool,
     /// The numbers of the volumes with which this cluster was founded.
     pub founders: Vec<u64>,
-    /// The work for the next start, and its reason.
+    /// What a running member or a peer has found out about the files, with its description.
     pub due: Option<(Due, String)>,
-    /// The peer URLs of the other members when that work became due.
+    /// The peer URLs of the other members at that time.
     pub peers: Vec<String>,
-    /// The peer URLs of a cluster of another history that has taken this member for one of its own.
-    pub rivals: Vec<String>,
+    /// The peer URLs to which this member has given way, each with the history that was served there.
+    pub yielded_to: BTreeMap<String, String>,
     /// The `--auto-join-instance` with which this member has served last.
     pub instance: String,
     /// When this member was last mended, in seconds since 1970, oldest first.
     pub mended_at: Vec<u64>,
     pub continued: Continued,
-    /// The token of `continueFrom` for which the next start forces a new cluster.
+    /// The token of `continueFrom` for which a forced start has begun.
     pub forces: Option<String>,
+    /// The member has served with `--force-new-cluster`, and has not been started without that flag since.
+    pub has_used_flag: bool,
 }
 
 /// What a cluster has done about `continueFrom`. A member that joins gets it with its admission.
@@ -59,18 +66,13 @@ impl Continued {
 
     /// True if the instruction that stands now has forced this cluster, and has found no quorum at the member with `own`. Then
     /// the operator has given up that member's data.
-    pub(crate) fn supersedes(&self, own: &Self, state: &DesiredState) -> bool {
-        state.continue_from.as_ref().is_some_and(|wish| self.forced.contains(&wish.token) && !own.has_used(&wish.token))
+    pub(crate) fn supersedes(&self, own: &Self, state: Option<&DesiredState>) -> bool {
+        state.and_then(|state| state.continue_from.as_ref()).is_some_and(|wish| self.forced.contains(&wish.token) && !own.has_used(&wish.token))
     }
 }
 
 fn path(config: &MemberConfig) -> PathBuf {
     config.member_dir().join("quorate.mending")
-}
-
-/// Where the database that a repair has replaced is kept.
-pub fn kept_database(config: &MemberConfig) -> PathBuf {
-    config.member_dir().join("quorate.redb.damaged")
 }
 
 /// Makes the next start repair the database, for a process that cannot stop in order. False if the settings forbid that.
@@ -79,7 +81,8 @@ pub fn kept_database(config: &MemberConfig) -> PathBuf {
 /// # Errors
 /// The note cannot be written.
 pub fn ask_for_repair(rt: &Rt, config: &MemberConfig, reason: String) -> io::Result<bool> {
-    let is_allowed = config.allows(Due::Repair);
+    // A forced start would open the database again.
+    let is_allowed = config.allows(Due::Repair) && (!config.force_new_cluster || Record::read(rt, config)?.has_used_flag);
     if is_allowed {
         Record::change(rt, config, |record| _ = record.due.get_or_insert((Due::Repair, reason)))?;
     }
@@ -115,6 +118,17 @@ impl Record {
             rt.sync_dir(&config.member_dir())?;
         }
         Ok(record)
+    }
+
+    /// Notes that the member runs Raft from now on. `has_flag` is `--force-new-cluster`.
+    pub fn begin_to_run(&mut self, has_flag: bool, has_forced: bool) {
+        (self.volume, self.volume_at, self.has_vanished, self.due) = (None, Vec::new(), false, None);
+        self.yielded_to.clear();
+        self.has_used_flag = has_flag && (self.has_used_flag || has_forced);
+        if let Some(token) = self.forces.take().filter(|_| has_forced) {
+            self.continued.tokens.push(token.clone());
+            self.continued.forced.push(token);
+        }
     }
 
     /// Notes that the work is done.

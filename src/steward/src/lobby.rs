@@ -2,6 +2,7 @@
 //! on its ports from this.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
@@ -20,6 +21,8 @@ pub struct Lobby {
     standing: watch::Sender<Option<Standing>>,
     /// The peer URLs of members that have tried to connect, each with the last time.
     callers: Mutex<BTreeMap<String, MonoTime>>,
+    /// The ID of the member that the last of them has expected here.
+    called_as: AtomicU64,
 }
 
 impl Lobby {
@@ -43,8 +46,12 @@ impl Lobby {
         self.standing.borrow().as_ref().map(wire::encode)
     }
 
-    /// Notes that a member with these peer URLs, separated by commas, takes this process for one of its cluster.
-    pub fn note_caller(&self, urls: &str, now: MonoTime) {
+    /// Notes that a member with these peer URLs, separated by commas, takes this process for one of its cluster, and for
+    /// the member `to` if it says so.
+    pub fn note_caller(&self, urls: &str, to: Option<&str>, now: MonoTime) {
+        if let Some(id) = to.and_then(|id| u64::from_str_radix(id, 16).ok()) {
+            self.called_as.store(id, Ordering::Relaxed);
+        }
         let mut callers = self.callers.lock().unwrap_or_else(PoisonError::into_inner);
         for url in urls.split(',').filter(|url| Url::parse(url).is_ok()) {
             if callers.len() < CALLERS_MAX || callers.contains_key(url) {
@@ -55,6 +62,10 @@ impl Lobby {
 
     pub(crate) fn callers(&self) -> BTreeMap<String, MonoTime> {
         self.callers.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(crate) fn was_called_as(&self, id: u64) -> bool {
+        self.called_as.load(Ordering::Relaxed) == id
     }
 
     pub(crate) fn show(&self, standing: Option<Standing>) {

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Method, StatusCode};
+use quorate_member::MemberConfig;
 use quorate_runtime::Rt;
 use quorate_store::Member as StoredMember;
 use quorate_types::Error;
@@ -28,12 +29,41 @@ pub const OWN_PROMOTION: HeaderName = HeaderName::from_static("x-quorate-own-pro
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "snake_case")]
 pub enum Standing {
-    /// It has no log. `founds` is the id of the cluster that it would found; `None` if it founds none.
-    Joining { volume: u64, founds: Option<u64> },
+    /// It waits. `founds` is the id of the cluster that it would found; `None` if it founds none.
+    Joining {
+        volume: u64,
+        founds: Option<u64>,
+        /// `None` if it has no files, or its release does not tell.
+        #[serde(default)]
+        waits: Option<Box<Waits>>,
+    },
     /// It has the log of this member, and waits for a database.
     Repairing { id: u64 },
     /// It runs as a member.
     Running(Running),
+}
+
+impl Standing {
+    /// What it tells of its data.
+    pub fn with_data(&self) -> Option<&Running> {
+        match self {
+            Self::Running(its) => Some(its),
+            Self::Joining { waits, .. } => waits.as_ref().map(|waits| &waits.with),
+            Self::Repairing { .. } => None,
+        }
+    }
+}
+
+/// What a waiting member tells of its files.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Waits {
+    /// A random number of its process.
+    pub process: u64,
+    /// It would run Raft if a quorum were there.
+    pub would_vote: bool,
+    /// It has `--force-new-cluster`.
+    pub forces: bool,
+    pub with: Running,
 }
 
 /// What a running member tells of itself.
@@ -44,6 +74,13 @@ pub struct Running {
     /// See `promises::Promises`.
     pub promises: Vec<(u64, (u64, u64))>,
     pub id: u64,
+    /// Empty if its release tells neither this nor the next three fields.
+    pub name: String,
+    pub members: Vec<StoredMember>,
+    /// Its `--initial-cluster`.
+    pub flags: Vec<(String, Vec<String>)>,
+    /// It has heard from its leader, or from a quorum, within an election timeout.
+    pub is_current: bool,
     pub history: String,
     /// The members of its cluster, if it is ready and has a leader.
     pub serves_with: Vec<u64>,
@@ -77,6 +114,12 @@ pub enum Presence {
 }
 
 impl Running {
+    /// What the member `id` tells whether it runs or not.
+    pub fn of(config: &MemberConfig, id: u64, history: &History, members: &[StoredMember]) -> Self {
+        let (name, flags) = (config.name.clone(), config.initial_cluster.clone());
+        Self { id, name, members: members.to_vec(), flags, history: history.encode(), ..Self::default() }
+    }
+
     /// `None` if the text is malformed.
     pub fn history(&self) -> Option<History> {
         History::decode(&self.history)
@@ -202,6 +245,13 @@ pub async fn standing(rt: &Rt, url: &str, limit: Duration) -> Result<Standing, R
     call(rt, url, Method::GET, STANDING_PATH, Bytes::new(), limit).await
 }
 
+/// Asks at all `urls` of one process. Returns the first answer with its URL, or else the first refusal.
+pub async fn standing_at(rt: &Rt, urls: &[String], limit: Duration) -> (String, Result<Standing, Refusal>) {
+    let answers = futures_util::future::join_all(urls.iter().map(|url| standing(rt, url, limit))).await;
+    let first = urls.iter().cloned().zip(answers).min_by_key(|(_, answer)| answer.is_err());
+    first.unwrap_or_else(|| (String::new(), Err(Refusal::NotNow("it has no peer URL".to_owned()))))
+}
+
 /// Asks the processes at `urls` what they are. Returns those that run as members.
 pub async fn running<'a>(rt: &Rt, urls: &'a [String], limit: Duration) -> Vec<(&'a String, Running)> {
     let answers = futures_util::future::join_all(urls.iter().map(|url| standing(rt, url, limit))).await;
@@ -248,32 +298,4 @@ pub async fn call_back(
         }
     }
     found
-}
-
-/// Asks the members at `urls` whether the member `id` has promised more than its log has: `(term, last index)`. Returns
-/// the reason to believe so. Only promises in this member's `history` count. The flag is false if the peer may be of
-/// another one.
-pub async fn broken_promise(
-    rt: &Rt,
-    urls: &[String],
-    limit: Duration,
-    id: u64,
-    log: (u64, u64),
-    history: &History,
-) -> Option<(bool, String)> {
-    let accusations = running(rt, urls, limit).await.into_iter().filter_map(|(url, running)| {
-        let theirs = running.history().filter(|_| !quorate_runtime::bug!("replaced-without-a-proof"));
-        let (_, (term, index)) = running.promises.into_iter().find(|(member, promised)| *member == id && *promised > log)?;
-        let reason = format!(
-            "this member's log has gone back: it ends in term {} at entry {}, and {url} has heard it in term {term}, up to \
-             entry {index}. Was its volume rolled back?",
-            log.0, log.1
-        );
-        match theirs {
-            Some(theirs) if history.conflict(&theirs).is_some() => None,
-            Some(theirs) => Some((history.id() != 0 || theirs.contains(history), reason)),
-            None => Some((true, reason)),
-        }
-    });
-    accusations.max()
 }

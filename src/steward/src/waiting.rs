@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_member::StartError;
 use quorate_runtime::Rt;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{self, Worker};
@@ -43,6 +44,11 @@ impl Mender<'_> {
         self.on_disk(move |_, _| source.read()).await.map(Some)
     }
 
+    /// The error of a start that ends for the reason `what`.
+    pub fn mismatch(&self, what: String) -> StartError {
+        StartError::Mismatch { path: self.config.data_dir.clone(), what }
+    }
+
     /// Changes the record.
     pub async fn change(&self, change: impl FnOnce(&mut Record) + Send + 'static) -> Result<Record, String> {
         let changed = self.on_disk(|rt, config| Record::change(rt, config, change)).await;
@@ -64,13 +70,15 @@ impl Mender<'_> {
 pub struct Rounds {
     gives_up_at: Option<MonoTime>,
     logs_at: MonoTime,
+    /// What the operator can do.
+    pub advice: String,
 }
 
 impl Rounds {
     /// Without `patience` the rounds never end.
     pub fn new(rt: &Rt, patience: Option<Duration>) -> Self {
         let now = rt.mono_now();
-        Self { gives_up_at: patience.map(|patience| now + patience), logs_at: now + LOG_INTERVAL / 2 }
+        Self { gives_up_at: patience.map(|patience| now + patience), logs_at: now + LOG_INTERVAL / 2, advice: String::new() }
     }
 
     /// Waits for the next round, after one with these refusals by URL. The error says why there is none.
@@ -87,7 +95,7 @@ impl Rounds {
         }
         if rt.mono_now() >= self.logs_at {
             self.logs_at = rt.mono_now() + LOG_INTERVAL;
-            tracing::warn!(answers, "waiting for a majority of the cluster, or for all founders");
+            tracing::warn!(answers, advice = self.advice, "waiting for a majority of the cluster, or for all founders");
         }
         rt.sleep(ROUND_PAUSE).await;
         Ok(())

@@ -1,0 +1,127 @@
+//! The steward of a member's data. It starts the member, and decides whether that member bootstraps, joins, is repaired or
+//! restored, goes on alone, or must not serve. docs/data-safety.md and docs/mending.md have the rules for operators.
+//!
+//! One pure function makes all these decisions ([`decide`]). A running member only stops when the answer changes. Its next
+//! start does the work, with no file open and no part in Raft. So a crash at any point leads to a start that goes on.
+//!
+//! | file | who runs it | what it does |
+//! |---|---|---|
+//! | `look` | both | gathers the facts, from the disk and from the peers |
+//! | `start`, `running` | a starting member, a running one | ask `decide`, and do what it says; `words` tells the operator |
+//! | `repair`, `give` | a starting member, a running one | replace a database beside a whole log |
+//! | `join`, `admit` | a starting member, a running one | give a new ID to a member that has no usable log |
+//! | `restore` | a starting member | restores a backup after the loss of all volumes |
+//! | `holdings`, `aside` | a starting member | find out what damaged files hold, and move them aside for a successor |
+//! | `scrub`, `divergence` | a running member | read its files, and compare its state with the peers' |
+//! | `monitor` | a running member | leaves for a repair when a majority can give one; asks for its own promotion |
+//! | `history` | a running member | saves its history, and completes it from the peers' |
+//! | `desired` | a running member | brings members and users to the desired state |
+//! | `lobby`, `wire`, `trust` | both | what a starting member answers, the requests between members, and their credential |
+//! | `record` | both | the file with the facts that must outlast a restart |
+
+mod admit;
+mod aside;
+pub mod decide;
+mod desired;
+mod divergence;
+mod give;
+mod history;
+mod holdings;
+mod join;
+mod lobby;
+mod look;
+mod monitor;
+mod parts;
+mod record;
+mod repair;
+mod restore;
+mod running;
+mod scrub;
+mod start;
+mod trust;
+mod waiting;
+mod wire;
+mod words;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_member::{Member, MemberConfig, StartError, StopReason};
+use quorate_raft::transport::Carrier;
+use quorate_runtime::Rt;
+use quorate_runtime::sync::mpsc;
+
+pub use lobby::Lobby;
+pub use record::ask_for_repair;
+pub use wire::{JOIN_PATH, OWN_PROMOTION, REPAIR_PATH, STANDING_PATH};
+
+/// A handle on a running member and its steward. Cheap to clone.
+#[derive(Clone)]
+pub struct Steward {
+    parts: Arc<parts::Parts>,
+}
+
+impl std::fmt::Debug for Steward {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "the steward of {}", self.parts.core.own)
+    }
+}
+
+impl Steward {
+    /// Does what the member's data needs, and starts the member on the reactor that calls this. Messages to other members go
+    /// through `carrier`, if there is one. The caller must answer on the member's ports from `lobby` while that is open.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub async fn start(
+        rt: &Rt,
+        config: &MemberConfig,
+        carrier: Option<Arc<dyn Carrier>>,
+        lobby: &Lobby,
+    ) -> Result<Self, StartError> {
+        Ok(Self { parts: Box::pin(start::start(rt, config, carrier, lobby)).await? })
+    }
+
+    /// The member.
+    pub fn member(&self) -> &Member {
+        &self.parts.member
+    }
+
+    /// Waits until the member has stopped, notes what its next start must know, and releases the data directory.
+    pub async fn stopped(&self) -> StopReason {
+        self.member().stopped().await;
+        Box::pin(running::leave_word(&self.parts)).await;
+        self.member().stopped().await
+    }
+
+    /// With a desired state: why the platform must not count on this member yet, or any more.
+    pub fn unavailable(&self) -> Option<&'static str> {
+        desired::presence::unavailable(&self.parts)
+    }
+
+    /// With a desired state: tells the peers that this member is to stop, and waits until the quorum can spare it.
+    pub async fn until_spared(&self) {
+        Box::pin(desired::presence::until_spared(&self.parts)).await;
+    }
+
+    /// The answer to [`STANDING_PATH`].
+    pub fn standing(&self) -> Bytes {
+        wire::encode(&wire::Standing::Running(monitor::standing(&self.parts)))
+    }
+
+    /// The answer to [`JOIN_PATH`].
+    pub async fn admit(&self, body: &[u8]) -> Bytes {
+        wire::encode(&admit::answer(&self.parts, body).await)
+    }
+
+    /// True if `headers` are those of a learner that asks for its own promotion, and needs no login for that.
+    pub fn grants_own_promotion(&self, headers: &http::HeaderMap) -> bool {
+        let Some(shown) = headers.get(OWN_PROMOTION).filter(|_| self.parts.core.config.auto_promote) else { return false };
+        trust::check(&self.parts, shown.to_str().ok().and_then(|proof| proof.parse().ok())).is_ok()
+    }
+
+    /// The pieces of the answer to [`REPAIR_PATH`].
+    pub fn give_state(&self, body: Bytes) -> mpsc::Receiver<Bytes> {
+        give::answer(&self.parts, body)
+    }
+}

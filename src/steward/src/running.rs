@@ -1,0 +1,196 @@
+//! The steward of a running member: it asks `decide` whenever the answer may have changed, and stops the member if it has.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use quorate_member::inner::{Due, Started, ask, data_dir};
+use quorate_member::{Member, MemberConfig};
+use quorate_runtime::sync::watch;
+use quorate_runtime::{Rt, clock, join, select};
+
+use crate::decide::{Action, Answer, Archive, Disk, Facts, Files, Phase, Reason, Resident, decide, way_out};
+use crate::look::peers::{self, Around};
+use crate::look::{self, Own};
+use crate::parts::Parts;
+use crate::record::Record;
+use crate::wire::{Intent, Presence};
+use crate::{desired, divergence, history, monitor, scrub, words};
+
+const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+/// A refused peer dials again at once.
+const PAUSE: Duration = Duration::from_millis(250);
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
+
+/// An election, or a member's belief in a lost leader, lasts for up to this many election timeouts.
+const LEADERLESS_FOR: u32 = 3;
+
+/// Spawns the steward's tasks beside the member. `has_flag` is true if the process has `--force-new-cluster`.
+pub fn spawn(started: Started, record: Record, has_flag: bool) -> Arc<Parts> {
+    let Started { parts, flush_worker, history_file, gate, files } = started;
+    let member = Member::from(parts);
+    // Until its file is read, a member agrees with nobody.
+    let digest = member.config().desired.is_some().into();
+    let parts = Arc::new(Parts {
+        intent: watch::Sender::new(Intent { digest, continued: record.continued.clone(), ..Intent::default() }),
+        desired: watch::Sender::default(),
+        was_reached: OnceLock::new(),
+        files: Mutex::new(Some(files)),
+        member,
+        record,
+    });
+    parts.core.metrics.mending.mended_at_secs.set(parts.record.mended_at.last().map_or(0, |at| at.cast_signed()));
+    let shared = Arc::clone(&parts);
+    parts.core.rt.spawn(Box::pin(async move {
+        let parts = &*shared;
+        let pursuing = Box::pin(async {
+            if let Some((published, ready)) = gate {
+                desired::pursue(parts, published, ready).await;
+            }
+        });
+        let scrubbing = Box::pin(async {
+            if let Some(interval) = parts.core.config.scrub_interval {
+                scrub::run(parts, Arc::clone(&flush_worker), interval).await;
+            }
+        });
+        let (damage, divergence) = (Box::pin(monitor::repair_damage(parts)), Box::pin(divergence::repair_divergence(parts)));
+        let (breakdown, promotion) = (Box::pin(monitor::vote_while_needed(parts)), Box::pin(monitor::promote_itself(parts)));
+        let keeping = Box::pin(history::keep(&parts.core, history_file, &*flush_worker));
+        let deciding = Box::pin(keep_deciding(parts, has_flag));
+        let all = async { join!(keeping, deciding, pursuing, scrubbing, damage, breakdown, divergence, promotion) };
+        select! {
+            biased;
+            () = parts.core.stopping.asked() => {}
+            _ = all => {}
+        }
+    }));
+    parts
+}
+
+async fn keep_deciding(parts: &Parts, has_flag: bool) {
+    let (core, mut record) = (&parts.core, parts.record.clone());
+    let config = MemberConfig { force_new_cluster: has_flag, ..MemberConfig::clone(&core.config) };
+    let (leaderless_for, now) = (LEADERLESS_FOR * config.election_timeout(), core.rt.mono_now());
+    let (mut led_at, mut refused_at, mut logs_at, mut advised_for, mut callers) = (now, now, now, None, BTreeSet::new());
+    loop {
+        let _ = clock::timeout(&*core.rt, LOOK_INTERVAL, core.history.has_refused.notified()).await;
+        let (now, refused, is_ready) = (core.rt.mono_now(), core.history.take_refused(), *parts.ready.borrow());
+        led_at = if core.status.leader().is_some() { now } else { led_at };
+        if !refused.is_empty() {
+            (refused_at, callers) = (now, refused.iter().cloned().collect());
+        } else if now - refused_at >= leaderless_for {
+            callers.clear();
+        }
+        core.metrics.mending.refuses_history.set((!callers.is_empty()).into());
+        let desired = parts.desired.borrow().clone().filter(|_| parts.intent.borrow().presence == Presence::Stays);
+        let (asked, has_leader) = (look::asked(&config, desired.as_ref(), &record), now - led_at < leaderless_for);
+        // The members that a forced start has left behind may not call before they have written.
+        let was_forced = core.config.force_new_cluster || !record.continued.forced.is_empty();
+        let is_instructed = asked.forces || asked.survivor.is_some();
+        let may_have_company = (was_forced || asked.has_desired) && has_absent_peers(parts);
+        if has_leader && callers.is_empty() && !is_instructed && !may_have_company {
+            continue;
+        }
+        let (history, members) = (core.history.get(), core.reader.view().members().to_vec());
+        let own = Own { config: &config, desired: desired.as_ref(), record: &record, id: core.own.0, history: &history, members: &members };
+        let around = peers::ask(&core.rt, own, &Vec::from_iter(callers.iter().cloned()), None, config.peer_dial_timeout()).await;
+        let facts = Facts {
+            asked,
+            disk: Disk::Member(Files { cluster: Some(own.cluster(Resident::This)), ..Files::default() }),
+            peers: Some(&around.peers),
+            archive: Archive::Unknown,
+            phase: Phase::Running { is_ready, has_leader: has_leader || core.status.leader().is_some() },
+        };
+        let say = |reason| words::reason(own, &around, "", reason, way_out(&facts));
+        match decide(&facts) {
+            Action::Serve => {}
+            action @ (Action::Wait(reason) | Action::Stop(reason)) => {
+                if let Some((url, history)) = in_the_way(&around, reason) {
+                    let _ = parts.note(|record| _ = record.yielded_to.insert(url, history)).await;
+                }
+                return match action {
+                    Action::Stop(_) => core.stopping.fail(say(reason)),
+                    _ => core.stopping.fail_and_start_again(say(reason)),
+                };
+            }
+            _ => return core.stopping.fail_and_start_again("the cluster has continued from another member".to_owned()),
+        }
+        let rival = around.peers.iter().position(|peer| matches!(peer.answer, Answer::Member(told) if told.conflicts && told.is_serving()));
+        if !refused.is_empty() && now >= logs_at {
+            logs_at = now + LOG_INTERVAL;
+            let advice = rival.map_or("see the log output of those members, and docs/data-safety.md".to_owned(), |index| say(Reason::Outvoted(index)));
+            tracing::error!(urls = ?refused, own = %history, advice, "refused peers that have another history");
+        }
+        if now - led_at >= config.request_timeout() && advised_for.replace(led_at) != Some(led_at) {
+            tracing::info!(advice = words::way_out(own, way_out(&facts)), "this member finds no quorum");
+        }
+        if is_instructed && let Some(used) = use_up(parts, own, &around, is_ready).await {
+            parts.intent.send_modify(|intent| intent.continued = used.continued.clone());
+            record = used;
+        }
+        core.rt.sleep(PAUSE).await;
+    }
+}
+
+/// True if `--initial-cluster` has an address at which there is no member.
+fn has_absent_peers(parts: &Parts) -> bool {
+    let (view, listed) = (parts.core.reader.view(), &parts.core.config.initial_cluster);
+    listed.iter().any(|(_, urls)| view.members().iter().all(|member| !look::overlap(&member.peer_urls, urls)))
+}
+
+/// A quorum makes an instruction to force a new cluster needless, so that it has no effect later either. Returns the new record.
+async fn use_up(parts: &Parts, own: Own<'_>, around: &Around, is_ready: bool) -> Option<Record> {
+    let asked = look::asked(own.config, own.desired, own.record);
+    if asked.forces && is_ready {
+        tracing::info!("the cluster has a quorum, so --force-new-cluster has had no effect. Remove that flag");
+        return parts.note(|record| record.has_used_flag = true).await.ok();
+    }
+    let token = own.desired?.continue_from.clone().filter(|_| asked.survivor.is_some())?.token;
+    let is_used = around.peers.iter().any(|peer| matches!(peer.answer, Answer::Member(told) if told.knows_token && !told.is_other()));
+    // An entry and not a read, so that a forced history certainly conflicts with that of a quorum.
+    if !is_used && (parts.core.status.leader().is_none() || parts.proposer.propose_nothing().await.is_err()) {
+        return None;
+    }
+    tracing::info!(token, "the cluster has a quorum, so the token of continueFrom is used up");
+    parts.note(|record| record.continued.tokens.push(token)).await.ok()
+}
+
+/// The URL and the history of the peer that `reason` names, if this member gives way to it.
+pub fn in_the_way(around: &Around, reason: Reason) -> Option<(String, String)> {
+    let Reason::InTheWay(index) = reason else { return None };
+    Some((around.answers[index].0.clone(), around.told(index)?.history.clone()))
+}
+
+/// Notes for the next start what the member that has stopped has found, and releases the directory.
+pub async fn leave_word(parts: &Parts) {
+    let Some(files) = parts.files.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };
+    let (core, view) = (&parts.core, parts.core.reader.view());
+    let voters = Vec::from_iter(view.members().iter().filter(|member| !member.is_learner).map(|voter| voter.id));
+    // A member that still replays its log may know only the first of its founders.
+    let may_know_more = view.applied().0 < core.status.raft().committed;
+    let can_be_helped = |due| {
+        due == Due::AskIfRemoved || !voters.contains(&core.own) || voters.len() > 2 || (due == Due::Rejoin && may_know_more)
+    };
+    let peers = Vec::from_iter(ask::peers_of(&view, core.own).into_iter().flat_map(|peer| peer.urls));
+    drop(view);
+    if let Some(found) = core.stopping.due().filter(|(due, _)| core.config.allows(*due) && can_be_helped(*due)) {
+        match parts.note(|record| (record.due, record.peers) = (Some(found), peers)).await {
+            Ok(_) => core.stopping.set_starts_again(),
+            Err(error) => {
+                tracing::warn!(%error, "cannot note what the next start is to mend");
+                core.stopping.doubt_removal(&error);
+            }
+        }
+    }
+    drop(files);
+    // The directory may be another one now. If it is empty, it learns only that it was not always so.
+    let note_loss = |rt: &Rt, config: &MemberConfig| match data_dir::has_log(rt, &config.wal_path()) {
+        Ok(false) => Record::change(rt, config, |record| record.has_vanished = true).map(drop),
+        _ => Ok(()),
+    };
+    if core.stopping.starts_again()
+        && let Err(error) = parts.defragmenter.disk_room.on_worker(note_loss).await
+    {
+        tracing::warn!(%error, "cannot note that this member's data has disappeared");
+    }
+}

@@ -1,0 +1,90 @@
+//! Tells the operator why a member does not serve, and which command decides.
+
+use quorate_member::inner::CHOOSE;
+
+use crate::decide::{Fault, Reason, WayOut};
+use crate::look::Own;
+use crate::look::peers::Around;
+
+/// What to do about a member that cannot mend itself.
+pub const BY_HAND: &str = "If a majority runs, remove this member from the cluster, add it again, and start it with an empty \
+    directory, without --auto-join and with --initial-cluster-state=existing. If the majority is lost for good, go on from a \
+    sound member with --force-new-cluster. If the cluster was restored while an old member still ran, stop all members and \
+    restore again";
+
+/// The command for a cluster that has lost its quorum.
+pub fn way_out(own: Own<'_>, way: WayOut) -> String {
+    let command = match way {
+        WayOut::ContinueFrom => format!("set continueFrom in the desired state to the member {} and a new token", own.config.name),
+        WayOut::Force if own.config.force_new_cluster && own.record.has_used_flag => {
+            "start this member once without --force-new-cluster, which counts only once, and then with it".to_owned()
+        }
+        WayOut::Force => "start this member, and no other, with --force-new-cluster".to_owned(),
+        WayOut::Restore => "go on from a member that has its data (--force-new-cluster, or continueFrom in the desired \
+            state), or run `quorateutl snapshot restore`"
+            .to_owned(),
+    };
+    format!("If the other members are lost for good, {command} (docs/data-safety.md)")
+}
+
+/// The sentences for `reason`. `archive` is what the archive has answered.
+pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way: WayOut) -> String {
+    let (url, way_out) = (|index: usize| &around.answers[index].0, way_out(own, way));
+    let compared = |index: usize| match around.history(index) {
+        Some(theirs) => {
+            let why = own.history.conflict(&theirs).map_or_else(String::new, |why| format!(", and {why}"));
+            format!("it has {theirs}, this member has {}{why}", own.history)
+        }
+        None => "it may be restarting".to_owned(),
+    };
+    let choose = match way {
+        WayOut::ContinueFrom => "Nothing was replaced. Empty the volumes of the side that you give up. If that side is gone, \
+            name this member in continueFrom, with a new token",
+        WayOut::Force | WayOut::Restore => CHOOSE,
+    };
+    match reason {
+        Reason::NoCluster => format!("A bootstrap waits until all members in --initial-cluster run. {way_out}"),
+        Reason::Stranger(index) => format!(
+            "the cluster at {} has no member with a name and a URL from --initial-cluster. To join it, name one of its members \
+             there. Otherwise remove this address from that cluster, with `quoratectl member remove`",
+            url(index)
+        ),
+        Reason::ArchiveHasData => archive.to_owned(),
+        Reason::Vanished => format!(
+            "the data of this member disappeared while it ran, so it bootstraps no empty cluster. Bring the data back, or run \
+             `quorateutl snapshot restore`. To begin empty, stop all members and remove {}",
+            own.config.member_dir().display()
+        ),
+        Reason::NothingToForce => {
+            "--force-new-cluster needs the data of a member, and there is no log here. Remove that flag".to_owned()
+        }
+        Reason::Clone => format!(
+            "these files belong to the member at {}, and this process is not reached there; it advertises {}. Attach the right \
+             volume. To make a separate cluster from a clone, start it once with --force-new-cluster, and run `quoratectl \
+             member update` against it. If the member {:x} has really moved, update its peer URLs in its cluster",
+            own.listing().map(|own| own.peer_urls.join(",")).unwrap_or_default(),
+            own.config.advertise_peer_urls.join(","),
+            own.id
+        ),
+        Reason::InTheWay(index) | Reason::Outvoted(index) => {
+            format!("the cluster at {} serves another history: {}. {choose}", url(index), compared(index))
+        }
+        Reason::NotContained(index) => {
+            format!("the cluster at {} is not proven to contain this member's data: {}. {choose}", url(index), compared(index))
+        }
+        Reason::AwaitsQuorum => "this member is to go on alone, unless a quorum of its cluster answers".to_owned(),
+        Reason::Unreached => "--force-new-cluster has no effect while a quorum of this cluster answers. Remove that flag, or \
+            stop the other members. If this is a clone, give it its own --initial-advertise-peer-urls"
+            .to_owned(),
+        Reason::SecondSurvivor(index) => {
+            format!("the member at {} has --force-new-cluster too. Remove that flag from one of the two", url(index))
+        }
+        Reason::NoVoter => "continueFrom names this member, but it is no voter, and may lack most of the data. Name a \
+            voter, with a new token"
+            .to_owned(),
+        Reason::AwaitsSurvivor => format!("the member that continueFrom names has not gone on yet. Start it. {way_out}"),
+        Reason::Incurable(Fault::Database { has_company: false }) => "the other voters are too few for a majority".to_owned(),
+        Reason::Incurable(Fault::Database { .. }) => "--auto-repair is off".to_owned(),
+        Reason::Incurable(Fault::Log | Fault::Removed) => "its log is not whole, and --auto-join is not set".to_owned(),
+    }
+}
