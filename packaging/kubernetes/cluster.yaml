@@ -50,6 +50,59 @@ spec:
     matchLabels:
       app.kubernetes.io/name: quorate
 ---
+# A rollout does not ask that budget, and ignores pods with lower ordinals that are down. This policy makes it wait for them.
+# It needs Kubernetes 1.30 and a cluster administrator. All namespaces share it, so keep it while any of them has these members.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
+metadata:
+  name: quorate-rollout
+spec:
+  matchConstraints:
+    objectSelector:
+      matchLabels:
+        app.kubernetes.io/name: quorate
+      matchExpressions:
+        - {key: statefulset.kubernetes.io/pod-name, operator: Exists}
+        # A release of the chart has its own policy.
+        - {key: app.kubernetes.io/instance, operator: DoesNotExist}
+    resourceRules:
+      - {apiGroups: [""], apiVersions: [v1], resources: [pods], operations: [DELETE]}
+  matchConditions:
+    # kubectl and the garbage collector name a propagation policy. The controller does not, whichever user it runs as.
+    - name: statefulset-controller
+      expression: >-
+        !has(request.options.propagationPolicy) && (!request.userInfo.username.startsWith('system:') ||
+        request.userInfo.username in ['system:serviceaccount:kube-system:statefulset-controller', 'system:kube-controller-manager'])
+  # The rule is checked once for each member's pod, which is `params`. The controller itself waits for higher ordinals.
+  paramKind: {apiVersion: v1, kind: Pod}
+  variables:
+    - name: ordinals
+      expression: "[dyn(oldObject), dyn(params)].map(pod, int(pod.metadata.name.substring(pod.metadata.name.lastIndexOf('-') + 1)))"
+    - name: ready
+      expression: >-
+        [dyn(oldObject), dyn(params)].map(pod, !has(pod.metadata.deletionTimestamp) && has(pod.status.conditions) &&
+        pod.status.conditions.exists(each, each.type == 'Ready' && each.status == 'True'))
+  validations:
+    - expression: "!variables.ready[0] || variables.ready[1] || variables.ordinals[0] < variables.ordinals[1]"
+      messageExpression: >-
+        oldObject.metadata.name + ' stays until ' + params.metadata.name + ' is Ready. If that pod needs the new template, delete it'
+---
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
+metadata:
+  name: quorate-rollout
+spec:
+  policyName: quorate-rollout
+  validationActions: [Deny]
+  paramRef:
+    parameterNotFoundAction: Allow
+    selector:
+      matchLabels:
+        app.kubernetes.io/name: quorate
+      matchExpressions:
+        - {key: statefulset.kubernetes.io/pod-name, operator: Exists}
+        - {key: app.kubernetes.io/instance, operator: DoesNotExist}
+---
 # Whatever reaches the port 2380 can change all data. So only members may. This needs a network plugin with policies.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy

@@ -14,14 +14,16 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from groups.packaging import chart_page, chart_stories
+from groups.packaging.chart_controller import CHART, check_controller
 from groups.packaging.chart_release import Release
 from groups.packaging.packages import PACKAGING, manifests
 from harness import install
 from harness.node import REGISTRY, Node, booted
 from harness.report import Report
 
-CHART = PACKAGING / "helm" / "quorate"
-STORIES = [chart_page.page, chart_stories.template, chart_stories.upgrade, chart_stories.sizes, chart_page.dependency, chart_stories.passwords]
+STORIES = [
+    chart_page.page, chart_stories.template, chart_stories.upgrade, chart_stories.sizes, chart_stories.rollout, chart_page.dependency, chart_stories.passwords,
+]
 # Values that the chart must refuse, with a part of its reason.
 REFUSED = {
     "replicas=0": "replicas",
@@ -59,6 +61,8 @@ def check_values(report: Report, work: Path) -> None:
     for values, reason in REFUSED.items():
         passed, said = helm(work, "template", "db", CHART, "--set", values)
         report.check(f"chart: it refuses {values}", not passed and reason in said, said)
+    passed, said = helm(work, "template", "db", CHART, "--kube-version", "1.29.0")
+    report.check("chart: it refuses a Kubernetes without admission policies", not passed and "admissionPolicies=false" in said, said)
     own = "tls.memberSecret=mine,tls.rootSecret=boss,auth.enabled=true,archive.url=s3://a/b,archive.secret=keys,settings.quota-backend-bytes=8589934592"
     first, second = (helm(work, "template", "db", CHART, "--set", own)[1] for _ in range(2))
     wanted = ['secretName: "mine"', 'secretName: "boss"', 'secretName: "keys"', "--archive=s3://a/b", "--quota-backend-bytes=8589934592"]
@@ -96,6 +100,7 @@ def tell(story: Callable[[Release], None], release: Release) -> None:
 
 def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     report.test(check_values, work)
+    report.test(check_controller, options.server, work)
     stories = [story for story in STORIES if report.wants(story.__name__)]
     if not report.wants("kubeadm") and not stories:
         return

@@ -70,12 +70,26 @@ def sizes(release: Release) -> None:
         release.install("replicas=3")
     with release.step("3 to 5 on the old claims", 5):
         release.upgrade("replicas=5,storage.whenScaled=Delete")
-    with release.step("kubectl scale first"):
-        release.run("kubectl scale statefulset quorate --replicas 3")
+    release.check("kubectl scale is refused", "helm upgrade" in release.attempt("kubectl scale statefulset quorate --replicas 3")[1])
+    with release.step("another program takes two pods first"):
+        release.run("kubectl patch statefulset quorate --patch-file /dev/stdin", json.dumps({"spec": {"replicas": 3}}))
         until("two pods have ended", lambda: release.is_rolled_out(3))
         release.check("five voters on three pods allow no eviction", release.get("pdb quorate")["status"]["disruptionsAllowed"] == 0)
         release.upgrade("replicas=3")
     until("whenScaled=Delete removes two claims", lambda: len(release.get("pvc")["items"]) == 3)
+
+
+def rollout(release: Release) -> None:
+    release.install("replicas=3")
+    release.copy_certificates()
+    pods = release.uids()
+    with release.step("a rollout waits for a pod that is down, and continues when that pod is deleted"):
+        release.run("kubectl set image pod/quorate-0 quorate=missing; kubectl wait pod/quorate-0 --for=condition=Ready=false --timeout=5m")
+        release.upgrade("settings.auto-compaction-retention=2h")
+        until("the rollout waits", lambda: "quorate-2 stays until quorate-0 is Ready" in release.run("kubectl describe statefulset quorate"))
+        release.check("no pod is stopping", release.uids() == pods and not any("deletionTimestamp" in pod["metadata"] for pod in release.pods()))
+        release.run("kubectl delete pod quorate-0")
+    release.check("it replaces each pod", not pods & release.uids())
 
 
 def template(release: Release) -> None:

@@ -1,4 +1,4 @@
-# Use three or five. Change it with `helm upgrade`, never with `kubectl scale`.
+# The number of members and of pods. Use three or five.
 replicas: 3
 
 # For the `condition` of a chart that depends on this one.
@@ -25,7 +25,7 @@ storage:
   # Empty for the default class.
   className: ""
   # What happens to the claims of pods that a smaller StatefulSet no longer has. The cluster can grow again with either.
-  # With Delete, `kubectl scale --replicas=0` deletes all data.
+  # With Delete, a StatefulSet that is set to 0 replicas deletes all data.
   whenScaled: Retain
 
 tls:
@@ -106,6 +106,10 @@ monitoring:
 
 # Only members reach each other's port for peers. This needs a network plugin with policies.
 networkPolicy: true
+
+# A rollout waits while a pod is down, and `kubectl scale` is refused. This needs Kubernetes 1.30, and the permission to create
+# ValidatingAdmissionPolicies and their bindings, which belong to no namespace.
+admissionPolicies: true
 
 resources:
   requests:

@@ -26,9 +26,44 @@ app.kubernetes.io/component: member
 {{ ternary "https" "http" .Values.tls.enabled }}
 {{- end -}}
 
+{{/*
+The number of pods. Helm 4 applies on the server, and cannot change a field that another program has set: it would change the
+members and then fail at the StatefulSet. So if another program owns `replicas`, its number counts.
+*/}}
+{{- define "quorate.pods" -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.name" .) -}}
+{{- $isApplied := false -}}
+{{- $isTaken := false -}}
+{{- range dig "metadata" "managedFields" list $installed -}}
+{{- $fields := dig "fieldsV1" "f:spec" dict . -}}
+{{- if hasKey $fields "f:serviceName" -}}
+{{- $isApplied = or $isApplied (eq .operation "Apply") -}}
+{{- else if hasKey $fields "f:replicas" -}}
+{{- $isTaken = true -}}
+{{- end -}}
+{{- end -}}
+{{- if and $isApplied $isTaken }}{{ $installed.spec.replicas }}{{ else }}{{ int .Values.replicas }}{{ end -}}
+{{- end -}}
+
+{{/* The number of members. A cluster whose pods are all stopped still has members. */}}
+{{- define "quorate.size" -}}
+{{ include "quorate.pods" . | int | default (int .Values.replicas) }}
+{{- end -}}
+
+{{/* Empty without admission policies. `helm upgrade --reuse-values` from an older chart lacks the value. */}}
+{{- define "quorate.hasPolicies" -}}
+{{ if ne (toString .Values.admissionPolicies) "false" }}true{{ end }}
+{{- end -}}
+
+{{/* Empty until the policy for rollouts is installed. If Helm may not look, its error shows the name of this template. */}}
+{{- define "if this is forbidden, ask a cluster administrator or set admissionPolicies=false (docs/kubernetes.md)" -}}
+{{- $name := printf "%s.%s.rollout" (include "quorate.name" .) .Release.Namespace -}}
+{{ if lookup "admissionregistration.k8s.io/v1" "ValidatingAdmissionPolicyBinding" "" $name }}true{{ end }}
+{{- end -}}
+
 {{/* The names of all members, separated by spaces. */}}
 {{- define "quorate.memberNames" -}}
-{{- range $number := until (int .Values.replicas) }}{{ if $number }} {{ end }}{{ include "quorate.name" $ }}-{{ $number }}{{ end -}}
+{{- range $number := until (int (include "quorate.size" .)) }}{{ if $number }} {{ end }}{{ include "quorate.name" $ }}-{{ $number }}{{ end -}}
 {{- end -}}
 
 {{- define "quorate.rootSecret" -}}

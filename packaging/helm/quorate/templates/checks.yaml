@@ -56,3 +56,25 @@
 {{- fail "tls.enabled cannot change, because the members know each other by their URLs: install another release" -}}
 {{- end -}}
 {{- end -}}
+{{- if include "quorate.hasPolicies" . -}}
+{{- if semverCompare "<1.30.0-0" .Capabilities.KubeVersion.Version -}}
+{{- fail "the chart's admission policies need Kubernetes 1.30: upgrade it, or set admissionPolicies=false (docs/kubernetes.md)" -}}
+{{- end -}}
+{{- /* Helm changes the StatefulSet before it creates the policy, so a new policy comes too late for the first pod of a rollout. */ -}}
+{{- $isInForce := include "if this is forbidden, ask a cluster administrator or set admissionPolicies=false (docs/kubernetes.md)" . -}}
+{{- if and .Release.IsUpgrade (not $isInForce) -}}
+{{- $down := "" -}}
+{{- range $name := splitList " " (include "quorate.memberNames" .) -}}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace $name -}}
+{{- $isReady := false -}}
+{{- range dig "status" "conditions" list $pod -}}
+{{- $isReady = or $isReady (and (eq .type "Ready") (eq .status "True") (not $pod.metadata.deletionTimestamp)) -}}
+{{- end -}}
+{{- if not $isReady -}}
+{{- $down = $name -}}
+{{- else if $down -}}
+{{- fail (printf "%s is not Ready, and this upgrade would restart %s before the policy for rollouts is in force: bring %s back first, if necessary with the installed chart" $down $name $down) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}

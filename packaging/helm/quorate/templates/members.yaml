@@ -9,8 +9,8 @@ metadata:
   labels: {{- include "quorate.labels" . | nindent 4 }}
 spec:
   serviceName: {{ $name }}-members
-  replicas: {{ int .Values.replicas }}
-  # A cluster is founded only when all its members run. Updates still go from member to member.
+  replicas: {{ include "quorate.pods" . }}
+  # A cluster is founded only when all its members run. Updates still go from member to member (policies.yaml).
   podManagementPolicy: Parallel
   persistentVolumeClaimRetentionPolicy:
     whenScaled: {{ .Values.storage.whenScaled }}
@@ -200,7 +200,7 @@ metadata:
   name: {{ $name }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
 spec:
-  # Counted in members, which `kubectl scale` does not change.
-  minAvailable: {{ sub (int .Values.replicas) 1 }}
+  # Counted in members, because a member without a pod still counts for the quorum.
+  minAvailable: {{ sub (include "quorate.size" .) 1 }}
   selector:
     matchLabels: {{- include "quorate.members" . | nindent 6 }}
