@@ -14,6 +14,8 @@ CHART = PACKAGING / "helm" / "quorate"
 UPGRADE = f"helm upgrade quorate {CHART} --reset-then-reuse-values"
 # The API server reads changed policies once a second.
 POLICY_SECS = 2
+# Release 0.4.0, the last one whose chart has no admission policies.
+WITHOUT_POLICIES = "7fb939acede3e5da780496ae7ec3f86e732e85c8"
 
 
 class Namespace:
@@ -135,7 +137,7 @@ def scaling(space: Namespace) -> None:
 
 
 def previous(space: Namespace) -> None:
-    old_chart = install.previous_sources() / "packaging/helm/quorate"
+    old_chart = install.previous_sources(WITHOUT_POLICIES) / "packaging/helm/quorate"
     space.start(f"helm install quorate {old_chart} --set replicas=2; kubectl scale statefulset quorate --replicas 3")
     before, upgrading = space.uids(), f"helm upgrade quorate {CHART} --reuse-values"
     space.set_ready(False, 1)

@@ -72,7 +72,7 @@ def sizes(release: Release) -> None:
         release.upgrade("replicas=5,storage.whenScaled=Delete")
     release.check("kubectl scale is refused", "helm upgrade" in release.attempt("kubectl scale statefulset quorate --replicas 3")[1])
     with release.step("another program takes two pods first"):
-        release.run("kubectl patch statefulset quorate --patch-file /dev/stdin", json.dumps({"spec": {"replicas": 3}}))
+        release.run('kubectl patch statefulset quorate --patch "$(cat)"', json.dumps({"spec": {"replicas": 3}}))
         until("two pods have ended", lambda: release.is_rolled_out(3))
         release.check("five voters on three pods allow no eviction", release.get("pdb quorate")["status"]["disruptionsAllowed"] == 0)
         release.upgrade("replicas=3")
