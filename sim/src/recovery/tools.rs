@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_archive::{Archive, Location};
+use quorate_archive::{Archive, Location, Owner};
+use quorate_member::Member;
 use quorate_member::MemberConfig;
 use quorate_member::offline::StoppedMember;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_all;
 
 use crate::world::World;
+use crate::world::bucket::SimBucket;
 use crate::world::clock::MachineClock;
 use crate::world::cluster::{client_machine, machine_name};
 use crate::world::disk::SimDisk;
@@ -50,6 +52,27 @@ pub async fn copy(rt: &Rt, objects: &BTreeMap<String, Bytes>) -> Archive {
         archive.put(path, object.clone()).await.expect("a healthy disk");
     }
     archive
+}
+
+/// True if the metrics of `member` ask for a takeover of the archive.
+pub fn needs_takeover(member: &Member) -> bool {
+    let families = member.metrics().registry().gather();
+    let named = families.iter().find(|family| family.name() == "quorate_archive_needs_takeover");
+    named.is_some_and(|family| family.get_metric()[0].get_gauge().get_value() > 0.0)
+}
+
+/// The archive in `bucket`, as the operator reaches it.
+pub fn open(rt: &Rt, bucket: &Arc<SimBucket>) -> Archive {
+    Archive::open(rt, &Location::Given(bucket.for_process((client_machine(TOOL_MACHINE), 0))))
+        .expect("it needs no keys")
+}
+
+/// Gives the archive to the cluster of `member`, as `archive take-over` does. The store must be mended.
+pub async fn take_over(world: &Arc<World>, bucket: &Arc<SimBucket>, member: &Member) {
+    let (archive, url) = (open(&runtime(world), bucket), member.config().advertise_peer_urls[0].clone());
+    world.tell(format!("the operator gives the archive to {url}"));
+    let owner = Owner::read(&archive).await.expect("a mended store").unwrap_or_default();
+    owner.offered_to(url).write(&archive).await.expect("a mended store");
 }
 
 /// Restores the state that `flags` name, with its revision unless they raise it, and opens the result.

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use quorate_archive::names::Stamp;
-use quorate_archive::{Archive, Catalog, Flaw, Location, Point, Series};
+use quorate_archive::{Catalog, Flaw, Owner, Point, Series};
 use quorate_member::Member;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_runtime::Rt;
@@ -18,10 +18,10 @@ use serde_json::Value;
 
 use super::retention::Retention;
 use crate::checkers::{ArchiveClaims, ArchiveEvidence, ArchivedState, LagClaim, Pruning, Restore, judges};
-use crate::recovery::tools::{self, ARCHIVE, TOOL_MACHINE};
+use crate::recovery::tools::{self, ARCHIVE};
 use crate::world::bucket::{ProcessId, SimBucket, StoreCopy};
 use crate::world::clock::{self, SimTime, by};
-use crate::world::cluster::{Cluster, client_machine};
+use crate::world::cluster::Cluster;
 use crate::world::{World, lock};
 
 /// The longest time between two noted states.
@@ -151,6 +151,22 @@ impl ArchiveAuditor {
         })
     }
 
+    /// Takes the archive over if a member asks for that, and docs/backup.md names the cause: the store has no owner record, or
+    /// the record has no address of today's voters. In every other case the cluster must keep its archive by itself.
+    async fn take_over_if_due(&self) -> bool {
+        let mut members = self.cluster.members().into_iter().filter_map(|machine| machine.member());
+        let Some(member) = members.find(tools::needs_takeover) else { return false };
+        let owner =
+            Owner::read(&tools::open(&tools::runtime(&self.world), &self.bucket)).await.expect("a mended store");
+        let view = member.view();
+        let mut urls = view.members().iter().filter(|it| !it.is_learner).flat_map(|voter| &voter.peer_urls);
+        let is_due = owner.is_none_or(|owner| !urls.any(|url| owner.peer_urls.contains(url)));
+        if is_due {
+            tools::take_over(&self.world, &self.bucket, &member).await;
+        }
+        is_due
+    }
+
     /// Waits until the present revision can be restored.
     pub async fn await_last_revision(&self) {
         let revisions =
@@ -166,7 +182,9 @@ impl ArchiveAuditor {
             members.map(|member| figures(&member)[0]).all(|lag_secs| lag_secs < SMALL_LAG.as_secs_f64())
         };
         let waiting = async {
+            let mut has_taken_over = false;
             loop {
+                has_taken_over = has_taken_over || Box::pin(self.take_over_if_due()).await;
                 match series_with_it().filter(|_| shows_it() && self.bucket.faithful_for() >= self.notice_time) {
                     Some((series, _)) => return self.archived.get_or_init(|| (revision, series)),
                     None => clock::sleep(Duration::from_millis(500)).await,
@@ -248,8 +266,7 @@ impl ArchiveAuditor {
 
     /// Compares what the tools say of `catalog` with what the store has. It was read from `copy`.
     async fn claims(&self, rt: &Rt, catalog: &Catalog, copy: &StoreCopy) -> ArchiveClaims {
-        let store = Location::Given(self.bucket.for_process((client_machine(TOOL_MACHINE), 0)));
-        let paged = Catalog::read(&Archive::open(rt, &store).expect("it needs no keys")).await.expect("a mended store");
+        let paged = Catalog::read(&tools::open(rt, &self.bucket)).await.expect("a mended store");
         let shown = |of: &Catalog| format!("{:?}", of.series.iter().map(Series::stretches).collect::<Vec<_>>());
         // A call of a stopped member may have had its effect meanwhile.
         let differ = shown(&paged) != shown(catalog) && copy.objects == self.bucket.objects();

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_runtime::{BoxFuture, Rt, bug, clock};
-use quorate_types::ClusterId;
 use quorate_types::history::History;
 
 use crate::encryption::Identities;
@@ -56,6 +55,11 @@ impl Archive {
     /// Sets the private keys with which encrypted objects are read.
     pub fn with_identities(self, identities: Identities) -> Self {
         Self { identities, ..self }
+    }
+
+    /// Tells that there has been an archive at this place. An empty directory then counts as a volume that is not mounted.
+    pub fn expect_objects(&self) {
+        self.store.expect_objects();
     }
 
     /// Stores an object that [`format::seal`] has made for `path`.
@@ -180,13 +184,11 @@ impl Archive {
         Ok(history.up_to(last))
     }
 
-    /// True if a series of `cluster`, or any series, has a snapshot.
-    pub async fn has_data(mut self, cluster: Option<ClusterId>) -> Result<bool, ArchiveError> {
+    /// True if any series has a snapshot.
+    pub async fn has_data(mut self) -> Result<bool, ArchiveError> {
         self.insists = false;
-        let mut all = if cluster.is_none() { self.folders().await? } else { BTreeSet::new() };
-        all.extend(
-            self.series().await?.iter().filter(|name| cluster.is_none_or(|of| of == name.cluster)).map(|name| name.id),
-        );
+        let mut all = self.folders().await?;
+        all.extend(self.series().await?.iter().map(|name| name.id));
         for series in all {
             if !self.snapshots(series).await?.is_empty() {
                 return Ok(true);
@@ -208,7 +210,7 @@ impl Archive {
     }
 
     /// The body of a small object; `None` if it is missing or damaged.
-    async fn text(&self, path: &str) -> Result<Option<String>, ArchiveError> {
+    pub(crate) async fn text(&self, path: &str) -> Result<Option<String>, ArchiveError> {
         match self.read(path, CALL_LIMIT).await {
             Err(error) if error.is_damage() => Ok(None),
             read => Ok(Some(String::from_utf8_lossy(&read?.1).into_owned())),

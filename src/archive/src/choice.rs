@@ -9,7 +9,7 @@ use crate::archive::Archive;
 use crate::catalog::{Catalog, Moment, Series};
 use crate::error::ArchiveError;
 use crate::flaws::{self, Flaw};
-use crate::heirs::Heir;
+use crate::owner::{Identity, Owner};
 use crate::times::Utc;
 
 /// A wanted state.
@@ -80,8 +80,8 @@ impl Catalog {
             return Err(refusal(unnamed().next_back().expect("only such series were left out")));
         }
         let is_by_time = !matches!(point, Point::Revision(_) | Point::Index(_));
-        if is_by_time && refuse_several_clusters(&wanted, point).is_err() {
-            Heir::all(archive).await?.iter().for_each(|heir| drop_forebears(&mut wanted, heir, point));
+        if is_by_time && wanted.len() > 1 {
+            keep_the_owners(archive, &mut wanted, point).await?;
             refuse_several_clusters(&wanted, point)?;
         }
         let stretches = wanted.iter().flat_map(|series| series.stretches().into_iter().map(move |one| (*series, one)));
@@ -184,17 +184,29 @@ async fn was_forced_from(
         && earlier.end.time_ms <= later.start.time_ms)
 }
 
-/// If `heir` had begun at `point`, drops the earlier series that had ended when it was restored.
-fn drop_forebears(all: &mut Vec<&Series>, heir: &Heir, point: Point) {
-    let has_begun = |series: &&Series| {
-        series.cluster == heir.cluster && series.span().is_some_and(|(start, _)| point.includes(start))
-    };
-    if let Some(first) = all.iter().copied().find(has_begun) {
-        all.retain(|series| series.id >= first.id || series.reached().is_some_and(|end| end.time_ms > heir.time_ms));
+/// Finds the last owner that had a state at `point`, and drops the series of the clusters before it.
+async fn keep_the_owners(archive: &Archive, all: &mut Vec<&Series>, point: Point) -> Result<(), ArchiveError> {
+    let Some(Owner { identity, mut former, .. }) = Owner::read(archive).await? else { return Ok(()) };
+    former.extend(identity);
+    let mut writers = BTreeMap::new();
+    for series in all.iter() {
+        writers
+            .insert(series.id, Identity { cluster: series.cluster, history: archive.history(series.id).await?.id() });
     }
+    while let Some(owner) = former.pop() {
+        let is_of = |owner: &Identity, series: &Series| owner.may_be(writers[&series.id]);
+        let has_begun = |series: &Series| series.span().is_some_and(|(start, _)| point.includes(start));
+        if let Some(first) = all.iter().copied().find(|series| is_of(&owner, series) && has_begun(series)) {
+            // A later series of an unknown cluster stays, so that the operator chooses.
+            let is_superseded = |series: &Series| series.id < first.id || former.iter().any(|it| is_of(it, series));
+            all.retain(|series| is_of(&owner, series) || !is_superseded(series));
+            break;
+        }
+    }
+    Ok(())
 }
 
-/// Fails if more than one cluster had begun to write at `point`. Without a note, nothing tells a drill from an heir.
+/// Fails if more than one cluster had begun to write at `point`.
 fn refuse_several_clusters(all: &[&Series], point: Point) -> Result<(), ArchiveError> {
     let has_begun = |series: &&&Series| {
         let first = series.snapshots.first().or(series.pieces.first().map(|piece| &piece.last));

@@ -16,6 +16,8 @@ pub enum Version {
     One = 1,
     /// The body of a piece or a part is a file of `age`, and a manifest ends with its public keys. Heads have this version.
     Two = 2,
+    /// The owner record.
+    Three = 3,
 }
 
 /// Makes an object of the first version: see [`seal_versioned`].
@@ -56,7 +58,8 @@ pub(crate) fn open_versioned(name: &str, mut object: Bytes) -> Result<(Version, 
     match object.get_u32() {
         1 => Ok((Version::One, object)),
         2 => Ok((Version::Two, object)),
-        other => Err(format!("has format {other}, and this program reads formats 1 and 2: use a newer quorate")),
+        3 => Ok((Version::Three, object)),
+        other => Err(format!("has format {other}, and this program reads formats 1 to 3: use a newer quorate")),
     }
 }
 

@@ -4,6 +4,7 @@
 //! An archive consists of *series*. A series is a chain of *pieces* without a gap, each with a range of entries, and one
 //! or more snapshots at entries of that chain. So it has every state from its first snapshot to its last entry.
 //!
+//! - One cluster *owns* an archive. No other cluster writes or deletes there.
 //! - An object's name says what it holds, and its checksum covers the name. Only the *head* of a series is ever replaced.
 //! - Only committed entries are written. So two members that write at the same time write the same entries, and need no
 //!   lock.
@@ -23,11 +24,11 @@ mod encryption;
 mod error;
 mod flaws;
 pub mod format;
-mod heirs;
 #[cfg(feature = "s3")]
 mod keys;
 mod location;
 pub mod names;
+mod owner;
 mod records;
 mod stores;
 #[cfg(test)]
@@ -45,12 +46,12 @@ pub use encryption::{Identities, Recipients, is_encrypted};
 pub use error::ArchiveError;
 pub use flaws::Flaw;
 pub use format::{Fingerprint, Record, RecordKind};
-pub use heirs::Heir;
 #[cfg(feature = "s3")]
 pub use keys::Keys;
 pub use location::Location;
 #[cfg(feature = "s3")]
 pub use location::S3Location;
+pub use owner::{Claimant, Identity, Owner};
 pub use records::Records;
 pub use stores::{ObjectStore, Page};
 pub use writer::{ArchiveSettings, Archiver, Progress, SnapshotReading, Source};

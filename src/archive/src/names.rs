@@ -9,6 +9,9 @@ use crate::format::Fingerprint;
 /// The folder with one small object for each series.
 pub const SERIES: &str = "series";
 
+/// The folder of the owner record. Its names have the form of a [`SeriesId`].
+pub(crate) const OWNER: &str = "owner";
+
 /// The object that says that nothing may be written to this archive unencrypted.
 pub(crate) const ENCRYPTED: &str = "settings/encrypted";
 

@@ -10,7 +10,8 @@ use quorate_types::{ClusterId, MemberId};
 
 use crate::names::{PieceName, SeriesId, Stamp};
 use crate::{
-    Archive, Backlog, Catalog, Fingerprint, Flaw, Location, Point, Record, RecordKind, Records, Series, format,
+    Archive, Backlog, Catalog, Fingerprint, Flaw, Identity, Location, Owner, Point, Record, RecordKind, Records,
+    Series, format,
 };
 
 /// A log whose entry `n` makes revision `n`, at the second `n`. From the entry `forks_at` on it has other requests.
@@ -254,6 +255,27 @@ fn a_restore_never_guesses_between_clusters() {
 }
 
 #[test]
+fn a_restore_by_time_takes_the_state_of_the_cluster_that_owned_the_archive() {
+    with_archive(async |archive| {
+        let old = LOG.series(&archive, 1, 2..=10).await;
+        let new = Series { cluster: ClusterId(2), ..LOG.series(&archive, 2, 20..=30).await };
+        let stranger = Series { cluster: ClusterId(3), ..LOG.series(&archive, 3, 40..=50).await };
+        let hand_over = async |cluster| {
+            let mut owner = Owner::read(&archive).await.unwrap().unwrap_or_default().offered_to("http://a:1".into());
+            owner.identity = Some(Identity { cluster: ClusterId(cluster), history: 0 });
+            owner.write(&archive).await.unwrap();
+        };
+        hand_over(1).await;
+        hand_over(2).await;
+        assert_eq!(choice(&archive, &[&old, &new], Point::Latest, "").await, Ok(2));
+        assert_eq!(choice(&archive, &[&old, &new], Point::Time(5000), "").await, Ok(1));
+        assert_refused(choice(&archive, &[&old, &new, &stranger], Point::Latest, "").await, "two clusters");
+        hand_over(1).await;
+        assert_eq!(choice(&archive, &[&old, &new], Point::Latest, "").await, Ok(1));
+    });
+}
+
+#[test]
 fn a_newer_format_and_a_renamed_object_are_refused() {
     let object = format::seal("a", &["body".into()]);
     assert_eq!(
@@ -265,7 +287,7 @@ fn a_newer_format_and_a_renamed_object_are_refused() {
             .collect::<Vec<_>>()
     );
     assert!(format::open("b", object).unwrap_err().contains("renamed"));
-    let newer = [&b"QRAR\0\0\0\x03"[..], &crc32c::crc32c(b"aQRAR\0\0\0\x03").to_be_bytes()].concat();
+    let newer = [&b"QRAR\0\0\0\x04"[..], &crc32c::crc32c(b"aQRAR\0\0\0\x04").to_be_bytes()].concat();
     assert!(format::open("a", newer.into()).unwrap_err().contains("use a newer quorate"));
 }
 

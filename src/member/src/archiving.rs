@@ -1,29 +1,32 @@
 //! Connects a member to its archive (`quorate_archive`): the apply loop feeds it, and a task writes it.
 
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use prometheus::{Gauge, IntCounter, IntGauge};
+use prometheus::{Gauge, IntCounter, IntGauge, Opts};
 use prost::Message as _;
 use quorate_archive::{
-    Archive, ArchiveSettings, Archiver, Backlog, Fingerprint, Progress, Recipients, Record, RecordKind,
-    SnapshotReading, Source,
+    Archive, ArchiveSettings, Archiver, Backlog, Claimant, Fingerprint, Location, Progress, Recipients, Record,
+    RecordKind, SnapshotReading, Source,
 };
 use quorate_proto::raftpb::{Entry, EntryType};
 use quorate_raft::node::{Committed, Payload};
 use quorate_runtime::clock::MonoTime;
+use quorate_runtime::disk::{OpenMode, read_file};
 use quorate_runtime::sync::{oneshot, watch};
 use quorate_runtime::{BoxFuture, Rt, bug, select};
-use quorate_types::ClusterId;
-use quorate_types::history::History;
-use quorate_types::{LogIndex, MemberId, Revision};
+use quorate_types::{ClusterId, LogIndex, MemberId, Revision};
+use sha2::{Digest as _, Sha256};
 
 use crate::auth::redact::{Redacted, without_credentials};
 use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
+use crate::config::desired::Restore;
 use crate::maintenance::save::{self, SavedSnapshot, SnapshotPiece};
 use crate::metrics::registry::register;
 use crate::parts::{Core, MemberParts};
@@ -119,7 +122,32 @@ pub fn open(rt: &Rt, config: &MemberConfig) -> Result<Option<Prepared>, String> 
     let Some(settings) = config.archive.clone() else { return Ok(None) };
     let recipients = (!settings.recipients.is_empty()).then(|| Recipients::read(rt, &settings.recipients)).transpose();
     let recipients = recipients.map_err(|why| format!("cannot use --archive-recipients: {why}"))?;
-    Ok(Some(Prepared { archive: Archive::open(rt, &settings.location)?, settings, recipients }))
+    let archive = Archive::open(rt, &settings.location)?;
+    if note_of(config).is_some_and(|note| is_written(rt, &note)) {
+        archive.expect_objects();
+    }
+    Ok(Some(Prepared { archive, settings, recipients }))
+}
+
+/// The path and the content of the file that names the directory in which this member has seen its archive. Only that tells a
+/// volume that is not mounted from a new archive.
+fn note_of(config: &MemberConfig) -> Option<(PathBuf, String)> {
+    let Location::Dir(root) = &config.archive.as_ref()?.location else { return None };
+    Some((
+        config.member_dir().join("quorate.archive"),
+        format!("{}\n", PathBuf::from_iter(root.components()).display()),
+    ))
+}
+
+fn is_written(rt: &Rt, (path, text): &(PathBuf, String)) -> bool {
+    read_file(&**rt, path).is_ok_and(|found| found == text.as_bytes())
+}
+
+/// Stands for the source and the point that `restore` names; 0 if it asks for the last state of the member's own archive.
+pub fn number_of(Restore { archive, snapshot, flags, .. }: &Restore) -> u32 {
+    let json = serde_json::to_vec(&(archive, snapshot, flags)).expect("texts");
+    let number = u32::from_be_bytes(Sha256::digest(json)[..4].try_into().expect("four bytes"));
+    if archive.is_none() && snapshot.is_none() && flags.is_empty() { 0 } else { number.max(1) }
 }
 
 /// Why no empty cluster is bootstrapped.
@@ -127,13 +155,13 @@ pub const HAS_DATA: &str = "the archive has data, and this data directory is emp
     the volumes; or stop this member, remove its directory `member`, and run `quorateutl snapshot restore --archive`. \
     To begin empty, give another --archive";
 
-/// True if the member has an archive with data, of `cluster` or of any one.
-pub async fn has_data(rt: &Rt, config: &MemberConfig, cluster: Option<ClusterId>) -> Result<bool, String> {
+/// True if the member has an archive with data, of whichever cluster.
+pub async fn has_data(rt: &Rt, config: &MemberConfig, _: Option<ClusterId>) -> Result<bool, String> {
     let Some(settings) = config.archive.as_ref().filter(|_| !quorate_runtime::bug!("bootstrap-beside-an-archive"))
     else {
         return Ok(false);
     };
-    Archive::open(rt, &settings.location)?.has_data(cluster).await.map_err(|error| error.to_string())
+    Archive::open(rt, &settings.location)?.has_data().await.map_err(|error| error.to_string())
 }
 
 /// Starts the archiver. `fingerprint` is that of the last applied entry. The receiver completes when it has ended.
@@ -143,10 +171,17 @@ pub fn spawn(
     fingerprint: Option<Fingerprint>,
     was_forced: bool,
 ) -> (ArchiveFeed, oneshot::Receiver<()>) {
-    let Core { rt, own, cluster_id, metrics, .. } = &parts.core;
+    let Core { rt, own, cluster_id, metrics, config, .. } = &parts.core;
     let registry = metrics.registry();
     let lag = "Age of the oldest applied change that this member does not know to be restorable from the archive.";
+    let takeover = "1 if this member writes nothing, because the archive is another cluster's or its directory is empty. \
+        `quorateutl archive take-over --archive PLACE --peer-url URL` gives the archive to this cluster.";
+    let takeover = Opts::new("quorate_archive_needs_takeover", takeover)
+        .const_label("peer_url", config.advertise_peer_urls.first().map_or("", String::as_str));
+    let last_index = "The last Raft index in the archive, while this member has no leader; 0 if it is unknown.";
     let source = ArchivedMember {
+        needs_takeover: register(registry, IntGauge::with_opts(takeover)),
+        last_index: register(registry, IntGauge::new("quorate_archive_last_index", last_index)),
         core: parts.core.clone(),
         linearizer: Arc::clone(&parts.linearizer),
         lag_secs: register(registry, Gauge::new("quorate_archive_lag_seconds", lag)),
@@ -190,6 +225,8 @@ struct ArchivedMember {
     linearizer: Arc<Linearizer>,
     lag_secs: Gauge,
     is_writing: IntGauge,
+    needs_takeover: IntGauge,
+    last_index: IntGauge,
     failures: IntCounter,
     written_bytes: IntCounter,
     requests: IntCounter,
@@ -205,8 +242,37 @@ impl Source for ArchivedMember {
         self.core.status.raft().term.0
     }
 
-    fn history(&self) -> History {
-        self.core.history.get()
+    fn claimant(&self) -> Claimant {
+        let Core { own, cluster_id, config, history, reader, .. } = &self.core;
+        let view = reader.view();
+        let members = |are_learners| view.members().iter().filter(move |member| member.is_learner == are_learners);
+        let urls = |are_learners| members(are_learners).flat_map(|member| member.peer_urls.clone()).collect();
+        Claimant {
+            cluster: *cluster_id,
+            history: history.get(),
+            advertised: config.advertise_peer_urls.clone(),
+            voter_urls: urls(false),
+            learner_urls: urls(true),
+            is_only_voter: members(false).map(|voter| voter.id).eq([*own]),
+        }
+    }
+
+    fn desired_restore(&self) -> u32 {
+        let desired = self.core.config.desired.as_ref().and_then(|source| source.read().ok());
+        desired.and_then(|desired| desired.restore).map_or(0, |from| number_of(&from))
+    }
+
+    fn note_archive(&self) -> bool {
+        let Core { rt, config, .. } = &self.core;
+        let Some((path, text)) = note_of(config).filter(|note| !is_written(rt, note)) else { return true };
+        let write = || -> io::Result<()> {
+            let file = rt.open(&path, OpenMode::OpenOrCreate)?;
+            file.set_len(0)?;
+            file.write_all_at(text.as_bytes(), 0)?;
+            file.sync_all()?;
+            rt.sync_dir(&config.member_dir())
+        };
+        write().inspect_err(|error| tracing::warn!(%error, "cannot write member/quorate.archive; trying again")).is_ok()
     }
 
     fn has_peers(&self) -> bool {
@@ -231,6 +297,8 @@ impl Source for ArchivedMember {
     fn report(&self, progress: Progress) {
         self.lag_secs.set(progress.lag.as_secs_f64());
         self.is_writing.set(progress.is_writing.into());
+        self.needs_takeover.set(progress.needs_takeover.into());
+        self.last_index.set(progress.last_index.cast_signed());
         self.failures.inc_by(progress.failures - self.failures.get());
         self.written_bytes.inc_by(progress.written_bytes - self.written_bytes.get());
         self.requests.inc_by(progress.requests - self.requests.get());

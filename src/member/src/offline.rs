@@ -9,6 +9,8 @@ pub use crate::history::file::begin_restored as begin_restored_history;
 pub use crate::maintenance::disk_room::monitor::NOTE as NOSPACE_FOR_DISK;
 pub use crate::maintenance::disk_room::volume::fit;
 pub use crate::maintenance::etcd_db::{DATABASE, NO_DATABASE, link as link_as_etcd_db};
-pub use crate::start::data_dir::{DirContent, UNFINISHED, claim, has_member, is_locked, lock, lock_files, sync_names};
+pub use crate::start::data_dir::{
+    DirContent, LOCK, UNFINISHED, claim, has_member, is_locked, lock, lock_files, sync_names,
+};
 pub use crate::start::new_log::{Identity, NewLog};
 pub use crate::start::raise::{copy_marker, is_raise, keeps_revisions_marker};

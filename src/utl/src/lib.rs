@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `cli` `failure` `output` | commands and flags; errors and exit codes; output formats |
 //! | `snapshot` | shows a snapshot, and restores one into a new data directory |
-//! | `archive` | lists and verifies an archive, and restores any of its states |
+//! | `archive` | lists, verifies and takes over an archive, and restores any of its states |
 //! | `convert` | turns a directory of etcd into one of Quorate, and back |
 //! | `check` `dump` `hashkv` | examine a member and change nothing |
 //! | `backup` | copies a member, also while it runs; `quoratectl backup` uses it too |
@@ -162,7 +162,9 @@ pub async fn back_up_on(rt: &Rt, request: BackupRequest) -> Result<(), String> {
 
 /// Runs a command on the real disk, so that the member can open all files that it creates.
 async fn execute_for_member(rt: &Rt, program: &str, names: &[&str], values: &Values) -> Outcome {
-    let data_dir = data_dir(values);
+    // The directory of an archive belongs to the member too.
+    let archive = || values.path("archive").or_else(|| values.words().pop());
+    let data_dir = (names == ["archive", "take-over"]).then(archive).flatten().unwrap_or_else(|| data_dir(values));
     let say = |line: String| output::write_out(&(line + "\n"));
     execute(&ownership::for_member_in(rt, &data_dir), program, names, values, &say, &output::write_out).await?;
     if names == ["backup"] {
@@ -209,6 +211,7 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: S
             };
             match *command {
                 "list" => archive::list::run(rt, &location, values.format()?, say).await,
+                "take-over" => archive::take_over::run(rt, &location, values, say).await,
                 _ => Box::pin(archive::verify::run(rt, &location, values, say)).await,
             }
         }

@@ -1,14 +1,15 @@
 //! Writes a new data directory. A crash leaves either no member, or a directory that is recognised as unfinished.
 //!
 //! A marker file is in the directory until all of its content is durable. A member refuses to start as long as it is
-//! there. The next command that writes to the same directory removes the files of the interrupted command.
+//! there. The next command that writes to the same directory removes the files of the interrupted command. A second
+//! marker in `member` proves that these files are the command's own, because the operator may have put the old `member` back.
 
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use quorate_member::MemberConfig;
-use quorate_member::offline::{self, StoppedMember, UNFINISHED, sync_names};
+use quorate_member::offline::{self, LOCK, StoppedMember, UNFINISHED, sync_names};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{FileLock, OpenMode};
 use quorate_types::Quoted;
@@ -16,8 +17,8 @@ use quorate_types::Quoted;
 use crate::failure::{Failure, Outcome};
 use crate::{files, overlay};
 
-/// The marker's content if the log has no directory of its own. A conversion's marker is empty.
-const USUAL_LOG: &[u8] = b"member/wal";
+/// The beginning of both markers. The log's directory follows. A conversion's markers are empty, or begin otherwise.
+const NEW_MEMBER: &[u8] = b"new member\n";
 
 /// A data directory that is being written. If it is dropped before [`NewDir::finish`], everything in it is removed.
 pub struct NewDir<'a> {
@@ -34,10 +35,8 @@ impl<'a> NewDir<'a> {
     /// Checks that the directory, and a separate one for the log, may be written. Changes nothing.
     pub fn check(rt: &Rt, config: &MemberConfig) -> Outcome {
         let names = names_in(rt, &config.data_dir)?;
-        let marked = files::read(rt, &config.data_dir.join(UNFINISHED))?;
-        // An interrupted conversion leaves a marker too, but its `member` has data that must not be removed.
-        let is_converted = names.iter().any(|name| name.starts_with("member."));
-        let is_ours = marked.as_ref().is_some_and(|log| !log.is_empty() || !is_converted);
+        let marked = files::read(rt, &config.member_dir().join(UNFINISHED))?;
+        let is_ours = is_left_over(rt, config, marked.as_deref());
         let is_in_the_way = |name: &String| match name.as_str() {
             "member" => !is_ours,
             UNFINISHED | "quorate.lock" | "lost+found" => false,
@@ -48,7 +47,7 @@ impl<'a> NewDir<'a> {
             return Err(not_empty(&config.data_dir));
         }
         match &config.wal_dir {
-            Some(wal_dir) if files::exists(rt, wal_dir) && marked.as_deref() != Some(log_in_marker(config)) => {
+            Some(wal_dir) if files::exists(rt, wal_dir) && marked != Some(marker_of(config)) => {
                 let shown = wal_dir.to_string_lossy();
                 Err(Failure::new(format!("wal-dir {} exists", Quoted(&shown)))
                     .advise("Give a directory that does not exist yet: nothing is ever overwritten"))
@@ -73,11 +72,15 @@ impl<'a> NewDir<'a> {
         let mark = || -> io::Result<()> {
             let file = rt.open(&marker, OpenMode::ReadWrite)?;
             file.set_len(0)?;
-            file.write_all_at(log_in_marker(config), 0)?;
+            file.write_all_at(&marker_of(config), 0)?;
             file.sync_all()?;
             rt.sync_dir(data_dir)
         };
         mark().map_err(Failure::io("write", &marker))?;
+        let member = config.member_dir();
+        rt.create_dir_all(&member).map_err(Failure::io("mkdir", &member))?;
+        files::write(rt, &member.join(UNFINISHED), &marker_of(config))?;
+        files::sync_dir(rt, data_dir)?;
         rt.create_dir_all(&config.snap_dir()).map_err(Failure::io("mkdir", &config.snap_dir()))?;
         Ok(new)
     }
@@ -92,14 +95,38 @@ impl<'a> NewDir<'a> {
         }
         sync_names(rt, config)?;
         files::remove(rt, &config.data_dir.join(UNFINISHED))?;
+        files::remove(rt, &config.member_dir().join(UNFINISHED))?;
         self.is_finished = true;
         Ok(())
     }
 
-    /// Removes everything that a command writes into the directory, except for the marker.
+    /// Removes everything that a command writes, except for the outer marker. The inner marker goes last.
     fn clear(&self) -> Outcome {
-        files::remove(self.rt, &self.config.member_dir())?;
-        self.config.wal_dir.iter().try_for_each(|dir| files::remove(self.rt, dir))
+        let (rt, member) = (self.rt, self.config.member_dir());
+        self.config.wal_dir.iter().try_for_each(|dir| files::remove(rt, dir))?;
+        for name in names_in(rt, &member)?.iter().filter(|name| *name != UNFINISHED) {
+            files::remove(rt, &member.join(name))?;
+        }
+        files::remove(rt, &member)
+    }
+}
+
+/// True if `member`, which has this marker, has only the files of an interrupted command.
+fn is_left_over(rt: &Rt, config: &MemberConfig, marker: Option<&[u8]>) -> bool {
+    let member = config.member_dir();
+    let Ok(names) = rt.list_dir(&member) else { return false };
+    // The old `member` may have been copied or moved into the new one.
+    let is_foreign = |name: &String| {
+        let path = member.join(name);
+        let is_ours = ["snap", "wal"].contains(&name.as_str()) || config.wal_path().starts_with(&path);
+        name == LOCK || (!is_ours && rt.metadata(&path).is_ok_and(|found| found.is_dir))
+    };
+    match marker {
+        Some(marker) => marker.starts_with(NEW_MEMBER) && !names.iter().any(is_foreign),
+        None => {
+            files::exists(rt, &config.data_dir.join(UNFINISHED))
+                && names.iter().all(|name| name.starts_with(UNFINISHED))
+        }
     }
 }
 
@@ -117,8 +144,8 @@ impl Drop for NewDir<'_> {
 }
 
 /// The marker names the log's directory, so that the same command may write there again.
-fn log_in_marker(config: &MemberConfig) -> &[u8] {
-    config.wal_dir.as_deref().map_or(USUAL_LOG, |dir| dir.as_os_str().as_bytes())
+fn marker_of(config: &MemberConfig) -> Vec<u8> {
+    [NEW_MEMBER, config.wal_dir.as_deref().map_or(b"", |dir| dir.as_os_str().as_bytes())].concat()
 }
 
 fn not_empty(dir: &Path) -> Failure {

@@ -62,12 +62,13 @@ impl Ledger {
         demand(lost.is_empty(), &format!("the last copy of the writes {lost:?} was removed"))
     }
 
-    /// Demands that the archive still has each write that it ever had. No client deletes a key.
+    /// Demands that the archive still has each write that it ever had, and none of the cluster nearby. No client deletes a key.
     pub(crate) fn check_archive(&mut self, objects: &BTreeMap<String, bytes::Bytes>) -> Verdict {
         let within = |folder| {
             objects.iter().filter(move |(path, _)| path.contains(folder)).flat_map(|(_, object)| writes_in(object))
         };
         self.archived.extend(within("/changes/"));
+        demand(self.archived.is_disjoint(&self.foreign), "the cluster nearby has written to the archive")?;
         let lost = &self.archived - &Writes::from_iter(within("/"));
         demand(lost.is_empty(), &format!("the archive's last copy of the writes {lost:?} was pruned"))
     }

@@ -17,6 +17,7 @@ use crate::exams::bench::Bench;
 use crate::exams::verdict::{Verdict, demand, wait, within};
 use crate::exams::wire::{Examiner, base64};
 use crate::history::access::ROOT;
+use crate::recovery::tools;
 use crate::world::bucket::SimBucket;
 use crate::world::cluster::REMOVED;
 use crate::world::disk::{Death, VolumeImage};
@@ -236,8 +237,25 @@ impl Site {
             }
         }
         demand(self.settles(&HOSTS, HEALS_SECS).await?, "the cluster does not serve with ordinary settings")?;
+        Box::pin(self.is_backed_up()).await?;
         if self.has_logins {
             self.client(0, ROOT).await.ok_or("root cannot log in")?.ask(Method::AuthDisable, &json!({})).await?;
+        }
+        Ok(())
+    }
+
+    /// Demands that new writes reach the archive, at the latest after the one command that the members name.
+    async fn is_backed_up(&mut self) -> Verdict {
+        let (Some(bucket), Some(&write)) = (self.bucket.clone(), self.ledger.held[0].last()) else { return Ok(()) };
+        let (end, mut has_taken_over) = (clock::now().plus(Duration::from_secs(HEALS_SECS)), false);
+        while !bucket.objects().values().any(|object| ledger::writes_in(object).any(|found| found == write)) {
+            demand(clock::now() < end, "the cluster serves, and its writes do not reach the archive")?;
+            let refused = self.bench.hosts[0].machine.member().filter(tools::needs_takeover);
+            if let Some(member) = refused.filter(|_| !has_taken_over) {
+                tools::take_over(&self.bench.world, &bucket, &member).await;
+                has_taken_over = true;
+            }
+            self.round().await?;
         }
         Ok(())
     }

@@ -51,6 +51,19 @@ impl Location {
         }
     }
 
+    /// The location as a word for a shell, without secrets.
+    pub fn word(&self) -> String {
+        let text = match self {
+            Self::Dir(root) => root.display().to_string(),
+            #[cfg(feature = "s3")]
+            Self::S3(location) => format!("s3://{}", location.text),
+            Self::Given(_) => "PLACE".to_owned(),
+        };
+        let text = quorate_types::secrets::shown_value("archive", &text);
+        let is_plain = text.chars().all(|letter| letter.is_ascii_alphanumeric() || "/:._-".contains(letter));
+        if is_plain { text } else { format!("'{}'", text.replace('\'', r"'\''")) }
+    }
+
     /// Prepares the store. Reads the files of keys and certificates, and nothing else.
     pub(crate) fn open(&self, rt: &Rt) -> Result<Arc<dyn ObjectStore>, String> {
         Ok(match self {

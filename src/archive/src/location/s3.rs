@@ -15,6 +15,8 @@ use crate::keys::Keys;
 /// A prefix in a bucket, and how to reach it.
 #[derive(Clone, Debug)]
 pub struct S3Location {
+    /// What the operator has written after `s3://`.
+    pub(super) text: String,
     bucket: String,
     /// Empty, or with a slash at its end.
     pub(crate) prefix: String,
@@ -58,6 +60,7 @@ impl S3Location {
         }
         let first_of = |names: &[&str]| names.iter().find_map(|name| variable(name).filter(|value| !value.is_empty()));
         let mut location = Self {
+            text: text.to_owned(),
             bucket: bucket.to_owned(),
             prefix: folders().flat_map(|folder| [folder, "/"]).collect(),
             endpoint: first_of(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]).unwrap_or_default(),

@@ -3,55 +3,37 @@
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
-use quorate_runtime::clock::MonoTime;
 use quorate_runtime::disk::{self, OpenMode, parent_dir};
 use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::sync::Semaphore;
 use quorate_runtime::{BoxFuture, Rt};
 
-use super::{OBJECT_BYTES_MAX, ObjectStore, Page};
+use super::{OBJECT_BYTES_MAX, ObjectStore, Page, VANISHED};
 use crate::names;
 
 /// Jobs that may wait for the worker. If the file system hangs, callers give up, and their objects must not pile up.
 const JOBS_MAX: usize = 4;
-/// An archive that has vanished from its volume for this long was removed on purpose.
-const RETURN_AWAITED: Duration = Duration::from_secs(15);
 
 pub(crate) struct DirStore {
     rt: Rt,
     root: PathBuf,
     worker: Arc<dyn Worker>,
     jobs: Arc<Semaphore>,
-    mount: Arc<Mutex<Mount>>,
+    has_had_archive: Arc<AtomicBool>,
 }
 
-/// Notices that the archive's volume is unmounted, so that nothing is written into the bare mount point.
-#[derive(Default)]
-struct Mount {
-    /// The size of the volume on which the archive was last seen.
-    volume_bytes: Option<u64>,
-    gone_since: Option<MonoTime>,
-}
-
-impl Mount {
-    fn check(&mut self, rt: &Rt, root: &Path) -> io::Result<()> {
-        let series = root.join(names::SERIES);
-        if rt.exists(&series)? {
-            *self = Self { volume_bytes: rt.volume_bytes(&series).ok(), gone_since: None };
-        } else if let Some(volume_bytes) = self.volume_bytes {
-            let nearest = root.ancestors().find_map(|folder| rt.volume_bytes(&folder.join(".")).ok());
-            let since = *self.gone_since.get_or_insert(rt.mono_now());
-            if nearest != Some(volume_bytes) || rt.mono_now() - since < RETURN_AWAITED {
-                let advice = "mount its volume again, or make that folder to begin a new archive here";
-                return Err(io::Error::other(format!("{} has vanished: {advice}", series.display())));
-            }
-        }
-        Ok(())
+/// Fails if the archive's volume is not mounted, so that nothing is written into the bare mount point.
+fn check_mounted(rt: &Rt, root: &Path, has_had_archive: &AtomicBool) -> io::Result<()> {
+    let has_archive = rt.exists(&root.join(names::OWNER))? || rt.exists(&root.join(names::SERIES))?;
+    if has_had_archive.fetch_or(has_archive, Ordering::Relaxed) && !has_archive {
+        let what = format!("the archive in {} has vanished: mount its volume again", root.display());
+        return Err(io::Error::new(VANISHED, what));
     }
+    Ok(())
 }
 
 impl fmt::Debug for DirStore {
@@ -68,7 +50,7 @@ impl DirStore {
             root: root.to_path_buf(),
             worker: rt.worker("archive-files"),
             jobs,
-            mount: Arc::default(),
+            has_had_archive: Arc::default(),
         }
     }
 
@@ -77,13 +59,13 @@ impl DirStore {
         path: &str,
         job: impl FnOnce(&Rt, &Path) -> io::Result<T> + Send + 'static,
     ) -> BoxFuture<'_, io::Result<T>> {
-        let (rt, root, mount) = (self.rt.clone(), self.root.clone(), Arc::clone(&self.mount));
+        let (rt, root, has_had_archive) = (self.rt.clone(), self.root.clone(), Arc::clone(&self.has_had_archive));
         let path = root.join(path);
         Box::pin(async move {
             let permit = Arc::clone(&self.jobs).acquire_owned().await.map_err(io::Error::other)?;
             let holding = move || {
                 let _permit = permit;
-                mount.lock().unwrap_or_else(PoisonError::into_inner).check(&rt, &root)?;
+                check_mounted(&rt, &root, &has_had_archive)?;
                 job(&rt, &path)
             };
             let done = spawn::run_on(&*self.worker, holding).await;
@@ -137,6 +119,10 @@ impl ObjectStore for DirStore {
             // Synced, so that a snapshot cannot come back after its parts are gone.
             removed => removed.and_then(|()| rt.sync_dir(&parent_dir(path))),
         })
+    }
+
+    fn expect_objects(&self) {
+        self.has_had_archive.store(true, Ordering::Relaxed);
     }
 
     fn forget_folder(&self, folder: String) -> BoxFuture<'_, ()> {

@@ -20,6 +20,9 @@ pub(crate) const OBJECT_BYTES_MAX: usize = 1 << 30;
 /// The kind of error for a read of an object in cold storage.
 pub(crate) const COLD: io::ErrorKind = io::ErrorKind::Unsupported;
 
+/// The kind of error for any call while a directory that has had an archive is empty.
+pub(crate) const VANISHED: io::ErrorKind = io::ErrorKind::AddrNotAvailable;
+
 /// A part of a listing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Page {
@@ -51,6 +54,9 @@ pub trait ObjectStore: Debug + Send + Sync {
 
     /// Removes an object. Succeeds if there is none.
     fn delete(&self, path: String) -> BoxFuture<'_, io::Result<()>>;
+
+    /// Tells that the store has had an archive. A store that can be unmounted fails all calls while it has none.
+    fn expect_objects(&self) {}
 
     /// Tries to remove an empty folder, if folders exist without objects.
     fn forget_folder(&self, _folder: String) -> BoxFuture<'_, ()> {

@@ -11,8 +11,7 @@ use std::time::Duration;
 use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::{bug, mark};
 
-use super::secrecy;
-use super::{Archiver, Position, pieces};
+use super::{Archiver, Position, ownership, pieces, secrecy};
 use crate::archive::Archive;
 use crate::catalog::Series;
 use crate::error::ArchiveError;
@@ -41,7 +40,9 @@ pub(super) async fn run(of: &Archiver) {
     let (mut patience, mut has_failed) = (PATIENCE, false);
     loop {
         of.pause().await;
-        let Some(position) = of.position().filter(|position| position.has_pieces && !position.is_lost) else {
+        let Some(position) =
+            of.position().filter(|position| position.has_pieces && !position.is_lost && ownership::owns(of))
+        else {
             continue;
         };
         let (began, is_wanted) = (of.rt.mono_now(), of.wants_check.swap(false, Ordering::Relaxed));

@@ -4,14 +4,14 @@
 //! archive stands still, such a member *stands in*, until it sees the pieces of another one. So the archive also grows if
 //! the leader is an etcd, cannot reach it, or has a directory of its own.
 //!
-//! Four tasks run side by side, so that none delays the changes: `pieces`, `snapshots`, `checks` and `retention`.
+//! Five tasks run side by side, so that none delays the changes: `ownership`, `pieces`, `snapshots`, `checks` and `retention`.
 
 mod checks;
+mod ownership;
 mod pieces;
 mod retention;
 mod secrecy;
 mod snapshots;
-mod tenants;
 
 use std::fmt::Display;
 use std::io::ErrorKind;
@@ -24,7 +24,6 @@ use futures_util::stream::BoxStream;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::{BoxFuture, Rt, clock, select};
-use quorate_types::history::History;
 use quorate_types::{ClusterId, MemberId};
 
 use crate::archive::Archive;
@@ -34,6 +33,7 @@ use crate::error::ArchiveError;
 use crate::format::{self, Version};
 use crate::location::Location;
 use crate::names::{self, SeriesId, SeriesName, Stamp};
+use crate::owner::{Claimant, Owner};
 
 /// How long a member that stops may try to write its last entries.
 const STOP_LIMIT: Duration = Duration::from_secs(2);
@@ -93,8 +93,14 @@ pub trait Source: Send + Sync {
     /// The present term.
     fn term(&self) -> u64;
 
-    /// The history of the member's log, up to about the last applied entry.
-    fn history(&self) -> History;
+    /// The member's history and peers, up to about the last applied entry.
+    fn claimant(&self) -> Claimant;
+
+    /// Stands for the backup that the member's desired state names in `restore`; 0 if it names none. Blocking.
+    fn desired_restore(&self) -> u32;
+
+    /// Notes for the next start that there is an archive at this place. Returns false if that has failed. Blocking.
+    fn note_archive(&self) -> bool;
 
     /// True if the cluster has other members.
     fn has_peers(&self) -> bool;
@@ -137,6 +143,10 @@ pub struct Progress {
     pub requests: u64,
     /// How often this member has found that states are missing in the archive for good.
     pub losses: u64,
+    /// True if the member writes nothing, because the archive is another cluster's, or its directory is empty.
+    pub needs_takeover: bool,
+    /// While the member has no leader: the archive's last entry. 0 if it is unknown.
+    pub last_index: u64,
 }
 
 /// How far a series is known to reach.
@@ -165,6 +175,8 @@ struct Position {
 /// What a member knows of the archive.
 #[derive(Default)]
 struct Knowledge {
+    /// The owner record, as it was last read.
+    owner: Option<Owner>,
     position: Option<Position>,
     /// The states since then are not known to be restorable, whatever was written. A check ends that.
     doubt_since: Option<MonoTime>,
@@ -178,13 +190,17 @@ pub struct Archiver {
     own: MemberId,
     cluster: ClusterId,
     backlog: Arc<Backlog>,
-    source: Box<dyn Source>,
+    source: Arc<dyn Source>,
     /// Copies, encrypts and sums the bytes of objects.
     worker: Arc<dyn Worker>,
     recipients: Option<Recipients>,
     started_at: MonoTime,
     knowledge: Mutex<Knowledge>,
     is_writing: AtomicBool,
+    needs_takeover: AtomicBool,
+    last_index: AtomicU64,
+    /// The last entry of the first piece that this process has written.
+    first_written: AtomicU64,
     /// True if the archive is known to be an encrypted one.
     is_encrypted: AtomicBool,
     /// With these, one task asks another to do its work at once.
@@ -216,10 +232,13 @@ impl Archiver {
             own,
             cluster,
             backlog,
-            source,
+            source: source.into(),
             recipients: None,
             knowledge: Mutex::default(),
             is_writing: AtomicBool::default(),
+            needs_takeover: AtomicBool::default(),
+            last_index: AtomicU64::default(),
+            first_written: AtomicU64::new(u64::MAX),
             is_encrypted: AtomicBool::default(),
             wants_look: AtomicBool::default(),
             wants_check: AtomicBool::default(),
@@ -239,17 +258,20 @@ impl Archiver {
     /// continues no earlier series, because the old cluster may still write to it.
     pub async fn run(self, was_forced: bool, end: impl Future<Output = ()>) {
         assert_eq!(self.recipients.is_none(), self.settings.recipients.is_empty(), "the recipients were read");
-        let mut pieces = pieces::PieceWriter::new(&self, was_forced);
+        let (mut ownership, mut pieces) =
+            (ownership::Ownership::new(&self), pieces::PieceWriter::new(&self, was_forced));
         select! {
             biased;
             () = end => {}
+            () = Box::pin(ownership.run()) => {}
             () = Box::pin(pieces.run()) => {}
             () = Box::pin(snapshots::run(&self)) => {}
             () = Box::pin(checks::run(&self)) => {}
             () = Box::pin(retention::run(&self)) => {}
             () = self.report() => {}
         }
-        match clock::timeout(&*self.rt, STOP_LIMIT, Box::pin(pieces.finish())).await {
+        let finish = async { pieces.finish().await.and(ownership.finish().await) };
+        match clock::timeout(&*self.rt, STOP_LIMIT, Box::pin(finish)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "the last entries may be missing in the archive"),
             Err(_) => tracing::warn!(error = "no answer in time", "the last entries may be missing in the archive"),
@@ -263,6 +285,8 @@ impl Archiver {
                 requests: self.archive.requests.load(Ordering::Relaxed),
                 losses: self.losses.load(Ordering::Relaxed),
                 is_writing: self.is_writing.load(Ordering::Relaxed),
+                needs_takeover: self.needs_takeover.load(Ordering::Relaxed),
+                last_index: self.last_index.load(Ordering::Relaxed),
                 failures: self.failures.load(Ordering::Relaxed),
                 written_bytes: self.written_bytes.load(Ordering::Relaxed),
             });
@@ -272,7 +296,7 @@ impl Archiver {
 
     /// The beginning of the lag; the present if there is none.
     fn lags_since(&self) -> MonoTime {
-        let Knowledge { position, doubt_since } = *self.knowledge();
+        let Knowledge { position, doubt_since, .. } = *self.knowledge();
         let (tail, seen) = position.map_or((0, 0), |position| (position.tail, position.seen));
         let overdue = |since| since + self.settings.check_interval() + GRACE;
         let unchecked = position.and_then(|position| position.checked_at).map(overdue);
@@ -384,6 +408,9 @@ impl Archiver {
 
     async fn put(&self, path: String, version: Version, body: Vec<Bytes>) -> Result<(), ArchiveError> {
         secrecy::admit(self)?;
+        if !ownership::owns(self) {
+            return Err(ArchiveError::Refused("this cluster does not own the archive".to_owned()));
+        }
         let name = path.clone();
         let object = self.on_worker(move || format::seal_versioned(&name, version, &body)).await;
         let len_bytes = object.len() as u64;

@@ -13,9 +13,7 @@ use quorate_runtime::{bug, mark};
 use quorate_types::MemberId;
 use quorate_types::history::History;
 
-use super::secrecy;
-use super::tenants::Tenants;
-use super::{Archiver, Position};
+use super::{Archiver, Position, ownership, secrecy};
 use crate::backlog::Chunk;
 use crate::error::ArchiveError;
 use crate::format::Record;
@@ -53,7 +51,6 @@ pub(super) struct PieceWriter<'a> {
     /// A series that this member has tried to begin. The store may have taken its name although the call failed, and readers
     /// take a name without objects for a loss.
     attempted: Option<SeriesId>,
-    tenants: Tenants,
     /// The outline of the history that this member has written last, with its series.
     told: Option<(SeriesId, History)>,
     /// The end of the last piece that this member has written or seen.
@@ -77,7 +74,6 @@ impl<'a> PieceWriter<'a> {
             joins_none,
             all: Vec::new(),
             attempted: None,
-            tenants: Tenants::default(),
             told: None,
             end: None,
             is_calm: false,
@@ -107,6 +103,9 @@ impl<'a> PieceWriter<'a> {
 
     /// Writes what the series lacks, and its head. Each member does that when it stops, because all may be stopping.
     pub async fn finish(&mut self) -> Result<(), ArchiveError> {
+        if !ownership::owns(self.of) {
+            return Ok(());
+        }
         if self.unseen_since().is_some() {
             self.is_calm = false;
             self.look().await?;
@@ -123,10 +122,7 @@ impl<'a> PieceWriter<'a> {
 
     async fn step(&mut self) -> Result<(), ArchiveError> {
         let Archiver { rt, backlog, source, settings, own, is_writing, .. } = self.of;
-        self.tenants
-            .admit(self.of.cluster)
-            .and_then(|()| secrecy::admit(self.of))
-            .inspect_err(|_| is_writing.store(false, Ordering::Relaxed))?;
+        secrecy::admit(self.of).inspect_err(|_| is_writing.store(false, Ordering::Relaxed))?;
         if let Some(Position { series, .. }) = self.of.position().filter(|position| position.is_lost) {
             mark!("archive_series_lost");
             tracing::error!(%series, "the archive has lost objects that the last state needs; a new series will begin");
@@ -138,6 +134,11 @@ impl<'a> PieceWriter<'a> {
         let has_changed = std::mem::replace(&mut self.leadership, leadership) != leadership;
         if has_changed {
             self.leadership_since = rt.mono_now();
+        }
+        if !ownership::owns(self.of) {
+            is_writing.store(false, Ordering::Relaxed);
+            (self.looked_at, self.is_calm, self.stands_in) = (None, false, false);
+            return Ok(());
         }
         // A leader that has lost its quorum still has entries to write.
         let leads = leader == Some(*own) || (leader.is_none() && was_writing);
@@ -174,7 +175,11 @@ impl<'a> PieceWriter<'a> {
                 if may_get_help && since_election < HELP_AWAITED {
                     return Ok(());
                 }
-                self.tenants.examine(self.of, &self.all).await?;
+                // The newer series may be that of a new owner.
+                ownership::read(self.of).await?;
+                if !ownership::owns(self.of) {
+                    return Ok(());
+                }
                 secrecy::look(self.of, &self.all).await?;
                 self.begin_series().await?;
             }
@@ -384,7 +389,7 @@ impl<'a> PieceWriter<'a> {
     /// Before the first piece in a series and in each term: tells whose log this is, and whether it must be encrypted.
     /// Leaves the series, and returns false, if it goes on after `tail` with entries that this log has lost.
     async fn introduce(&mut self, series: SeriesId, tail: u64) -> Result<bool, ArchiveError> {
-        let (of, history) = (self.of, self.of.source.history());
+        let (of, history) = (self.of, self.of.source.claimant().history);
         let told = Some((series, history.outline()));
         if self.told != told {
             if let Some(end) = of.archive.pieces(series, tail + 1).await?.pop()
@@ -416,6 +421,7 @@ impl<'a> PieceWriter<'a> {
             let own = of.own;
             let (name, body) = of.on_worker(move || piece_of(chunks, tail + 1, own)).await;
             let (version, body) = of.encrypted(body).await;
+            of.first_written.fetch_min(name.last.index, Ordering::Relaxed);
             let written = of.put(format!("{}/{name}", series.changes()), version, body).await;
             if !bug!("archive-piece-taken-as-written") {
                 written?;

@@ -3,7 +3,8 @@
 //!
 //! Snapshots go before the parts and pieces that they need, so an interruption leaves nothing that looks restorable and
 //! is not. Nothing goes unless a later snapshot of the same history is complete. A series stays as it is unless this member's
-//! history is proven to contain it. Times decide only how long a superseded state is kept.
+//! history is proven to contain it. Times decide only how long a superseded state is kept, and no
+//! wall clock alone makes a state old: see [`Ages`].
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -13,7 +14,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{bug, mark};
 
-use super::{Archiver, checks};
+use super::{ArchiveSettings, Archiver, checks, ownership};
 use crate::archive::Archive;
 use crate::error::ArchiveError;
 use crate::names::{self, SeriesId, Stamp};
@@ -24,14 +25,13 @@ const UNFINISHED_FOR: Duration = Duration::from_secs(60 * 60);
 
 pub(super) async fn run(of: &Archiver) {
     let (mut failures, mut not_before, mut has_failed) = (0, of.rt.mono_now(), false);
-    let (mut clock, mut unfinished) = (CautiousClock::default(), Unfinished::default());
+    let mut ages = Ages::default();
     loop {
         of.pause().await;
-        let cutoff_ms = clock.cutoff_ms(of.rt.wall_now().unix_millis(), of.rt.mono_now(), of.settings.retention);
         let may_be_full = of.failures.load(Ordering::Relaxed) > failures && of.rt.mono_now() >= not_before;
         if of.is_writing.load(Ordering::Relaxed) && (of.wants_pruning.swap(false, Ordering::Relaxed) || may_be_full) {
             failures = of.failures.load(Ordering::Relaxed);
-            let pruned = prune(of, cutoff_ms, &mut unfinished).await;
+            let pruned = prune(of, &mut ages).await;
             let was_failing = std::mem::replace(&mut has_failed, pruned.is_err());
             pruned.unwrap_or_else(|error| of.failed(!was_failing, "retention", &error));
             not_before = of.rt.mono_now() + of.settings.check_interval();
@@ -39,47 +39,48 @@ pub(super) async fn run(of: &Archiver) {
     }
 }
 
-/// The wall clock, without its jumps forward. A jump counts only when it has lasted as long as the retention.
+/// When this member has first seen each snapshot. The times in names are by other clocks, and the own clock may be ahead.
 #[derive(Default)]
-struct CautiousClock {
-    /// The reading that is believed, and when it was taken.
-    believed: Option<(u64, MonoTime)>,
-}
+struct Ages(BTreeMap<Stamp, MonoTime>);
 
-impl CautiousClock {
-    /// The time before which states may go.
-    fn cutoff_ms(&mut self, wall_ms: u64, now: MonoTime, retention: Duration) -> u64 {
-        const JUMP_MS: u64 = 1000;
-        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let expected_ms = self.believed.filter(|(_, at)| now - *at < retention).map(|(ms, at)| ms + millis(now - at));
-        let now_ms =
-            expected_ms.filter(|ms| ms + JUMP_MS < wall_ms).unwrap_or_else(|| self.believed.insert((wall_ms, now)).0);
-        now_ms.saturating_sub(millis(retention))
+impl Ages {
+    fn known_for(&mut self, snapshot: Stamp, now: MonoTime) -> Duration {
+        now - *self.0.entry(snapshot).or_insert(now)
     }
-}
 
-/// When each snapshot was first seen without its manifest. The time in its name is by another member's clock, and so does not
-/// prove that the writer has given up.
-#[derive(Default)]
-struct Unfinished(BTreeMap<Stamp, MonoTime>);
-
-impl Unfinished {
-    fn is_given_up(&mut self, snapshot: Stamp, now: MonoTime) -> bool {
-        now - *self.0.entry(snapshot).or_insert(now) > UNFINISHED_FOR
+    /// The least age of `snapshot`: the time for which this member has known it, or the least age of the `next` snapshot and
+    /// the time between them. That counts for at most one `interval`, so a wrong clock costs no more.
+    fn at_least(
+        &mut self,
+        snapshot: Stamp,
+        next: Option<(Stamp, Duration)>,
+        interval: Duration,
+        now: MonoTime,
+    ) -> Duration {
+        let until = |next: Stamp| Duration::from_millis(next.time_ms.saturating_sub(snapshot.time_ms)).min(interval);
+        self.known_for(snapshot, now).max(next.map_or(Duration::ZERO, |(next, age)| age + until(next)))
     }
 }
 
 /// True if this member's log is proven to have the entries of `series` up to `last`.
 async fn is_contained(of: &Archiver, series: SeriesId, last: u64) -> Result<bool, ArchiveError> {
     let history = of.archive.history_up_to(series, last).await?;
-    Ok((history.end().0 > 0 && of.source.history().contains(&history)) || bug!("archive-pruned-without-a-proof"))
+    Ok((history.end().0 > 0 && of.source.claimant().history.contains(&history))
+        || bug!("archive-pruned-without-a-proof"))
 }
 
 /// Prunes the series of this member's history, up to its own.
-async fn prune(of: &Archiver, cutoff_ms: u64, unfinished: &mut Unfinished) -> Result<(), ArchiveError> {
+async fn prune(of: &Archiver, ages: &mut Ages) -> Result<(), ArchiveError> {
+    ownership::read(of).await?;
+    if !ownership::owns(of) {
+        return Ok(());
+    }
+    let ArchiveSettings { retention, snapshot_interval, .. } = of.settings;
+    let cutoff_ms =
+        of.rt.wall_now().unix_millis().saturating_sub(u64::try_from(retention.as_millis()).unwrap_or(u64::MAX));
     let (archive, own) = (&of.archive, of.position().map(|position| position.series));
     // The last entry of which a later series has a complete snapshot from before the cutoff.
-    let mut superseded_to = None;
+    let (mut superseded_to, mut next) = (None, None);
     for name in archive.series().await?.into_iter().rev() {
         if name.cluster != of.cluster || own.is_some_and(|own| name.id > own) {
             continue;
@@ -116,23 +117,28 @@ async fn prune(of: &Archiver, cutoff_ms: u64, unfinished: &mut Unfinished) -> Re
             }
             continue;
         }
-        superseded_to = superseded_to.max(shorten(archive, name.id, &snapshots, cutoff_ms).await?);
-        remove_unfinished(of, name.id, &snapshots, unfinished).await?;
+        let mut old = snapshots.iter().take_while(|snapshot| snapshot.time_ms <= cutoff_ms).count();
+        for (at, snapshot) in snapshots.iter().enumerate().rev() {
+            let age = ages.at_least(*snapshot, next, snapshot_interval, of.rt.mono_now());
+            (next, old) = (Some((*snapshot, age)), if age < retention { old.min(at) } else { old });
+        }
+        superseded_to = superseded_to.max(shorten(archive, name.id, &snapshots, old).await?);
+        remove_unfinished(of, name.id, &snapshots, ages).await?;
         for head in archive.heads(name.id, 0).await?.iter().rev().skip(1).filter(|head| head.time_ms < cutoff_ms) {
             archive.delete(format!("{}/{head}", name.id.heads())).await?;
         }
     }
+    ages.0.retain(|snapshot, _| Some(snapshot.index) >= superseded_to);
     Ok(())
 }
 
-/// Removes everything before the last complete snapshot that is not later than the cutoff. Returns its index.
+/// Removes everything before the last complete one of the first `old` snapshots. Returns its index.
 async fn shorten(
     archive: &Archive,
     series: SeriesId,
     snapshots: &[Stamp],
-    cutoff_ms: u64,
+    old: usize,
 ) -> Result<Option<u64>, ArchiveError> {
-    let old = snapshots.iter().take_while(|snapshot| snapshot.time_ms <= cutoff_ms).count();
     for kept in snapshots[..old].iter().rev() {
         if checks::is_complete(archive, series, *kept).await? {
             remove_before(archive, series, snapshots, kept.index).await?;
@@ -153,10 +159,10 @@ async fn remove_unfinished(
     of: &Archiver,
     series: SeriesId,
     snapshots: &[Stamp],
-    unfinished: &mut Unfinished,
+    ages: &mut Ages,
 ) -> Result<(), ArchiveError> {
     for (snapshot, number) in of.archive.parts(series, snapshots.first().map_or(0, |first| first.index)).await? {
-        let is_left = !snapshots.contains(&snapshot) && unfinished.is_given_up(snapshot, of.rt.mono_now());
+        let is_left = !snapshots.contains(&snapshot) && ages.known_for(snapshot, of.rt.mono_now()) > UNFINISHED_FOR;
         // The listing may have left out the manifest.
         if is_left && of.archive.manifest(series, snapshot).await.is_err_and(|error| error.is_damage()) {
             of.archive.delete(format!("{}/{}", series.parts(), snapshot.part(number))).await?;
@@ -199,22 +205,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_in_its_name_does_not_give_up_a_snapshot() {
+    fn a_clock_that_is_days_ahead_ages_a_snapshot_by_one_interval() {
+        const HOUR: Duration = Duration::from_secs(3600);
         let (fingerprint, writer) = (crate::Fingerprint::default(), quorate_types::MemberId(1));
-        let snapshot = Stamp { index: 7, fingerprint, revision: 7, time_ms: 0, writer };
-        let (mut unfinished, now) = (Unfinished::default(), MonoTime::from_nanos(0) + 9 * UNFINISHED_FOR);
-        assert!(!unfinished.is_given_up(snapshot, now) && !unfinished.is_given_up(snapshot, now + UNFINISHED_FOR));
-        assert!(unfinished.is_given_up(snapshot, now + 2 * UNFINISHED_FOR));
-    }
-
-    #[test]
-    fn a_clock_that_jumps_ahead_shortens_no_retention() {
-        let mut clock = CautiousClock::default();
-        let mut cutoff = |wall_secs: u64, secs: u64| {
-            clock.cutoff_ms(wall_secs * 1000, MonoTime::from_nanos(secs * 1_000_000_000), Duration::from_secs(100))
-                / 1000
+        let at = |hours: u64| Stamp { index: hours, fingerprint, revision: 7, time_ms: hours * 3_600_000, writer };
+        let (mut ages, boot) = (Ages::default(), MonoTime::from_nanos(0));
+        let mut hours_after = |uptime: u32| {
+            let mut next = None;
+            [51, 3, 2, 1].map(|hours| {
+                let age = ages.at_least(at(hours), next, HOUR, boot + uptime * HOUR);
+                next = Some((at(hours), age));
+                age.as_secs() / 3600
+            })
         };
-        assert_eq!([cutoff(1000, 0), cutoff(4610, 10), cutoff(1020, 20)], [900, 910, 920]);
-        assert_eq!([cutoff(4630, 30), cutoff(4719, 119), cutoff(4720, 120)], [930, 1019, 4620]);
+        assert_eq!([hours_after(0), hours_after(30)], [[0, 1, 2, 3], [30, 31, 32, 33]]);
     }
 }

@@ -1,8 +1,9 @@
-//! Writes a snapshot when a series has none, an old one, or one with other keys.
+//! Writes a snapshot when a series has none, or an old one, or when its last state may need other keys than this member's.
 //!
 //! A snapshot is written in parts, so it is never in memory as a whole. It counts once its manifest is written. That
 //! happens last, and only when the series has the snapshot's last entry.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use futures_util::StreamExt as _;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{bug, mark};
 
+use super::pieces::LOOK_EVERY;
 use super::{Archiver, Position, SnapshotReading};
 use crate::error::ArchiveError;
 use crate::format::{Manifest, Version};
@@ -32,10 +34,15 @@ const FAILURE_PAUSE_MAX: Duration = Duration::from_secs(300);
 pub(super) async fn run(of: &Archiver) {
     let (mut due, mut pause): (Option<(SeriesId, MonoTime)>, _) = (None, FAILURE_PAUSE);
     let (mut tended_at, mut doubt_pause) = (of.rt.mono_now(), DOUBT_PAUSE);
+    let mut keys = Keys::default();
     loop {
         of.pause().await;
         let writing = of.position().filter(|position| position.has_pieces && of.is_writing.load(Ordering::Relaxed));
-        let Some(position) = writing else { continue };
+        let Some(position) = writing else {
+            // Another member writes meanwhile, perhaps with other keys.
+            due = None;
+            continue;
+        };
         if !of.is_in_doubt() {
             doubt_pause = DOUBT_PAUSE;
         }
@@ -44,7 +51,7 @@ pub(super) async fn run(of: &Archiver) {
         } else if due.is_some_and(|(series, at)| series == position.series && of.rt.mono_now() < at) {
             continue;
         }
-        let wait = match tend(of, position).await {
+        let wait = match tend(of, position, &mut keys).await {
             Ok(wait) => {
                 pause = FAILURE_PAUSE;
                 wait
@@ -61,31 +68,75 @@ pub(super) async fn run(of: &Archiver) {
     }
 }
 
-/// Does what is due. Returns the time until the next snapshot.
-async fn tend(of: &Archiver, Position { series, tail, .. }: Position) -> Result<Duration, ArchiveError> {
+/// Does what is due. Returns the time until this is needed again.
+async fn tend(
+    of: &Archiver,
+    Position { series, tail, .. }: Position,
+    keys: &mut Keys,
+) -> Result<Duration, ArchiveError> {
     let every = of.settings.snapshot_interval;
     let newest = of.archive.snapshots(series).await?.pop();
-    let mut has_own_keys = false;
+    let (mut has_own_keys, mut wait_max) = (false, every);
     if let Some(newest) = newest {
-        let keys = match of.archive.manifest_and_recipients(series, newest).await {
-            Err(error) if error.is_damage() => None,
-            read => Some(read?.1),
-        };
+        let found = keys_of(of, series, newest).await?;
         // After a change of keys the last state must not need the old ones.
-        has_own_keys = keys == Some(of.recipients.as_ref().map(ToString::to_string).unwrap_or_default());
-        if of.recipients.is_none() && keys.is_some_and(|keys| !keys.is_empty()) {
+        has_own_keys = found == Some(own_keys(of));
+        if of.recipients.is_none() && found.is_some_and(|keys| !keys.is_empty()) {
             of.is_encrypted.store(true, Ordering::Relaxed);
             super::secrecy::admit(of)?;
         }
-        if has_own_keys && of.age_of(newest) < every {
-            return Ok(every.saturating_sub(of.age_of(newest)));
+        // A piece does not show its keys, and another process may have the old ones.
+        if of.recipients.is_some() && keys.have_changed(of).await? {
+            let first_own = of.first_written.load(Ordering::Relaxed);
+            let pieces = of.archive.pieces(series, newest.index + 1).await?;
+            has_own_keys &= pieces.iter().all(|piece| piece.last.writer == of.own && piece.last.index >= first_own);
+            wait_max = if of.settings.is_billed() { of.settings.check_interval() } else { LOOK_EVERY };
+        }
+        let left = every.saturating_sub(of.age_of(newest));
+        if has_own_keys && !left.is_zero() {
+            return Ok(left.min(wait_max));
         }
     }
     if (!has_own_keys || newest.is_none_or(|newest| newest.index < tail)) && !write(of, series, tail).await? {
         return Ok(Duration::ZERO);
     }
     of.wants_pruning.store(true, Ordering::Relaxed);
-    Ok(every)
+    // The first snapshot of a series may follow a change of keys too.
+    Ok(every.min(if newest.is_none() && of.recipients.is_some() { LOOK_EVERY } else { wait_max }))
+}
+
+/// For each snapshot of this cluster: true if it has other keys than this member.
+#[derive(Default)]
+struct Keys(BTreeMap<Stamp, bool>);
+
+impl Keys {
+    /// True from a change of keys until the retention has removed the last snapshot with the old ones.
+    async fn have_changed(&mut self, of: &Archiver) -> Result<bool, ArchiveError> {
+        let mut all = BTreeMap::new();
+        for name in of.archive.series().await?.into_iter().filter(|name| name.cluster == of.cluster) {
+            for snapshot in of.archive.snapshots(name.id).await? {
+                let differs = match self.0.get(&snapshot) {
+                    Some(differs) => *differs,
+                    None => keys_of(of, name.id, snapshot).await?.is_some_and(|keys| keys != own_keys(of)),
+                };
+                all.insert(snapshot, differs);
+            }
+        }
+        self.0 = all;
+        Ok(self.0.values().any(|differs| *differs))
+    }
+}
+
+fn own_keys(of: &Archiver) -> String {
+    of.recipients.as_ref().map(ToString::to_string).unwrap_or_default()
+}
+
+/// The public keys of a snapshot; `None` if its manifest is damaged.
+async fn keys_of(of: &Archiver, series: SeriesId, snapshot: Stamp) -> Result<Option<String>, ArchiveError> {
+    match of.archive.manifest_and_recipients(series, snapshot).await {
+        Err(error) if error.is_damage() => Ok(None),
+        read => Ok(Some(read?.1)),
+    }
 }
 
 /// Writes a snapshot at the entry `tail` or a later one. Returns false if it must be tried again.

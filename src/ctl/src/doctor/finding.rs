@@ -20,6 +20,7 @@ pub enum Level {
 pub const KINDS: &[&str] = &[
     "archive-behind",
     "archive-gap",
+    "archive-not-owned",
     "bad-release",
     "broken-link",
     "certificate",

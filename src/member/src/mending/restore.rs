@@ -4,13 +4,10 @@
 
 use std::io;
 
-use quorate_archive::{Archive, Heir};
+use quorate_archive::{Archive, ArchiveError, Owner};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_all;
-use quorate_types::ClusterId;
-use sha2::{Digest as _, Sha256};
 
-use super::repair::WholeLog;
 use super::waiting::Mender;
 use crate::config::MemberConfig;
 use crate::config::desired::{DesiredState, Restore};
@@ -53,21 +50,7 @@ pub async fn restore(mender: &Mender<'_>, from: Restore, volume: u64) -> Result<
     let (config, staged) = (&mender.config, staged(&mender.config));
     let (source, urls) = (config.desired.as_ref().expect("it has asked for the restore"), &config.advertise_peer_urls);
     let io = |error: io::Error| format!("{}: {error}", config.member_dir().display());
-    let archive = config.archive.as_ref().map(|own| Archive::open(mender.rt, &own.location)).transpose()?;
-    let instruction = number_of(&from);
-    if let Some(archive) = archive.as_ref().filter(|_| instruction != number_of(&Restore::default()))
-        && let Some(done) = Heir::all(archive)
-            .await
-            .map_err(|error| error.to_string())?
-            .iter()
-            .find(|heir| heir.instruction == instruction)
-    {
-        return Err(format!(
-            "this state was restored before, and the archive may have later writes. To get those, take the source and the time \
-             out of `restore`. To repeat the restore, remove {} from the archive",
-            done.path()
-        ));
-    }
+    refuse_outdated(mender.rt, config, &from).await?;
     let mut words = vec![
         "snapshot".to_owned(),
         "restore".to_owned(),
@@ -94,19 +77,27 @@ pub async fn restore(mender: &Mender<'_>, from: Restore, volume: u64) -> Result<
     tracing::info!("all volumes are empty; restoring the cluster");
     let said = source.run_tool(mender.rt, words).await?;
     mender.on_disk(move_in).await.map_err(io)?;
-    if let Some((archive, log)) = archive.zip(mender.on_disk(WholeLog::examine).await.ok()) {
-        let heir = Heir { cluster: ClusterId(log.cluster), instruction, time_ms: mender.rt.wall_now().unix_millis() };
-        if let Err(error) = heir.write(&archive).await {
-            tracing::warn!(%error, "cannot note the restore in the archive; the next one will need --series");
-        }
-    }
     tracing::info!(result = said.split("Then start").next(), "restored the cluster; the other members will join");
     Ok(())
 }
 
-fn number_of(from: &Restore) -> u32 {
-    let json = serde_json::to_vec(&(&from.archive, &from.snapshot, &from.flags)).expect("texts");
-    u32::from_be_bytes(Sha256::digest(json)[..4].try_into().expect("four bytes"))
+/// Fails if `from` names a backup, and may only have been left in the desired state: the archive has the writes of a cluster
+/// that has served with it. An archive without an owner record cannot tell.
+async fn refuse_outdated(rt: &Rt, config: &MemberConfig, from: &Restore) -> Result<(), String> {
+    let number = archiving::number_of(from);
+    let Some(own) = config.archive.as_ref().filter(|_| number != 0) else { return Ok(()) };
+    let (archive, text) = (Archive::open(rt, &own.location)?, |error: ArchiveError| error.to_string());
+    let is_new = |owner: Owner| !owner.restores.contains(&number) || owner.is_offered_to(&config.advertise_peer_urls);
+    if Owner::read(&archive).await.map_err(text)?.is_some_and(is_new) || !archive.has_data().await.map_err(text)? {
+        return Ok(());
+    }
+    Err(format!(
+        "the archive may have later writes than the backup that `restore` names. To get those, take the source and the time out \
+         of `restore`. To restore that backup all the same, give another archive, or run `quorateutl archive take-over --archive \
+         {} --peer-url {}`",
+        own.location.word(),
+        config.advertise_peer_urls.first().map_or("URL", String::as_str)
+    ))
 }
 
 /// True if a restore may have moved its database in, but not its WAL. Blocking.

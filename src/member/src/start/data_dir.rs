@@ -7,7 +7,7 @@
 //! | `member/quorate.lock` | the lock that the member's process holds |
 //! | `quorate.lock` | the same up to 0.2.0. etcd's tools restore only into an empty directory, so a start removes it |
 //! | `quorate.unfinished` | a tool has not finished writing this directory |
-//! | `member/quorate.unfinished` | a conversion has not finished moving the files of the log |
+//! | `member/quorate.unfinished` | a tool has not finished `member`, or a conversion has not moved the log yet |
 //! | `member/snap/db` | a second name of the database (`etcd_db`), or etcd's database |
 //!
 //! A directory that has etcd's database and not Quorate's belongs to etcd. The start is refused, and changes nothing in
@@ -33,7 +33,7 @@ pub enum DirContent {
 }
 
 /// The file that keeps a member from starting on files that are not complete. It is in a data directory while a tool
-/// fills that directory for the first time. It is in `member` while a conversion replaces a log that has a directory of
+/// fills that directory for the first time. It is in `member` then too, and while a conversion replaces a log that has a directory of
 /// its own.
 pub const UNFINISHED: &str = "quorate.unfinished";
 
@@ -57,7 +57,8 @@ pub enum DataDirError {
     /// A tool was interrupted while it wrote the directory.
     #[error(
         "{path}: this data directory is not complete, because the command that wrote it was interrupted: run that command \
-         again (quorateutl snapshot restore, backup or convert)",
+         again (quorateutl snapshot restore, backup or convert). If you have put a whole `member` back instead, remove this \
+         file",
         path = path.display()
     )]
     Unfinished {

@@ -1,6 +1,7 @@
 //! Runs the program as an operator would, and checks its output, log, metrics and exit status.
 
 mod administration;
+mod archive;
 mod backups;
 mod client;
 mod command_line;

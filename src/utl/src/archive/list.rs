@@ -1,7 +1,7 @@
 //! `archive list`: tells which states an archive has, by the names of its objects.
 
 use quorate_archive::times::Utc;
-use quorate_archive::{Flaw, Moment, Series};
+use quorate_archive::{Flaw, Moment, Owner, Series};
 use quorate_cli::terminal::{command, counted, wrapped};
 use quorate_runtime::Rt;
 use serde_json::{Value, json};
@@ -46,6 +46,9 @@ pub async fn run(rt: &Rt, location: &str, format: Format, say: Say<'_>) -> Outco
                 Err(error) => say(wrapped(&format!("FAULT: {error}")))?,
             }
         }
+    }
+    if let Some(owner) = Owner::read(&archive).await? {
+        say(wrapped(&format!("The archive belongs to {owner}.")))?;
     }
     for flaw in &flaws {
         say(wrapped(&format!("{}: {flaw}", if flaw.loses_states() { "LOST" } else { "FAULT" })))?;

@@ -1,11 +1,12 @@
-//! The commands that read an archive: `archive list`, `archive verify` and `snapshot restore --archive`. `past` gives
-//! `quoratectl` the history of keys in an archive or a snapshot. All of them get a state from `replay`.
+//! The commands for an archive: `archive list`, `archive verify`, `archive take-over` and `snapshot restore --archive`. `past`
+//! gives `quoratectl` the history of keys in an archive or a snapshot. They get a state from `replay`.
 
 pub mod list;
 pub mod past;
 mod replay;
 pub mod restore;
 pub mod scratch;
+pub mod take_over;
 pub mod verify;
 
 use quorate_archive::{Archive, ArchiveError, Catalog, Identities, Location};
@@ -26,8 +27,7 @@ pub struct OpenArchive {
 impl OpenArchive {
     /// Lists the archive at `location`. Fails if there is none. `identity` is the value of `--identity`.
     pub async fn open(rt: &Rt, location: &str, identity: &str) -> Outcome<Self> {
-        let parsed = Location::parse(location, &|name| std::env::var(name).ok());
-        let archive = Archive::open(rt, &parsed.map_err(bad_arguments)?).map_err(Failure::new)?;
+        let archive = Archive::open(rt, &parse_location(location)?).map_err(Failure::new)?;
         let archive = archive.with_identities(Identities::read(rt, identity).map_err(Failure::new)?);
         let catalog = Catalog::read(&archive).await?;
         if catalog.series.is_empty() {
@@ -44,6 +44,10 @@ impl From<ArchiveError> for Failure {
     fn from(error: ArchiveError) -> Self {
         Self::new(error)
     }
+}
+
+fn parse_location(text: &str) -> Outcome<Location> {
+    Location::parse(text, &|name| std::env::var(name).ok()).map_err(bad_arguments)
 }
 
 fn bad_arguments(what: impl std::fmt::Display) -> Failure {

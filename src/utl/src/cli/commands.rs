@@ -63,8 +63,8 @@ pub static ROOT: Command = Command {
         title: AVAILABLE,
         commands: &[
             &Command {
-                body: Body::Group(&[Section { title: AVAILABLE, commands: &[&LIST, &VERIFY] }]),
-                ..command("archive", "Inspects and verifies the continuous backup that members write with --archive")
+                body: Body::Group(&[Section { title: AVAILABLE, commands: &[&LIST, &TAKE_OVER, &VERIFY] }]),
+                ..command("archive", "Inspects, verifies and takes over the continuous backup of --archive")
             },
             &BACKUP,
             &CHECK,
@@ -92,6 +92,14 @@ pub static ROOT: Command = Command {
 static LIST: Command = Command {
     flags: &[&ARCHIVE],
     ..with_arguments("list", "[flags]", "Lists the times and revisions that point-in-time recovery can restore")
+};
+
+static TAKE_OVER: Command = Command {
+    long: "Makes the cluster of one member the owner of the archive. Only the owner writes
+and deletes there, so any other cluster that uses this archive loses its
+continuous backup. The member may be running, or may start later.",
+    flags: &[&ARCHIVE, &text("peer-url", "An advertised peer URL of any member of the new owner")],
+    ..with_arguments("take-over", "[flags]", "Makes another cluster the owner of the archive")
 };
 
 static VERIFY: Command = Command {

@@ -87,7 +87,15 @@ fn an_interrupted_restore_is_refused_by_members_and_repeated_by_the_tool() {
         let dir = work.path().join("restored");
         restore::run(&rt, &options(&snapshot, &dir)).await.unwrap();
         fs::write(dir.join("quorate.unfinished"), "").unwrap();
-        fs::remove_dir_all(dir.join("member/wal")).unwrap();
+        // This `member` may be the old one, which the operator has put back.
+        let before = files_in(&dir);
+        let failure = restore::run(&rt, &options(&snapshot, &dir)).await.unwrap_err();
+        assert!(failure.what.contains("not empty") && files_in(&dir) == before, "{failure:?}");
+
+        fs::write(dir.join("member/quorate.unfinished"), "new member\n").unwrap();
+        fs::rename(dir.join("member/wal"), dir.join("member/old")).unwrap();
+        restore::run(&rt, &options(&snapshot, &dir)).await.unwrap_err();
+        fs::remove_dir_all(dir.join("member/old")).unwrap();
         let config = MemberConfig::single("", &dir, "", "");
         assert!(matches!(claim(&rt, &config), Err(DataDirError::Unfinished { .. })));
 

@@ -2,7 +2,7 @@
 
 use quorate_types::secrets::shown_value;
 
-use super::log_of;
+use super::{archive, log_of};
 use crate::doctor::facts::{Absence, Facts, MemberFacts};
 use crate::doctor::finding::Finding;
 use crate::doctor::finding::Level::{Critical, Warning};
@@ -130,7 +130,13 @@ fn no_quorum(facts: &Facts) -> Finding {
         let role = if is_voter { "" } else { "the learner " };
         text += &format!(" Of those that answer, the newest data are on {role}{} (index {newest}).", listed(&names));
         if running < needed {
+            let (of_archive, is_archive_newer) = archive::beyond(facts, newest);
+            text += &of_archive;
             text += match is_voter {
+                _ if is_archive_newer => {
+                    " If the others are lost for good, restore it with `quorateutl snapshot restore --archive` (Helm: delete all \
+                     claims, and set restore.enabled)."
+                }
                 true => {
                     " If the others are lost for good, go on from there with --force-new-cluster (Helm: continueFrom)."
                 }

@@ -133,6 +133,31 @@ fn the_archive_is_judged_by_the_members_that_have_a_leader() {
 }
 
 #[test]
+fn a_cluster_that_does_not_own_its_archive_is_told_the_command() {
+    let refused = "quorate_archive_lag_seconds 200\nquorate_archive_needs_takeover{peer_url=\"http://a:2380\"} 1";
+    let mut facts = cluster(refused);
+    let [finding] = &judge(&facts)[..] else { panic!("{:?}", troubles(&facts)) };
+    assert_eq!((finding.level, finding.kind), (Level::Critical, "archive-not-owned"));
+    assert!(format!("{:?}", finding.next).contains(r#""--peer-url", "http://a:2380""#), "{:?}", finding.next);
+    tell(&mut facts, 0, "quorate_archive_lag_seconds 0\nquorate_archive_needs_takeover 0");
+    assert_eq!((judge(&facts)[0].level, troubles(&facts)), (Level::Warning, vec!["archive-not-owned m2,m3".into()]));
+}
+
+#[test]
+fn no_forced_start_is_advised_beside_a_newer_archive() {
+    let advice = |last_index: u64| {
+        let mut facts = cluster(&format!(
+            "etcd_server_has_leader 0\netcd_server_proposals_committed_total 49\nquorate_archive_lag_seconds 0\n\
+             quorate_archive_last_index {last_index}"
+        ));
+        facts.members[1..].iter_mut().for_each(|lost| lost.looks = Err(Absence::Unreachable("refused".into())));
+        let text = judge(&facts).swap_remove(0).text;
+        [text.contains("archive"), text.contains("--force")]
+    };
+    assert_eq!([70, 49, 0].map(advice), [[true, false], [false, true], [true, true]]);
+}
+
+#[test]
 fn a_learner_alone_does_not_show_that_there_is_a_leader() {
     let kinds = |has_peer_port| {
         let mut facts = cluster("");
