@@ -66,10 +66,9 @@ def check_loss(report: Report, tools: Tools, name: str, archive: str) -> None:
         tools.do(cluster.endpoints, "put", "after", "x")
         tools.await_archived(archive, revision + 1)
     command = ["snapshot", "restore", "--archive", archive, "--data-dir", f"{name}-again", "-w", "json"]
-    report.check(f"{name}: a restore does not guess between the old cluster and the new one", tools.utl(*command).refuses("two clusters"))
-    again = tools.utl(*command, "--series", tools.series(archive)[-1]["clusterId"]).json()
+    again = tools.utl(*command).json()
     is_new = again["revision"] == revision + 1 and not again["series"].startswith("1-")
-    report.check(f"{name}: the restored cluster writes a series of its own to the old place", is_new, again)
+    report.check(f"{name}: the restored cluster owns the archive, and a restore takes its series", is_new, again)
 
 
 def check_s3(report: Report, tools: Tools, bucket: Bucket) -> None:
@@ -207,14 +206,18 @@ def check_points(report: Report, tools: Tools) -> None:
     ended = restore(copy)
     report.check("a flipped snapshot is found", ended.refuses("wrong checksum", "no other snapshot"), ended)
 
+    with tools.member("stranger") as stranger:
+        tools.utl("archive", "take-over", archive, "--peer-url", f"http://127.0.0.1:{stranger.peer_port}")
     with tools.member("stranger", "--archive", archive, "--archive-snapshot-interval=1s") as stranger:
         until("the second cluster has a snapshot", lambda: [bool(series["to"]) for series in tools.series(archive)] == [True, True])
         ended = tools.ctl(stranger.endpoint, "undelete", "k2", "--from", tools.work / "cut", "--rev=3", "--yes")
         is_refused = ended.refuses("is of cluster", "--series 1-") and tools.revision(stranger.endpoint) == 1
         report.check("undelete refuses the archive of another cluster", is_refused, ended)
+    report.check("a restore takes the data of the owner", restore(archive, "-w=json").json()["revision"] == 1)
+    shutil.rmtree(archive / "owner")
     ended = restore(archive)
     is_told = ended.refuses("two clusters", "--series") and tools.utl("archive", "verify", archive).status == 1
-    report.check("an archive of two clusters needs --series", is_told and restore(archive, "--series=1", "-w=json").json()["revision"] == 6, ended)
+    report.check("an archive of two clusters without an owner needs --series", is_told and restore(archive, "--series=1", "-w=json").json()["revision"] == 6, ended)
 
     for flag, words in [("--archive=gs://x", "a directory, or s3://"), ("--archive=s3:/b/x", "or s3://"), ("--archive-retention=0s", "at least 10ms")]:
         ended = tools.run([tools.server, "--data-dir", "refused", "--archive=x", flag])

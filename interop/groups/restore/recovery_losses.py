@@ -10,6 +10,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from groups.restore.recovery_fussy_s3 import ROLE, SESSION_SECS, fussy_s3
+from groups.restore.recovery_page import make_key
 from groups.restore.recovery_tools import Bucket, Ended, Three, Tools, Word, metric, put, until
 from harness import install
 from harness.report import Problem, Report
@@ -169,7 +170,7 @@ def check_restart(report: Report, tools: Tools) -> None:
             shutil.copytree(tools.work / "restarted-member", tools.work / "restarted-copy")
     verified = tools.utl("archive", "verify", archive)
     report.check("a lone member continues its series after a restart", verified.status == 0 and len(tools.series(archive)) == 1, verified)
-    with tools.member("restarted-copy", "--archive", archive) as member:
+    with tools.member("restarted-copy", "--archive", archive, at="restarted-member") as member:
         write(tools, member, 1, "other")
         until("the old copy has a series of its own", lambda: [one for one in tools.series(archive)[1:] if one["to"]])
         tools.await_archived(archive, write(tools, member, 30, "other"))
@@ -220,30 +221,30 @@ def check_drill(report: Report, tools: Tools) -> None:
         report.check("the command that a restore prints has no archive", printed.fits() and "--archive" not in printed.out.rsplit(":\n", 1)[1], printed)
         with Server(tools.server, tools.work / "drill", ports, ["--archive", str(archive)]) as drill:
             write(tools, drill.start(), 3)
-            until("the drill gives up", lambda: write(tools, real, 1) and "stays out" in drill.log_text())
+            until("the drill gives up", lambda: write(tools, real, 1) and "take-over" in drill.log_text())
         revision = tools.revision(real.endpoint)
         real.stop()
     is_clean = len(tools.series(archive)) == 1 and restorable(tools, archive) == revision
     report.check("a drill with the real cluster's flags stays out of its archive", is_clean, tools.series(archive))
 
 
-def check_heirs(report: Report, tools: Tools) -> None:
+def check_desired_restores(report: Report, tools: Tools) -> None:
     """A member with a desired state loses its volume again and again."""
     archive, state = tools.work / "inherited", tools.work / "desired.json"
     flags = ["--auto-join", f"--desired-state-file={state}", f"--archive={archive}", "--archive-snapshot-interval=2s"]
     for life, restoring in enumerate([{}, {"flags": ["--series=1"]}, {}]):
         state.write_text(json.dumps({"members": ["m1"], "restore": restoring}))
-        with tools.member(f"life-{life}", *flags) as member:
+        with tools.member(f"life-{life}", *flags, at="life") as member:
             put(member.endpoint, f"life/{life}", "")
             found = tools.pairs(member.endpoint, "life/")
             report.check(f"after {life} losses of all volumes the cluster has all keys", len(found) == life + 1, found)
             tools.await_archived(archive, tools.revision(member.endpoint))
             member.stop()
     verified = tools.utl("archive", "verify", archive)
-    report.check("the archive of a cluster and its heirs is whole", verified.status == 0, verified)
+    report.check("the archive of a cluster and its restores is whole", verified.status == 0, verified)
     state.write_text(json.dumps({"members": ["m1"], "restore": {"flags": ["--series=1"]}}))
     ended = tools.run(["timeout", "10", *Server(tools.server, tools.work / "forgotten", free_ports(2), flags).command()])
-    report.check("an old instruction does not drop the later writes", "this state was restored before" in ended.error, ended)
+    report.check("an old instruction does not drop the later writes", "may have later writes" in ended.error, ended)
 
 
 def check_forced_retention(report: Report, tools: Tools) -> None:
@@ -262,6 +263,40 @@ def check_forced_retention(report: Report, tools: Tools) -> None:
         found = restorable(tools, archive, "--to-time", moment)
         report.check("after a forced start, a state within the retention can be restored", found == revision, tools.series(archive))
         until("the old series goes after the retention", lambda: write(tools, member, 1) and len(tools.series(archive)) == 1)
+
+
+def check_clock_ahead(report: Report, tools: Tools) -> None:
+    """To a member that starts, a long stop looks like a clock that is ahead."""
+    archive, retention_secs = tools.work / "ahead", 15
+    flags = [f"--archive={archive}", "--archive-snapshot-interval=1s", f"--archive-retention={retention_secs}s"]
+    with tools.member("booting", *flags) as member:
+        tools.await_archived(archive, 1)
+        write(tools, member, 30)
+        member.stop()
+    time.sleep(retention_secs + 1)
+    with tools.member("booting", *flags) as member:
+        tools.await_archived(archive, write(tools, member, 30))
+        report.check("a clock that is ahead at the start removes no state", restorable(tools, archive, "--to-revision=10") == 10, tools.series(archive))
+        until("the retention goes on", lambda: tools.series(archive)[0]["from"]["revision"] > 10)
+
+
+def check_rotation(report: Report, tools: Tools) -> None:
+    """The members get new keys one by one under load. Meanwhile members with the old and the new keys lead in turn."""
+    (old, old_public), (new, new_public) = (make_key(tools.work, f"rotated-{name}") for name in ("old", "new"))
+    archive = tools.work / "rotated"
+    cluster = Three(tools, "rotating", ["--archive", archive, "--archive-recipients", old_public])
+    with cluster.running():
+        tools.await_archived(archive, 1)
+        for member in cluster.members:
+            member.stop()
+            member.flags[-1] = str(new_public)
+            member.start()
+            for leader in (member, cluster.members[-1], member):
+                [status] = json.loads(tools.do(leader.endpoint, "endpoint", "status", "-w=json"))
+                tools.do(cluster.leader().endpoint, "move-leader", f"{status['Status']['header']['member_id']:x}")
+                last = write(tools, leader, 20)
+        until("the new key alone restores the last state", lambda: restorable(tools, archive, "--identity", new) == last)
+    report.check("after a rotation both keys restore the first state", restorable(tools, archive, "--to-revision=2", f"--identity={old},{new}") == 2)
 
 
 def check_encryption(report: Report, tools: Tools) -> None:

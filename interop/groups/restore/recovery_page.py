@@ -96,6 +96,11 @@ def check_point_in_time(report: Report, package: Path, work: Path) -> None:
         restore_others(hosts, follow(report, one, "recovery.md", "--to-time", {"10m ago": f"{int(time.time() - before)}s ago"}))
         shown = start(report, hosts)
         report.check("page: three members continue from a point in time", shown == ["/app/colour /app/size"] * 3, shown)
+        one.run("quoratectl", "put", "restored", "1")
+        archived(one, "restored", "create")
+        follow(report, one, "backup.md", "archive take-over", {"10.0.1.1": "10.0.0.1"})
+        one.run("quoratectl", "put", "taken", "1")
+        archived(one, "taken", "create")
 
 
 def check_page(report: Report, options: argparse.Namespace, work: Path) -> None:

@@ -69,6 +69,9 @@ class Tools:
         default_factory=lambda: {k: v for k, v in os.environ.items() if not k.upper().startswith(("AWS_", "ETCD", "HTTPS_PROXY", "NO_PROXY"))}
     )
 
+    # A member that returns at another peer URL would be taken for a clone.
+    ports: dict[str, list[int]] = field(default_factory=dict)
+
     def run(self, words: Sequence[Word], text: str = "", **variables: str) -> Ended:
         done = subprocess.run(
             [str(word) for word in words], input=text, capture_output=True, text=True, cwd=self.work, env=self.environment | variables, timeout=300,
@@ -102,8 +105,10 @@ class Tools:
         until(f"{archive} has revision {revision}", lambda: any(one["to"] and one["to"]["revision"] >= revision for one in self.series(archive)))
 
     @contextmanager
-    def member(self, name: str, *flags: Word, program: Path | None = None) -> Iterator[Server]:
-        with Server(program or self.server, self.work / name, free_ports(2), [str(flag) for flag in flags]) as server:
+    def member(self, name: str, *flags: Word, program: Path | None = None, at: str = "") -> Iterator[Server]:
+        """Runs the member with the directory `name` at its usual ports, or at those of the member `at`."""
+        ports = self.ports.setdefault(at or name, free_ports(2))
+        with Server(program or self.server, self.work / name, ports, [str(flag) for flag in flags]) as server:
             yield server.start()
 
 

@@ -53,8 +53,8 @@ impl Claimant {
     }
 
     /// Where the cluster runs. Several voters must reach each other at their stored URLs, but the only voter runs anywhere.
-    fn places(&self) -> &[String] {
-        if self.is_only_voter { &self.advertised } else { &self.voter_urls }
+    fn places(&self) -> impl Iterator<Item = &String> {
+        self.advertised.iter().chain(self.voter_urls.iter().filter(|_| !self.is_only_voter))
     }
 
     /// True if the history began on empty volumes.
@@ -119,7 +119,7 @@ impl Owner {
         // A history that has just begun gets its id with its first request.
         let is_newborn = member.history.id() == 0 && member.knows_its_beginning();
         self.identity.is_some_and(|own| own.may_be(member.identity()) && !(is_newborn && own.history != 0))
-            && member.places().iter().any(|url| self.lists(url))
+            && member.places().any(|url| self.lists(url))
     }
 
     /// True if an operator has given the archive to the member with these peer URLs.
@@ -135,12 +135,12 @@ impl Owner {
         match self.identity {
             None => self.is_offered_to(&member.advertised),
             Some(_) => {
-                is_recovered && member.places().iter().any(is_owners_place) && !self.former.contains(&member.identity())
+                is_recovered && member.places().any(is_owners_place) && !self.former.contains(&member.identity())
             }
         }
     }
 
-    fn lists(&self, url: &str) -> bool {
+    pub(crate) fn lists(&self, url: &str) -> bool {
         self.peer_urls.iter().any(|listed| address(listed) == address(url))
     }
 
@@ -160,7 +160,8 @@ impl Owner {
         }
         next.former.retain(|former| *former != identity);
         next.identity = Some(identity);
-        next.peer_urls = [member.places(), &member.voter_urls, &member.learner_urls].concat();
+        let advertised = if member.is_only_voter { &member.advertised[..] } else { &[] };
+        next.peer_urls = [advertised, &member.voter_urls, &member.learner_urls].concat();
         next.peer_urls.sort_unstable();
         next.peer_urls.dedup();
         next.restores.extend(Some(restore).filter(|restore| *restore != 0 && !self.restores.contains(restore)));

@@ -30,11 +30,13 @@ pub(super) struct Ownership<'a> {
     /// True once the member has noted that there is an archive at this place.
     is_noted: bool,
     was_refused: bool,
+    /// The stored URLs of the voters when this process first had a quorum.
+    first_urls: Option<Vec<String>>,
 }
 
 impl<'a> Ownership<'a> {
     pub fn new(of: &'a Archiver) -> Self {
-        Self { of, restore: 0, is_noted: false, was_refused: false }
+        Self { of, restore: 0, is_noted: false, was_refused: false, first_urls: None }
     }
 
     pub async fn run(&mut self) {
@@ -75,17 +77,26 @@ impl<'a> Ownership<'a> {
         let owner = of.knowledge().owner.clone()?;
         let writes = of.source.leader() == Some(of.own) || of.is_writing.load(Ordering::Relaxed);
         let may = if owner.is(&member) { writes } else { owner.yields_to(&member) };
-        Some(owner.held_by(&member, self.restore)).filter(|next| may && *next != owner)
+        Some(self.next(&owner, member)).filter(|next| may && *next != owner)
+    }
+
+    fn next(&self, owner: &Owner, mut member: Claimant) -> Owner {
+        // A clone has stored the URL of its original. So that of the only voter is added only after a `member update`.
+        let is_updated = |url: &String| self.first_urls.as_ref().is_some_and(|first| !first.contains(url));
+        member.voter_urls.retain(|url| !member.is_only_voter || owner.lists(url) || is_updated(url));
+        owner.held_by(&member, self.restore)
     }
 
     async fn tend(&mut self, has_leader: bool) -> Result<(), ArchiveError> {
         let (of, source) = (self.of, Arc::clone(&self.of.source));
         self.restore = of.on_worker(move || source.desired_restore()).await;
         // A member that replays its log knows neither its peers nor its history.
-        let is_current = has_leader && (!owns(of) || self.wanted().is_some()) && of.source.catch_up().await.is_ok();
+        let has_work = self.first_urls.is_none() || !owns(of) || self.wanted().is_some();
+        let is_current = has_leader && has_work && of.source.catch_up().await.is_ok();
         let owner = read(of).await?;
         if is_current {
             let member = of.source.claimant();
+            self.first_urls.get_or_insert_with(|| member.voter_urls.clone());
             let next = match &owner {
                 Some(_) => self.wanted(),
                 None => self.first_record(&member).await?,
@@ -115,7 +126,7 @@ impl<'a> Ownership<'a> {
     /// The record for an archive that has none, unless that has the data of another cluster.
     async fn first_record(&self, member: &Claimant) -> Result<Option<Owner>, ArchiveError> {
         let is_free = Owner::presumed(&self.of.archive, member).await?.is_none_or(|owner| owner.is(member));
-        Ok(is_free.then(|| Owner::default().held_by(member, self.restore)))
+        Ok(is_free.then(|| self.next(&Owner::default(), member.clone())))
     }
 
     /// Writes `next`, if there is one. It counts only when it is read, because another record may have won.

@@ -28,7 +28,7 @@ fn utl(dir: &Path, line: &str) -> ProcessOutput {
 
 fn stop(daemon: Daemon) {
     daemon.signal("-TERM");
-    daemon.wait();
+    assert_eq!(daemon.wait().0, Err(15), "it ends by the signal");
 }
 
 fn until(what: &str, holds: impl Fn() -> bool) {
@@ -97,7 +97,7 @@ fn a_restored_cluster_takes_the_archive_only_at_the_owners_address() {
     restore("restored", 1);
     Daemon::start(&mut member(dir, "restored", 1)).wait_for(SNAPSHOT_WRITTEN);
     let again = restore("again", 1);
-    assert!(again.contains("series 2-"), "{again}");
+    assert!(again.split_whitespace().any(|word| word.starts_with("2-")), "{again}");
 }
 
 #[test]
@@ -134,9 +134,9 @@ fn a_backup_with_which_the_owner_has_served_is_restored_only_after_a_takeover() 
 #[test]
 fn the_new_key_restores_although_a_member_with_the_old_key_wrote_after_its_snapshot() {
     let dir = tempfile::tempdir().unwrap();
-    let (dir, [old, new]) = (dir.path(), [(); 2].map(|()| age::x25519::Identity::generate()));
+    let (dir, [old, new]) = (dir.path(), [(); 2].map(|()| age::pq::Identity::generate()));
     fs::write(dir.join("new"), new.to_string().expose_secret()).unwrap();
-    let start = |key: &age::x25519::Identity| {
+    let start = |key: &age::pq::Identity| {
         Daemon::start(member(dir, "data", 1).arg(format!("--archive-recipients={}", key.to_public())))
     };
     for key in [&old, &new, &old] {
