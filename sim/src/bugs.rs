@@ -216,12 +216,6 @@ pub const ALL: &[Bug] = bugs! {
         "the hash that a peer's compaction of an empty key space has left is compared with the hash of a request";
     "late-compaction-taken-for-corruption", EXPECT, "found here: in review":
         "a member that has not applied the compaction of an empty key space yet is accused by the check at compactions";
-    "leaderless-peer-taken-for-another-history", "member_health", "found here: seed 18071000948":
-        "a converted member takes its only peer for a later bootstrap, although that cannot catch up without it";
-    "late-peers-taken-for-another-history", "member_health", "found here: seed 17987001221":
-        "a converted member that knows of a commit before all its peers takes them for a later bootstrap, and does not start";
-    "learner-taken-for-a-later-bootstrap", "member_health", "found here: seed 17997000902", with membership:
-        "a converted sole voter takes its lagging learner for a later bootstrap, and does not start";
     "hashes-asked-one-by-one", EXPECT, "found here: seed 17997001110":
         "the initial corruption check waits for each silent peer in turn";
     "leaderless-voters-count-as-full", EXPECT, "found here: seed 18031000999":
@@ -546,8 +540,6 @@ pub const ALL: &[Bug] = bugs! {
         "two members are admitted as voters at once, and the quorum then needs one that has not got its answer";
     "repair-waits-for-a-promotion", EXPECT, "found here: by seed 18033001044":
         "a damaged member counts a third voter only if its own log has the commit, and so never asks for a repair";
-    "own-follower-taken-for-a-rival", "member_health", "found here: by seed 18041001595":
-        "a member that has returned from etcd takes its removed learner for another cluster, and stops";
     "failed-snapshot-not-reported", EXPECT, "folklore":
         "Raft is not told that the transfer of a snapshot has failed, and waits for its end";
     "scrub-rests-longer-than-a-hang", EXPECT, "found here: seed 18093000263":

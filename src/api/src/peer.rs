@@ -25,11 +25,12 @@ use bytes::Bytes;
 use http::header::{HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
-use quorate_member::{HAND_OVER_PATH, JOIN_PATH, Member, REPAIR_PATH, STANDING_PATH};
+use quorate_member::{HAND_OVER_PATH, Member};
 use quorate_raft::transport::ResponseBody;
 use quorate_serve::pages::response::{self, error, refuse_method};
 use quorate_serve::pages::whole_body;
 use quorate_serve::server::BoxError;
+use quorate_steward::{JOIN_PATH, REPAIR_PATH, STANDING_PATH};
 use quorate_store::ReadError;
 use quorate_types::Revision;
 use serde::{Deserialize, Serialize};
@@ -249,10 +250,11 @@ where
                 let (member, path) = (self.member.clone(), path.to_owned());
                 return Box::pin(async move { Ok(leases::answer(&member, &path, request).await.map(PeerBody::Api)) });
             }
-            (STANDING_PATH, &Method::GET) => response::respond(StatusCode::OK, response::JSON, self.member.standing()),
-            (JOIN_PATH | REPAIR_PATH, &Method::POST) => {
-                let member = self.member.clone();
-                return Box::pin(async move { Ok(mending::answer(&member, request).await.map(PeerBody::Api)) });
+            (STANDING_PATH, &Method::GET) if let Some(steward) = self.api.steward() => {
+                response::respond(StatusCode::OK, response::JSON, steward.standing())
+            }
+            (JOIN_PATH | REPAIR_PATH, &Method::POST) if let Some(steward) = self.api.steward().cloned() => {
+                return Box::pin(async move { Ok(mending::answer(&steward, request).await.map(PeerBody::Api)) });
             }
             (LEAVE_PATH, &Method::POST) => {
                 let (api, request) = (self.api.clone(), request.map(RequestBody::new));
@@ -266,7 +268,8 @@ where
             (path, method) => match path.strip_prefix(members::PROMOTE) {
                 Some(id) if method == Method::POST => {
                     let (port, id, token) = (self.clone(), id.to_owned(), login::token(request.headers()));
-                    let is_own = self.member.grants_own_promotion(request.headers());
+                    let is_own =
+                        self.api.steward().is_some_and(|steward| steward.grants_own_promotion(request.headers()));
                     return Box::pin(async move { Ok(port.promote(token, is_own, &id).await.map(PeerBody::Api)) });
                 }
                 Some(_) => refuse_method("POST"),

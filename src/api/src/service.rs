@@ -77,6 +77,10 @@ impl ApiService {
         Self { traffic, ..self.clone() }
     }
 
+    pub(crate) fn steward(&self) -> Option<&quorate_steward::Steward> {
+        self.api.steward.as_ref()
+    }
+
     /// A service for the listener at `address`.
     pub(crate) fn for_listener(self, address: &Address) -> Self {
         match address {

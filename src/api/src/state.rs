@@ -18,6 +18,7 @@ use quorate_runtime::sync::{Semaphore, watch};
 use quorate_runtime::{BoxFuture, Rt, select};
 use quorate_serve::pages::access::Access;
 use quorate_serve::{GoAway, Method, Process, grpc};
+use quorate_steward::Steward;
 use quorate_store::ReadError;
 use quorate_traces::{Span, Tracer};
 use quorate_types::Error;
@@ -47,6 +48,8 @@ const LEAVES_AT_ONCE: usize = 16;
 /// The options of an [`Api`].
 #[derive(Clone, Debug)]
 pub struct ApiOptions {
+    /// The member's steward. Without one, no peer is admitted or repaired.
+    pub steward: Option<Steward>,
     /// Further metrics for `/metrics`, such as those of the process.
     pub registries: Vec<Registry>,
     /// A watch that asks for progress notifications gets one after this time without an event. Each stream lengthens
@@ -84,6 +87,7 @@ pub struct ApiOptions {
 impl Default for ApiOptions {
     fn default() -> Self {
         Self {
+            steward: None,
             registries: Vec::new(),
             watch_progress_interval: Duration::from_secs(10 * 60),
             has_gateway: true,
@@ -132,6 +136,7 @@ impl Deref for Api {
 pub struct ApiState {
     pub(crate) rt: Rt,
     pub(crate) member: Member,
+    pub(crate) steward: Option<Steward>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) registries: Vec<Registry>,
     pub(crate) watch_progress_interval: Duration,
@@ -200,6 +205,7 @@ impl Api {
             elements_max: elements::most(member.config().max_txn_ops),
             rt,
             member,
+            steward: options.steward,
             metrics: Arc::new(metrics),
             registries,
             watch_progress_interval: options.watch_progress_interval,

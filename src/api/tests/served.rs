@@ -16,6 +16,7 @@ use quorate_runtime::sync::watch;
 use quorate_runtime::{BoxFuture, Rt, clock, select};
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_serve::server::serve;
+use quorate_steward::{Lobby, Steward};
 
 /// How long tests wait for an event. All events come much earlier, even on a slow machine.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -56,7 +57,8 @@ pub fn with_member(
 /// Starts a member with a client port. The future is boxed, or its code would be compiled into each test.
 fn start(rt: Rt, config: MemberConfig, options: ApiOptions) -> BoxFuture<'static, ServedMember> {
     Box::pin(async move {
-        let member = Member::start(rt.clone(), config).await.unwrap();
+        let steward = Steward::start(&rt, &config, None, &Lobby::default()).await.unwrap();
+        let (member, options) = (steward.member().clone(), ApiOptions { steward: Some(steward), ..options });
         member.ready().await;
         let any_port = Address::Tcp(SocketAddr::from(([127, 0, 0, 1], 0)));
         let listener = rt.listen(any_port, ListenOptions::default()).await.unwrap();

@@ -85,6 +85,7 @@ impl fmt::Debug for Settings {
 
 /// Puts the URLs of the listeners in the place of those that no flag has named.
 pub(crate) fn advertise(member: &mut MemberConfig, bound: &Urls) {
+    member.has_free_peer_port = member.advertise_peer_urls == [ANY_PORT];
     let founders = member.initial_cluster.iter_mut().map(|(_, urls)| (urls, &bound.peers));
     let own = [(&mut member.advertise_client_urls, &bound.clients), (&mut member.advertise_peer_urls, &bound.peers)];
     for (urls, bound) in founders.chain(own).filter(|(urls, _)| **urls == [ANY_PORT]) {

@@ -19,7 +19,7 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime::disk::{OpenMode, read_file};
 use quorate_runtime::sync::{oneshot, watch};
 use quorate_runtime::{BoxFuture, Rt, bug, select};
-use quorate_types::{ClusterId, LogIndex, MemberId, Revision};
+use quorate_types::{LogIndex, MemberId, Revision};
 use sha2::{Digest as _, Sha256};
 
 use crate::auth::redact::{Redacted, without_credentials};
@@ -156,7 +156,7 @@ pub const HAS_DATA: &str = "the archive has data, and this data directory is emp
     To begin empty, give another --archive";
 
 /// True if the member has an archive with data, of whichever cluster.
-pub async fn has_data(rt: &Rt, config: &MemberConfig, _: Option<ClusterId>) -> Result<bool, String> {
+pub async fn has_data(rt: &Rt, config: &MemberConfig) -> Result<bool, String> {
     let Some(settings) = config.archive.as_ref().filter(|_| !quorate_runtime::bug!("bootstrap-beside-an-archive"))
     else {
         return Ok(false);

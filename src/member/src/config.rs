@@ -118,6 +118,8 @@ pub struct MemberConfig {
     pub auto_join: bool,
     /// A member that an operator has removed joins again if this differs from when it last served. Empty for never.
     pub auto_join_instance: String,
+    /// The peer port is another one after each start, so it cannot tell the member from a clone.
+    pub has_free_peer_port: bool,
     /// The source of the members, users and recovery steps that a platform wants. It needs `auto_join`.
     pub desired: Option<Arc<dyn desired::DesiredSource>>,
     /// As a learner, ask to be promoted. As the leader, grant that to a learner with a peer credential.
@@ -247,6 +249,7 @@ impl MemberConfig {
             force_new_cluster: false,
             auto_join: false,
             auto_join_instance: String::new(),
+            has_free_peer_port: false,
             desired: None,
             auto_promote: false,
             has_verified_peers: false,
@@ -344,7 +347,7 @@ impl MemberConfig {
     }
 
     /// How long another member's peer port may take to answer (etcd `server/config/config.go`, `PeerDialTimeout`).
-    pub(crate) fn peer_dial_timeout(&self) -> Duration {
+    pub fn peer_dial_timeout(&self) -> Duration {
         Duration::from_secs(1) + self.election_timeout()
     }
 
@@ -383,7 +386,7 @@ impl MemberConfig {
     }
 
     /// The settings of the member's database.
-    pub(crate) fn store_options(&self) -> StoreOptions {
+    pub fn store_options(&self) -> StoreOptions {
         StoreOptions {
             quota_bytes: self.quota_bytes,
             flush_interval: self.flush_interval,

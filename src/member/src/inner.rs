@@ -1,12 +1,13 @@
 //! Exports the parts of a member that `quorate_steward` works with.
 
 pub use crate::auth::root_header;
-pub use crate::bootstrap::{Examined, FoundingPlan, JoinPlan, Plan, check_finished, examine, is_compatible, wal_options};
+pub use crate::bootstrap::{
+    Examined, FoundingPlan, JoinPlan, Plan, check_finished, examine, is_compatible, wal_options,
+};
 pub use crate::history::{CHOOSE, LogOutline, file as history_file};
 pub use crate::maintenance::corruption::ask;
 pub use crate::maintenance::save;
 pub use crate::membership::Seat;
-pub use crate::messages::ApplyCommand;
 pub use crate::parts::{Core, MemberParts};
 pub use crate::peers::incoming::is_transfer;
 pub use crate::start::publish::until_ready;

@@ -10,4 +10,4 @@ pub(crate) mod etcd_db;
 pub(crate) mod files_guard;
 pub(crate) mod hasher;
 pub(crate) mod leadership;
-pub(crate) mod save;
+pub mod save;

@@ -10,6 +10,7 @@ use quorate_store::StoreReader;
 use quorate_types::{ClusterId, MemberId, Revision};
 
 use crate::auth::Logins;
+use crate::barriers::Barriers;
 use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
 use crate::calls::timed_out::TimeoutCauses;
@@ -24,7 +25,6 @@ use crate::maintenance::erase::Eraser;
 use crate::maintenance::hasher::Hasher;
 use crate::maintenance::leadership::LeadershipTransfer;
 use crate::membership::Reconfigurer;
-use crate::barriers::Barriers;
 use crate::messages::{ApplyCommand, Proposal, RaftCommand, ReadWaiter};
 use crate::metrics::Metrics;
 use crate::prefix_limits::PrefixLimits;

@@ -81,7 +81,12 @@ pub struct Started {
 ///
 /// # Errors
 /// See [`StartError`].
-pub async fn open(rt: Rt, config: Arc<MemberConfig>, plan: Plan, founders: Vec<u64>) -> Result<Box<Opened>, StartError> {
+pub async fn open(
+    rt: Rt,
+    config: Arc<MemberConfig>,
+    plan: Plan,
+    founders: Vec<u64>,
+) -> Result<Box<Opened>, StartError> {
     let archive = archiving::open(&rt, &config).map_err(StartError::Archive)?;
     let flush_worker = rt.worker("flush");
     let data = bootstrap::open(&rt, &config, &flush_worker, plan, founders).await?;

@@ -13,8 +13,8 @@ use quorate_types::{LogIndex, MemberId, Term};
 
 use crate::health::SharedHealth;
 use crate::leases::ahead::Revocations;
-use crate::promises::Promises;
 use crate::peers::append_traffic::AppendTraffic;
+use crate::promises::Promises;
 use crate::raft_loop::read_age::ReadAge;
 
 /// Raft's state, as this member knows it.

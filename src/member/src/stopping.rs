@@ -70,7 +70,7 @@ impl StopSignal {
     }
 
     /// Stops the member like [`StopSignal::fail`], with something that its next start can mend.
-    pub(crate) fn fail_for(&self, due: Due, reason: String) {
+    pub fn fail_for(&self, due: Due, reason: String) {
         if !self.is_asked() {
             self.due.get_or_init(|| (due, reason.clone()));
         }
@@ -90,7 +90,7 @@ impl StopSignal {
     }
 
     /// Stops the member like [`StopSignal::fail`]. Its process starts it again, and that start looks at the files anew.
-    pub(crate) fn fail_and_start_again(&self, reason: String) {
+    pub fn fail_and_start_again(&self, reason: String) {
         if !self.is_asked() {
             self.set_starts_again();
         }
@@ -108,7 +108,7 @@ impl StopSignal {
     }
 
     /// Waits until a read has met damage. Returns the description.
-    pub(crate) async fn until_read_failed(&self) -> String {
+    pub async fn until_read_failed(&self) -> String {
         let _ = self.failed_read.subscribe().wait_for(|reason| !reason.is_empty()).await;
         self.failed_read.borrow().clone()
     }
@@ -126,7 +126,7 @@ impl StopSignal {
     }
 
     /// Waits until damage is noted.
-    pub(crate) async fn until_damage(&self) -> String {
+    pub async fn until_damage(&self) -> String {
         // The sender lives in `self`, so waiting cannot fail.
         let _ = self.damage.subscribe().wait_for(Option::is_some).await;
         self.damage().unwrap_or_default()
@@ -139,7 +139,7 @@ impl StopSignal {
     }
 
     /// Notes that the next start knows what to mend.
-    pub(crate) fn set_starts_again(&self) {
+    pub fn set_starts_again(&self) {
         self.starts_again.store(true, Ordering::Release);
     }
 
@@ -158,7 +158,7 @@ impl StopSignal {
     }
 
     /// Turns a stop for a removal into a failure, after which a supervisor starts the member again.
-    pub(crate) fn doubt_removal(&self, error: &std::io::Error) {
+    pub fn doubt_removal(&self, error: &std::io::Error) {
         if *self.reason.borrow() == Some(StopReason::Removed) {
             let reason = format!("this member was removed, and cannot ask whether its volume has gone back: {error}");
             self.reason.send_replace(Some(StopReason::Failed(reason)));

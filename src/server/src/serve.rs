@@ -10,6 +10,7 @@ use quorate_member::{Member, StopReason};
 use quorate_runtime::net::Address;
 use quorate_runtime::sync::{oneshot, watch};
 use quorate_runtime::{Rt, select, spawn};
+use quorate_steward::Steward;
 
 use crate::config::ServerConfig;
 use crate::listeners::BoundListener;
@@ -19,6 +20,7 @@ pub struct Server {
     pub(crate) rt: Rt,
     pub(crate) config: Box<ServerConfig>,
     pub(crate) member: Member,
+    pub(crate) steward: Steward,
     pub(crate) handlers: Arc<Api>,
     pub(crate) api: ApiService,
     /// The listeners for clients, until they serve.
@@ -42,10 +44,10 @@ impl Server {
     /// Serves until `asked` completes or the member stops by itself, and then stops. Returns when all files and
     /// listeners are closed. `on_ready` is called once the member belongs to a working cluster, if it ever does.
     pub async fn serve(mut self, asked: impl Future<Output = ()>, on_ready: impl FnOnce()) -> StopReason {
-        let member = self.member.clone();
+        let (member, steward) = (self.member.clone(), self.steward.clone());
         let is_asked = select! {
             biased;
-            () = async { asked.await; member.until_spared().await } => true,
+            () = async { asked.await; steward.until_spared().await } => true,
             () = member.stopping() => false,
             never = self.serve_clients(on_ready) => match never {},
         };
@@ -99,7 +101,7 @@ impl Server {
         self.drain();
         self.clients.ended().await;
         self.member.stop();
-        let reason = self.member.stopped().await;
+        let reason = self.steward.stopped().await;
         self.others.stop.send_replace(true);
         self.others.ended().await;
         if let Some(tracer) = &self.config.api.tracer {

@@ -5,13 +5,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::{Api, ApiService, PeerPort, Traffic, serve_member};
+use quorate_api::{Api, ApiOptions, ApiService, PeerPort, Traffic, serve_member};
 use quorate_http::ConnectionLimit;
-use quorate_member::{DataDirError, Lobby, Member, MemberConfig, StartError};
+use quorate_member::{DataDirError, MemberConfig, StartError};
 use quorate_raft::transport::Carrier;
 use quorate_runtime::net::{Address, ListenOptions, Listener};
 use quorate_runtime::{Rt, select};
 use quorate_serve::server::serve_peers;
+use quorate_steward::{Lobby, Steward};
 use quorate_tls::{Port, TlsServer};
 use quorate_traces::Tracer;
 use quorate_types::{GoDuration, Url};
@@ -108,7 +109,8 @@ impl Listening {
         let peers = Vec::from_iter(peers.into_iter().map(|bound| lend(bound, true)));
         let clients = Vec::from_iter(clients.into_iter().map(|(traffic, bound)| (traffic, lend(bound, false))));
         let metrics = Vec::from_iter(metrics.into_iter().map(|bound| lend(bound, false)));
-        let member = Box::pin(start_member(&rt, &config.member, carrier, &lent)).await?;
+        let steward = Box::pin(start_member(&rt, &config.member, carrier, &lent)).await?;
+        let member = steward.member().clone();
         let mut lent = lent.into_iter().map(LentListener::take_back);
         let mut back =
             |(has_tls, has_plain)| BoundListener { listener: lent.next().expect("lent"), has_tls, has_plain };
@@ -120,7 +122,8 @@ impl Listening {
             config.api.tracer = Some(Tracer::start(&rt, traces.clone()));
         }
         config.api.registries.push(tls.watch_certificates());
-        let handlers = Api::new(rt.clone(), member.clone(), config.api.clone());
+        let handlers =
+            Api::new(rt.clone(), member.clone(), ApiOptions { steward: Some(steward.clone()), ..config.api.clone() });
         let api = ApiService::new(Arc::clone(&handlers));
         let [client_limit, peer_limit, metrics_limit] = ConnectionLimit::sharing(free_descriptors());
 
@@ -151,7 +154,17 @@ impl Listening {
         );
         let limited = |bound: BoundListener| BoundListener { listener: client_limit.apply(bound.listener), ..bound };
         let waiting = clients.into_iter().map(|(traffic, bound)| (traffic, limited(bound))).collect();
-        Ok(Server { rt, config: Box::new(config), member, handlers, api, waiting, clients: Serving::default(), others })
+        Ok(Server {
+            rt,
+            config: Box::new(config),
+            member,
+            steward,
+            handlers,
+            api,
+            waiting,
+            clients: Serving::default(),
+            others,
+        })
     }
 }
 
@@ -161,11 +174,11 @@ async fn start_member(
     config: &MemberConfig,
     carrier: Option<Arc<dyn Carrier>>,
     listeners: &[LentListener],
-) -> Result<Member, StartError> {
+) -> Result<Steward, StartError> {
     let lobby = Arc::new(Lobby::default());
     let starting = async {
         loop {
-            match Box::pin(Member::start_mending(rt, config, carrier.clone(), &lobby)).await {
+            match Box::pin(Steward::start(rt, config, carrier.clone(), &lobby)).await {
                 Err(StartError::DataDir(DataDirError::Locked { path })) => wait_for_lock(rt, &path).await,
                 started => return started,
             }

@@ -9,12 +9,12 @@ use quorate_types::Url;
 
 use super::trust;
 use super::wire::{self, Admission, JoinRequest, Refusal, Standing};
-use crate::ids;
-use crate::membership::Seat;
-use crate::parts::MemberParts;
+use crate::parts::Parts;
+use quorate_member::ids;
+use quorate_member::inner::Seat;
 
 /// Answers the request in `body`.
-pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refusal> {
+pub async fn answer(parts: &Parts, body: &[u8]) -> Result<Admission, Refusal> {
     let request = wire::decode::<JoinRequest>(body);
     trust::check(parts, request.as_ref().ok().and_then(|request| request.proof))?;
     let (core, request) = (&parts.core, request?);
@@ -102,7 +102,7 @@ pub async fn answer(parts: &MemberParts, body: &[u8]) -> Result<Admission, Refus
 
 /// True if an operator has added `added` as the second voter, and it has never served. There is no quorum without it, so it
 /// keeps its id. That is safe even if it has lost a log: each vote and each commit has needed this member too.
-fn is_awaited(parts: &MemberParts, members: &[StoredMember], added: &StoredMember) -> bool {
+fn is_awaited(parts: &Parts, members: &[StoredMember], added: &StoredMember) -> bool {
     let (core, status) = (&parts.core, parts.core.status.raft());
     let mut other_voters = members.iter().filter(|member| !member.is_learner && member.id != added.id);
     let is_current = status.applied >= status.committed;

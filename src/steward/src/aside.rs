@@ -8,10 +8,10 @@ use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_all;
 use quorate_store::second_name;
 
+use quorate_member::MemberConfig;
+use quorate_member::inner::history_file;
+use quorate_member::inner::is_transfer;
 use quorate_member::inner::kept::{self, kept_database, places_for};
-use crate::config::MemberConfig;
-use crate::history;
-use crate::peers::incoming;
 
 /// Leaves the database with one name, its own.
 fn drop_second_name(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
@@ -43,15 +43,14 @@ pub fn move_member(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
     drop_second_name(rt, config)?;
     move_snap(rt, config)?;
     // Only the member's own work files: an operator may keep a copy such as `quorate.redb.bak` here.
-    let is_work_file = |name: &&String| {
-        incoming::is_transfer(name) || [".redb.new", ".redb.defrag"].iter().any(|end| name.ends_with(end))
-    };
+    let is_work_file =
+        |name: &&String| is_transfer(name) || [".redb.new", ".redb.defrag"].iter().any(|end| name.ends_with(end));
     for name in rt.list_dir(&config.snap_dir())?.iter().filter(is_work_file) {
         remove_all(&**rt, &config.snap_dir().join(name))?;
     }
     rt.sync_dir(&config.snap_dir())?;
     // Last, because a start after a crash needs it to prove the successor again.
-    remove_all(&**rt, &history::file::path(config))?;
+    remove_all(&**rt, &history_file::path(config))?;
     rt.sync_dir(&config.member_dir())
 }
 

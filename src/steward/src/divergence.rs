@@ -8,13 +8,13 @@ use quorate_types::{MemberId, Revision};
 use super::give::hashing_time;
 use super::monitor::{ASK_PAUSE, confirmation, leave};
 use super::wire::Confirmation;
-use crate::config::AutoRepair;
-use crate::maintenance::corruption::ask;
-use crate::parts::MemberParts;
+use crate::parts::Parts;
+use quorate_member::AutoRepair;
+use quorate_member::inner::ask;
 
 /// While a CORRUPT alarm stands: leaves if this member differs from a majority. The leader takes the alarm back once all
 /// members agree.
-pub async fn repair_divergence(parts: &MemberParts) {
+pub async fn repair_divergence(parts: &Parts) {
     let core = &parts.core;
     if core.config.auto_repair != AutoRepair::Diverged {
         return;
@@ -41,12 +41,12 @@ pub async fn repair_divergence(parts: &MemberParts) {
     }
 }
 
-async fn newest_hash(parts: &MemberParts) -> Option<HashKv> {
+async fn newest_hash(parts: &Parts) -> Option<HashKv> {
     parts.linearizer.linearize().await.ok()?;
     parts.hasher.hash_kv(Revision(0)).await.ok()
 }
 
-async fn differs_from_majority(parts: &MemberParts, own: &HashKv) -> Option<bool> {
+async fn differs_from_majority(parts: &Parts, own: &HashKv) -> Option<bool> {
     let Confirmation { revision, compact_revision, hash, .. } = confirmation(parts).await?;
     // The two can be compared only if nothing was written in between.
     parts.linearizer.linearize().await.ok()?;
@@ -55,7 +55,7 @@ async fn differs_from_majority(parts: &MemberParts, own: &HashKv) -> Option<bool
     ((view.revision(), view.compact_revision()) == hashed).then_some(!is_same)
 }
 
-async fn all_agree(parts: &MemberParts, own: &HashKv) -> bool {
+async fn all_agree(parts: &Parts, own: &HashKv) -> bool {
     let (core, view) = (&parts.core, parts.core.reader.view());
     let (peers, limit) = (ask::peers_of(&view, core.own), core.config.request_timeout() + hashing_time(&view));
     drop(view);
@@ -65,7 +65,7 @@ async fn all_agree(parts: &MemberParts, own: &HashKv) -> bool {
     !answers.is_empty() && answers.into_iter().all(|peer| peer.answer.is_ok_and(agrees))
 }
 
-async fn disarm(parts: &MemberParts, accused: &[MemberId]) {
+async fn disarm(parts: &Parts, accused: &[MemberId]) {
     for id in accused {
         if parts.proposer.propose_alarm(AlarmAction::Deactivate, AlarmType::Corrupt, *id).await.is_ok() {
             parts.core.metrics.mending.count("alarm_disarmed");

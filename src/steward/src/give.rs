@@ -20,9 +20,9 @@ use quorate_types::{Error, HumanBytes, MemberId, Revision};
 use super::repair::Answer;
 use super::trust;
 use super::wire::{self, Confirmation, Refusal, RepairRequest, Standing};
-use crate::maintenance::corruption::ask::{self, HashAnswer, HashError, HashSource};
-use crate::maintenance::save::{self, SavedSnapshot, SnapshotPiece};
-use crate::parts::MemberParts;
+use crate::parts::Parts;
+use quorate_member::inner::ask::{self, HashAnswer, HashError, HashSource};
+use quorate_member::inner::save::{self, SavedSnapshot, SnapshotPiece};
 
 /// An empty line at this interval tells the peer that this member still works for it.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ pub fn hashing_time(view: &View) -> Duration {
 }
 
 /// Answers the request in `body`. The work ends when the receiver is dropped.
-pub fn answer(parts: &Arc<MemberParts>, body: Bytes) -> mpsc::Receiver<Bytes> {
+pub fn answer(parts: &Arc<Parts>, body: Bytes) -> mpsc::Receiver<Bytes> {
     let ((sender, pieces), parts) = (mpsc::channel(1), Arc::clone(parts));
     let request = wire::decode::<RepairRequest>(&body);
     let request = trust::check(&parts, request.as_ref().ok().and_then(|request| request.proof)).and(request);
@@ -54,11 +54,7 @@ pub fn answer(parts: &Arc<MemberParts>, body: Bytes) -> mpsc::Receiver<Bytes> {
 type Prepared = Result<(Confirmation, Option<SavedSnapshot>), Refusal>;
 type Barrier = oneshot::Receiver<Arc<View>>;
 
-async fn send(
-    parts: &MemberParts,
-    preparing: impl Future<Output = Prepared>,
-    sender: &mpsc::Sender<Bytes>,
-) -> Option<()> {
+async fn send(parts: &Parts, preparing: impl Future<Output = Prepared>, sender: &mpsc::Sender<Bytes>) -> Option<()> {
     pin!(preparing);
     let prepared = loop {
         select! {
@@ -77,7 +73,7 @@ async fn send(
     Some(())
 }
 
-async fn prepare(parts: &MemberParts, request: RepairRequest, barrier: Option<Barrier>) -> Prepared {
+async fn prepare(parts: &Parts, request: RepairRequest, barrier: Option<Barrier>) -> Prepared {
     let core = &parts.core;
     if request.cluster != core.cluster_id.0 {
         return Err(Refusal::NotHere("it belongs to another cluster".to_owned()));
@@ -111,20 +107,20 @@ async fn prepare(parts: &MemberParts, request: RepairRequest, barrier: Option<Ba
     Ok((Confirmation { len_bytes: saved.len_bytes, ..confirmation }, Some(saved)))
 }
 
-fn unreadable(parts: &MemberParts, error: ReadError) -> Refusal {
+fn unreadable(parts: &Parts, error: ReadError) -> Refusal {
     if let ReadError::Damaged(damage) = &error {
         parts.core.stopping.note_damage(damage);
     }
     Refusal::NotNow(error.to_string())
 }
 
-async fn view_at(parts: &MemberParts, barrier: Barrier) -> Result<Arc<View>, Refusal> {
+async fn view_at(parts: &Parts, barrier: Barrier) -> Result<Arc<View>, Refusal> {
     let view = clock::timeout(&*parts.core.rt, parts.core.config.request_timeout(), barrier).await;
     view.ok().and_then(Result::ok).ok_or_else(|| Refusal::no_majority(Error::Timeout))
 }
 
 /// Reads and verifies all data of `view`.
-async fn hashes(parts: &MemberParts, view: &Arc<View>) -> Result<Confirmation, Refusal> {
+async fn hashes(parts: &Parts, view: &Arc<View>) -> Result<Confirmation, Refusal> {
     let view = Arc::clone(view);
     let hashed = spawn::run_on(&*parts.hasher.worker, move || Ok((view.hash_kv(Revision(0))?, view.hash_beside_kv()?)));
     let (HashKv { hash, hash_revision, compact_revision, .. }, hash_beside_kv) =
@@ -141,7 +137,7 @@ struct Witness {
 }
 
 /// The other voters that are not known to be damaged, and how many of them must agree.
-async fn witnesses(parts: &MemberParts, request: RepairRequest) -> Result<(Vec<Witness>, usize), Refusal> {
+async fn witnesses(parts: &Parts, request: RepairRequest) -> Result<(Vec<Witness>, usize), Refusal> {
     let core = &parts.core;
     let mut voters = Vec::from_iter(core.reader.view().members().iter().filter(|member| !member.is_learner).cloned());
     let needed = voters.len() / 2 + 1 - voters.iter().filter(|voter| voter.id == core.own).count();
@@ -177,7 +173,7 @@ async fn witnesses(parts: &MemberParts, request: RepairRequest) -> Result<(Vec<W
 }
 
 /// A verified state on which enough voters agree.
-async fn agreed_state(parts: &MemberParts, request: RepairRequest) -> Result<(Arc<View>, Confirmation), Refusal> {
+async fn agreed_state(parts: &Parts, request: RepairRequest) -> Result<(Arc<View>, Confirmation), Refusal> {
     let (core, (witnesses, needed)) = (&parts.core, witnesses(parts, request).await?);
     if needed == 0 || bug!("healed-from-a-damaged-peer") {
         // Any committed state will do, and a quorum may need the repair first.
@@ -222,7 +218,7 @@ async fn agreed_state(parts: &MemberParts, request: RepairRequest) -> Result<(Ar
 }
 
 /// The hash that `voter` has for the revision of `view`.
-async fn hash_of(parts: &MemberParts, view: &View, voter: &StoredMember) -> Option<HashAnswer> {
+async fn hash_of(parts: &Parts, view: &View, voter: &StoredMember) -> Option<HashAnswer> {
     let core = &parts.core;
     let (source, limit) = (
         [HashSource { id: voter.id, urls: voter.peer_urls.clone() }],

@@ -7,14 +7,14 @@ use quorate_types::history::History;
 
 use super::record::Record;
 use super::wire::Refusal;
-use crate::config::MemberConfig;
-use crate::history::{self, CHOOSE, LogOutline};
+use quorate_member::MemberConfig;
+use quorate_member::inner::{CHOOSE, LogOutline, history_file};
 
 /// The history that the readable parts of the files show. Changes nothing. Blocking.
 pub fn read(rt: &Rt, config: &MemberConfig) -> Result<History, Refusal> {
     let unreadable = |error: &dyn std::fmt::Display| Refusal::Never(format!("its files cannot be read: {error}"));
     let mixed = |why| Refusal::Never(format!("its own files are of different histories: {why}. Check the mounts"));
-    let saved = history::file::read(rt, config).map_err(|error| unreadable(&error))?;
+    let saved = history_file::read(rt, config).map_err(|error| unreadable(&error))?;
     let (mut is_known, mut held) = (saved.is_some(), saved.map(|(_, history)| history).unwrap_or_default());
     let (outline, commit, visited) = LogOutline::read(rt, config);
     held.note_founders(&Record::read(rt, config).map_err(|error| unreadable(&error))?.founders);

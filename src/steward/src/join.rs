@@ -47,7 +47,8 @@ pub async fn ask(
     prove(&offer)?;
     if is_unwanted {
         // The successor that shows it is about to be removed.
-        let found = Some((Due::Rejoin, "its volume has gone back to the files of a member that was replaced".to_owned()));
+        let found =
+            Some((Due::Rejoin, "its volume has gone back to the files of a member that was replaced".to_owned()));
         mender.change(|record| record.due = found).await.map_err(Refusal::Never)?;
     }
     let asked: Vec<_> =

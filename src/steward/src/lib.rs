@@ -116,7 +116,9 @@ impl Steward {
 
     /// True if `headers` are those of a learner that asks for its own promotion, and needs no login for that.
     pub fn grants_own_promotion(&self, headers: &http::HeaderMap) -> bool {
-        let Some(shown) = headers.get(OWN_PROMOTION).filter(|_| self.parts.core.config.auto_promote) else { return false };
+        let Some(shown) = headers.get(OWN_PROMOTION).filter(|_| self.parts.core.config.auto_promote) else {
+            return false;
+        };
         trust::check(&self.parts, shown.to_str().ok().and_then(|proof| proof.parse().ok())).is_ok()
     }
 

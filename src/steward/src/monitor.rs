@@ -11,11 +11,11 @@ use super::give::hashing_time;
 use super::repair::{self, Answer};
 use super::trust;
 use super::wire::{self, Confirmation, OWN_PROMOTION, Refusal, RepairRequest, Running, Standing};
-use crate::maintenance::corruption::ask;
-use crate::parts::MemberParts;
-use crate::peers::peer_http;
-use crate::start::publish::until_ready;
-use crate::stopping::Due;
+use crate::parts::Parts;
+use quorate_member::inner::Due;
+use quorate_member::inner::ask;
+use quorate_member::inner::until_ready;
+use quorate_member::peer_http;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -29,7 +29,7 @@ const DRAIN: Duration = Duration::from_millis(500);
 const TRIES_TO_WARNING: u32 = 60;
 
 /// What this member tells a peer that asks what it is.
-pub fn standing(parts: &MemberParts) -> Running {
+pub fn standing(parts: &Parts) -> Running {
     let core = &parts.core;
     let serves = *parts.ready.borrow() && core.status.leader().is_some();
     Running {
@@ -46,7 +46,7 @@ pub fn standing(parts: &MemberParts) -> Running {
 
 /// Waits for damage, and leaves once a majority has confirmed that it can repair it. Until then this member serves what
 /// it can, and votes. A member that cannot be repaired stops when a read meets the damage.
-pub async fn repair_damage(parts: &MemberParts) {
+pub async fn repair_damage(parts: &Parts) {
     let core = &parts.core;
     let reason = core.stopping.until_damage().await;
     core.metrics.mending.is_damaged.set(1);
@@ -68,7 +68,7 @@ pub async fn repair_damage(parts: &MemberParts) {
     }
 }
 
-fn can_be_repaired(parts: &MemberParts) -> bool {
+fn can_be_repaired(parts: &Parts) -> bool {
     let core = &parts.core;
     let voters = core.reader.view().conf_state().voters.clone();
     core.config.allows(Due::Repair)
@@ -78,7 +78,7 @@ fn can_be_repaired(parts: &MemberParts) -> bool {
 
 /// Stops a member that damage keeps from applying entries or serving watches. One compaction can show the damage of several
 /// members, so it votes for as long as the quorum needs it during the repair of another one.
-pub async fn vote_while_needed(parts: &MemberParts) {
+pub async fn vote_while_needed(parts: &Parts) {
     let core = &parts.core;
     core.stopping.leaving().await;
     let Some((Due::Repair, reason)) = core.stopping.due() else { return };
@@ -106,7 +106,7 @@ pub async fn vote_while_needed(parts: &MemberParts) {
 }
 
 /// The first confirmation of a state that a majority of the others has.
-pub(super) async fn confirmation(parts: &MemberParts) -> Option<Confirmation> {
+pub(super) async fn confirmation(parts: &Parts) -> Option<Confirmation> {
     let core = &parts.core;
     let is_damaged = core.stopping.damage().is_some();
     let request = RepairRequest { cluster: core.cluster_id.0, id: core.own.0, is_damaged, ..RepairRequest::default() };
@@ -123,7 +123,7 @@ pub(super) async fn confirmation(parts: &MemberParts) -> Option<Confirmation> {
     None
 }
 
-pub(super) async fn leave(parts: &MemberParts, reason: String) {
+pub(super) async fn leave(parts: &Parts, reason: String) {
     let core = &parts.core;
     if let Err(why) = parts.record.check_count(&core.config, core.rt.wall_now().unix_secs()) {
         return tracing::error!(reason = why, "this member cannot mend itself");
@@ -136,7 +136,7 @@ pub(super) async fn leave(parts: &MemberParts, reason: String) {
 }
 
 /// Asks the leader to make this learner a voter, once it has applied its own name and so has the data.
-pub async fn promote_itself(parts: &MemberParts) {
+pub async fn promote_itself(parts: &Parts) {
     let core = &parts.core;
     until_ready(parts.ready.clone()).await;
     note_instance(parts).await;
@@ -166,7 +166,7 @@ pub async fn promote_itself(parts: &MemberParts) {
     }
 }
 
-async fn note_instance(parts: &MemberParts) {
+async fn note_instance(parts: &Parts) {
     let instance = parts.core.config.auto_join_instance.clone();
     if instance != parts.record.instance && !parts.core.stopping.is_asked() {
         let _ = parts.note(|record| record.instance = instance).await.inspect_err(|error| {

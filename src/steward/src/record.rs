@@ -8,9 +8,9 @@ use quorate_runtime::Rt;
 use quorate_runtime::disk::{OpenMode, read_file, remove_all};
 use serde::{Deserialize, Serialize};
 
-use crate::config::MemberConfig;
-use crate::config::desired::DesiredState;
-use crate::stopping::Due;
+use quorate_member::DesiredState;
+use quorate_member::MemberConfig;
+use quorate_member::inner::Due;
 
 /// A member that was mended this often within [`COUNTED_SECS`] is not mended again: its disk is failing.
 const REPAIRS_MAX: usize = 3;
@@ -67,7 +67,9 @@ impl Continued {
     /// True if the instruction that stands now has forced this cluster, and has found no quorum at the member with `own`. Then
     /// the operator has given up that member's data.
     pub(crate) fn supersedes(&self, own: &Self, state: Option<&DesiredState>) -> bool {
-        state.and_then(|state| state.continue_from.as_ref()).is_some_and(|wish| self.forced.contains(&wish.token) && !own.has_used(&wish.token))
+        state
+            .and_then(|state| state.continue_from.as_ref())
+            .is_some_and(|wish| self.forced.contains(&wish.token) && !own.has_used(&wish.token))
     }
 }
 
@@ -82,7 +84,8 @@ fn path(config: &MemberConfig) -> PathBuf {
 /// The note cannot be written.
 pub fn ask_for_repair(rt: &Rt, config: &MemberConfig, reason: String) -> io::Result<bool> {
     // A forced start would open the database again.
-    let is_allowed = config.allows(Due::Repair) && (!config.force_new_cluster || Record::read(rt, config)?.has_used_flag);
+    let is_allowed =
+        config.allows(Due::Repair) && (!config.force_new_cluster || Record::read(rt, config)?.has_used_flag);
     if is_allowed {
         Record::change(rt, config, |record| _ = record.due.get_or_insert((Due::Repair, reason)))?;
     }

@@ -23,9 +23,9 @@ use sha2::{Digest as _, Sha256};
 use super::waiting::{Mender, PATIENCE, Rounds};
 use super::wire::{self, Confirmation, REPAIR_PATH, Refusal, RepairRequest, Standing};
 use super::{aside, holdings, trust};
-use crate::bootstrap::wal_options;
-use crate::config::MemberConfig;
-use crate::peers::peer_http::PeerConnection;
+use quorate_member::MemberConfig;
+use quorate_member::inner::wal_options;
+use quorate_member::peer_http::PeerConnection;
 
 /// The state is written in pieces of this size.
 const PIECE_BYTES: usize = 1 << 20;
@@ -83,7 +83,7 @@ impl WholeLog {
 pub struct Answer<'a> {
     rt: &'a Rt,
     connection: PeerConnection,
-    body: crate::peers::peer_http::AnswerBody,
+    body: quorate_member::peer_http::AnswerBody,
     arrived: BytesMut,
     silence_max: Duration,
 }

@@ -9,11 +9,11 @@ use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_all;
 
 use super::waiting::Mender;
-use crate::config::MemberConfig;
-use crate::config::desired::{DesiredState, Restore};
-use crate::start::data_dir;
-use crate::start::raise::keeps_revisions_marker;
-use crate::{archiving, history};
+use quorate_member::MemberConfig;
+use quorate_member::inner::data_dir;
+use quorate_member::inner::keeps_revisions_marker;
+use quorate_member::inner::{archiving, history_file};
+use quorate_member::{DesiredState, Restore};
 
 /// Where the tool writes.
 fn staged(config: &MemberConfig) -> MemberConfig {
@@ -28,7 +28,7 @@ pub fn names_a_backup(desired: &DesiredState) -> bool {
 
 /// When all founders are empty: what this member restores, or `None` for an empty cluster. The error says why it waits.
 pub async fn backup_to_restore(mender: &Mender<'_>, desired: DesiredState) -> Result<Option<Restore>, String> {
-    if !names_a_backup(&desired) && !archiving::has_data(mender.rt, &mender.config, None).await? {
+    if !names_a_backup(&desired) && !archiving::has_data(mender.rt, &mender.config).await? {
         return Ok(None);
     }
     // All founders have the same list, in any order.
@@ -125,7 +125,7 @@ fn move_in(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
     rt.sync_dir(&config.wal_path())?;
     // An interrupted restore with other flags may have left it.
     remove_all(&**rt, &keeps_revisions_marker(config))?;
-    for path in [history::file::path, keeps_revisions_marker] {
+    for path in [history_file::path, keeps_revisions_marker] {
         if rt.exists(&path(&staged))? {
             rt.rename(&path(&staged), &path(config))?;
         }

@@ -53,8 +53,10 @@ pub fn spawn(started: Started, record: Record, has_flag: bool) -> Arc<Parts> {
                 scrub::run(parts, Arc::clone(&flush_worker), interval).await;
             }
         });
-        let (damage, divergence) = (Box::pin(monitor::repair_damage(parts)), Box::pin(divergence::repair_divergence(parts)));
-        let (breakdown, promotion) = (Box::pin(monitor::vote_while_needed(parts)), Box::pin(monitor::promote_itself(parts)));
+        let (damage, divergence) =
+            (Box::pin(monitor::repair_damage(parts)), Box::pin(divergence::repair_divergence(parts)));
+        let (breakdown, promotion) =
+            (Box::pin(monitor::vote_while_needed(parts)), Box::pin(monitor::promote_itself(parts)));
         let keeping = Box::pin(history::keep(&parts.core, history_file, &*flush_worker));
         let deciding = Box::pin(keep_deciding(parts, has_flag));
         let all = async { join!(keeping, deciding, pursuing, scrubbing, damage, breakdown, divergence, promotion) };
@@ -71,7 +73,8 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
     let (core, mut record) = (&parts.core, parts.record.clone());
     let config = MemberConfig { force_new_cluster: has_flag, ..MemberConfig::clone(&core.config) };
     let (leaderless_for, now) = (LEADERLESS_FOR * config.election_timeout(), core.rt.mono_now());
-    let (mut led_at, mut refused_at, mut logs_at, mut advised_for, mut callers) = (now, now, now, None, BTreeSet::new());
+    let (mut led_at, mut refused_at, mut logs_at, mut advised_for, mut callers) =
+        (now, now, now, None, BTreeSet::new());
     loop {
         let _ = clock::timeout(&*core.rt, LOOK_INTERVAL, core.history.has_refused.notified()).await;
         let (now, refused, is_ready) = (core.rt.mono_now(), core.history.take_refused(), *parts.ready.borrow());
@@ -92,8 +95,16 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
             continue;
         }
         let (history, members) = (core.history.get(), core.reader.view().members().to_vec());
-        let own = Own { config: &config, desired: desired.as_ref(), record: &record, id: core.own.0, history: &history, members: &members };
-        let around = peers::ask(&core.rt, own, &Vec::from_iter(callers.iter().cloned()), None, config.peer_dial_timeout()).await;
+        let own = Own {
+            config: &config,
+            desired: desired.as_ref(),
+            record: &record,
+            id: core.own.0,
+            history: &history,
+            members: &members,
+        };
+        let around =
+            peers::ask(&core.rt, own, &Vec::from_iter(callers.iter().cloned()), None, config.peer_dial_timeout()).await;
         let facts = Facts {
             asked,
             disk: Disk::Member(Files { cluster: Some(own.cluster(Resident::This)), ..Files::default() }),
@@ -115,10 +126,16 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
             }
             _ => return core.stopping.fail_and_start_again("the cluster has continued from another member".to_owned()),
         }
-        let rival = around.peers.iter().position(|peer| matches!(peer.answer, Answer::Member(told) if told.conflicts && told.is_serving()));
+        let rival = around
+            .peers
+            .iter()
+            .position(|peer| matches!(peer.answer, Answer::Member(told) if told.conflicts && told.is_serving()));
         if !refused.is_empty() && now >= logs_at {
             logs_at = now + LOG_INTERVAL;
-            let advice = rival.map_or("see the log output of those members, and docs/data-safety.md".to_owned(), |index| say(Reason::Outvoted(index)));
+            let advice = rival
+                .map_or("see the log output of those members, and docs/data-safety.md".to_owned(), |index| {
+                    say(Reason::Outvoted(index))
+                });
             tracing::error!(urls = ?refused, own = %history, advice, "refused peers that have another history");
         }
         if now - led_at >= config.request_timeout() && advised_for.replace(led_at) != Some(led_at) {
@@ -146,7 +163,10 @@ async fn use_up(parts: &Parts, own: Own<'_>, around: &Around, is_ready: bool) ->
         return parts.note(|record| record.has_used_flag = true).await.ok();
     }
     let token = own.desired?.continue_from.clone().filter(|_| asked.survivor.is_some())?.token;
-    let is_used = around.peers.iter().any(|peer| matches!(peer.answer, Answer::Member(told) if told.knows_token && !told.is_other()));
+    let is_used = around
+        .peers
+        .iter()
+        .any(|peer| matches!(peer.answer, Answer::Member(told) if told.knows_token && !told.is_other()));
     // An entry and not a read, so that a forced history certainly conflicts with that of a quorum.
     if !is_used && (parts.core.status.leader().is_none() || parts.proposer.propose_nothing().await.is_err()) {
         return None;
@@ -169,7 +189,10 @@ pub async fn leave_word(parts: &Parts) {
     // A member that still replays its log may know only the first of its founders.
     let may_know_more = view.applied().0 < core.status.raft().committed;
     let can_be_helped = |due| {
-        due == Due::AskIfRemoved || !voters.contains(&core.own) || voters.len() > 2 || (due == Due::Rejoin && may_know_more)
+        due == Due::AskIfRemoved
+            || !voters.contains(&core.own)
+            || voters.len() > 2
+            || (due == Due::Rejoin && may_know_more)
     };
     let peers = Vec::from_iter(ask::peers_of(&view, core.own).into_iter().flat_map(|peer| peer.urls));
     drop(view);

@@ -12,7 +12,7 @@ use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::{bug, mark, tunable};
 use quorate_store::{ScrubPass, StoreError};
 
-use crate::parts::MemberParts;
+use crate::parts::Parts;
 
 /// The first pass begins no later than this after the start.
 const FIRST_AFTER: Duration = Duration::from_secs(60);
@@ -28,7 +28,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Makes a pass each `interval`, until one finds the database damaged.
-pub async fn run(parts: &MemberParts, flush_worker: Arc<dyn Worker>, interval: Duration) {
+pub async fn run(parts: &Parts, flush_worker: Arc<dyn Worker>, interval: Duration) {
     let core = &parts.core;
     let mut pause = interval.min(FIRST_AFTER);
     while core.stopping.damage().is_none() {
@@ -44,7 +44,7 @@ pub async fn run(parts: &MemberParts, flush_worker: Arc<dyn Worker>, interval: D
     }
 }
 
-async fn database(parts: &MemberParts, worker: &dyn Worker) -> Result<(), StoreError> {
+async fn database(parts: &Parts, worker: &dyn Worker) -> Result<(), StoreError> {
     let (rt, mut pass) = (&parts.core.rt, ScrubPass::default());
     while !pass.is_complete() {
         let (job_rt, path) = (rt.clone(), parts.core.config.database_path());
@@ -73,7 +73,7 @@ async fn database(parts: &MemberParts, worker: &dyn Worker) -> Result<(), StoreE
 }
 
 /// True if the log is whole.
-async fn log(parts: &MemberParts) -> bool {
+async fn log(parts: &Parts) -> bool {
     // The log is written meanwhile, so its end may seem damaged. Real damage stays in its place.
     let Some((place, _)) = fault_in_log(parts).await else { return true };
     let Some((_, error)) = fault_in_log(parts).await.filter(|(again, _)| *again == place) else { return true };
@@ -93,7 +93,7 @@ async fn log(parts: &MemberParts) -> bool {
 }
 
 /// The place of the first damage in the log, and its description.
-async fn fault_in_log(parts: &MemberParts) -> Option<((PathBuf, u64), String)> {
+async fn fault_in_log(parts: &Parts) -> Option<((PathBuf, u64), String)> {
     let (rt, dir) = (parts.core.rt.clone(), parts.core.config.wal_path());
     let error = spawn::run_on(&*parts.hasher.worker, move || wal::verify_records(&rt, &dir, drop)).await.ok()?.err()?;
     let (place, what) = match &error {

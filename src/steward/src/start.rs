@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_member::config::Restore;
+use quorate_member::Restore;
 use quorate_member::inner::{self, Due, FoundingPlan, Plan, archiving, data_dir};
 use quorate_member::{DataDirError, DesiredState, MemberConfig, StartError};
 use quorate_raft::transport::Carrier;
@@ -158,7 +158,10 @@ impl Starting<'_> {
                 Some((_, Ok(Some(_)))) => Archive::Restorable,
                 Some((_, Err(_))) => Archive::Owned,
             },
-            phase: Phase::Starting { has_waited: now - self.began_at >= waits, may_be_called: now - last_call < listens },
+            phase: Phase::Starting {
+                has_waited: now - self.began_at >= waits,
+                may_be_called: now - last_call < listens,
+            },
         }
     }
 
@@ -175,9 +178,13 @@ impl Starting<'_> {
             Action::AskPeers => Box::pin(self.ask_peers()).await.map(|()| Step::Decide),
             Action::AskArchive => {
                 let found = match self.desired.clone() {
-                    desired if mender.config.auto_join => Box::pin(restore::backup_to_restore(mender, desired.unwrap_or_default())).await,
+                    desired if mender.config.auto_join => {
+                        Box::pin(restore::backup_to_restore(mender, desired.unwrap_or_default())).await
+                    }
                     // As in etcd, a start does not depend on an archive that cannot be reached.
-                    _ if archiving::has_data(mender.rt, &mender.config).await == Ok(true) => Err(archiving::HAS_DATA.to_owned()),
+                    _ if archiving::has_data(mender.rt, &mender.config).await == Ok(true) => {
+                        Err(archiving::HAS_DATA.to_owned())
+                    }
                     _ => Ok(None),
                 };
                 self.archive = Some((mender.rt.mono_now(), found));
@@ -195,7 +202,10 @@ impl Starting<'_> {
                 self.begin_cluster(founders).await?;
                 witness::recovers(self.volume.id, 1, 0, 0);
                 mark!("founded_with_all");
-                tracing::info!(founders = mender.config.initial_cluster.len(), "founding the cluster: no founder had any data");
+                tracing::info!(
+                    founders = mender.config.initial_cluster.len(),
+                    "founding the cluster: no founder had any data"
+                );
                 run(Plan::ByFlags, false)
             }
             Action::Restore => {
@@ -203,7 +213,9 @@ impl Starting<'_> {
                 self.begin_cluster(Vec::new()).await?;
                 match Box::pin(restore::restore(mender, from, self.volume.record.volume.expect("it was drawn"))).await {
                     Ok(()) => return run(Plan::ByFlags, false),
-                    Err(why) => self.archive = Some((mender.rt.mono_now(), Err(format!("the restore has failed: {why}")))),
+                    Err(why) => {
+                        self.archive = Some((mender.rt.mono_now(), Err(format!("the restore has failed: {why}"))))
+                    }
                 }
                 Ok(Step::Decide)
             }
@@ -231,7 +243,9 @@ impl Starting<'_> {
 
     async fn has_changed(&self) -> bool {
         let (record, config) = (&self.volume.record, &self.mender.config);
-        let look = |rt: &Rt, config: &MemberConfig| Some((disk::mark(rt, config).ok()?, Record::read(rt, config).ok()?.volume));
+        let look = |rt: &Rt, config: &MemberConfig| {
+            Some((disk::mark(rt, config).ok()?, Record::read(rt, config).ok()?.volume))
+        };
         self.mender.on_disk(look).await != Some((self.volume.mark.clone(), record.volume))
             || disk::is_told_to_force(config, self.desired.as_ref(), record) != self.is_told_to_force
     }
@@ -247,7 +261,8 @@ impl Starting<'_> {
             let opened = self.volume.opened.take();
             let lock = move |rt: &Rt, config: &MemberConfig| {
                 drop(opened);
-                rt.create_dir_all(&config.snap_dir()).map_err(|source| DataDirError::Io { path: config.snap_dir(), source })?;
+                rt.create_dir_all(&config.snap_dir())
+                    .map_err(|source| DataDirError::Io { path: config.snap_dir(), source })?;
                 let lock = data_dir::lock(rt, &config.data_dir)?;
                 data_dir::sync_names(rt, config).map(|()| lock)
             };
@@ -315,7 +330,9 @@ impl Starting<'_> {
                 Ok(Standing::Joining { waits: Some(its), .. }) if its.process == self.process => Resident::This,
                 Ok(Standing::Running(its)) if its.id == self.volume.id => Resident::Original,
                 Err(Refusal::NotHere(_)) => Resident::Original,
-                _ if mender.lobby.was_called_as(self.volume.id) || bug!("clone-taken-for-its-original") => Resident::This,
+                _ if mender.lobby.was_called_as(self.volume.id) || bug!("clone-taken-for-its-original") => {
+                    Resident::This
+                }
                 _ => Resident::Unknown,
             };
         }
@@ -352,7 +369,8 @@ impl Starting<'_> {
 
     /// The numbers of the volumes with which the cluster is bootstrapped.
     fn founders(&self) -> Vec<u64> {
-        let (own, around) = (self.volume.record.volume.expect("it was drawn"), self.around.as_ref().expect("they were asked"));
+        let (own, around) =
+            (self.volume.record.volume.expect("it was drawn"), self.around.as_ref().expect("they were asked"));
         let mut empty = vec![own];
         for (peer, (_, standing)) in around.peers.iter().zip(&around.answers) {
             match standing {
@@ -411,7 +429,10 @@ impl Starting<'_> {
                 self.begin_mending().await?;
             }
             if self.waits_for != Some(Reason::NoCluster) && !is_unwanted {
-                tracing::warn!(reason = self.trouble(), "the log is lost or has gone back; this member asks to be replaced");
+                tracing::warn!(
+                    reason = self.trouble(),
+                    "the log is lost or has gone back; this member asks to be replaced"
+                );
             }
             self.draw_number(false).await?;
             self.waits_for = Some(Reason::NoCluster);
@@ -423,7 +444,8 @@ impl Starting<'_> {
             match Box::pin(join::ask(self.mender, self.own(), &url, self.volume.files.is_some(), is_unwanted)).await {
                 Ok(Some(_)) if self.has_changed().await => return Ok(Step::LookAgain),
                 Ok(Some(admission)) => {
-                    let plan = join::enter(self.mender, admission, self.volume.files.map(|_| &self.volume.history)).await?;
+                    let plan =
+                        join::enter(self.mender, admission, self.volume.files.map(|_| &self.volume.history)).await?;
                     return Ok(Step::Run(Ready { plan: Plan::Join(plan), forces: false }));
                 }
                 Ok(None) => return Err(Refusal::Removed.into()),
@@ -487,14 +509,18 @@ impl Starting<'_> {
             Failure::Ended(error) => return error,
             Failure::Refused(why) => why,
         };
-        if let (Refusal::NotHere(_), Some(error)) = (&why, self.volume.trouble.as_mut().and_then(|(_, error)| error.take())) {
+        if let (Refusal::NotHere(_), Some(error)) =
+            (&why, self.volume.trouble.as_mut().and_then(|(_, error)| error.take()))
+        {
             return error;
         }
         // The next start may use a damaged database again, but never a log that has lost promises.
         let _ = self.note(|record| drop(record.due.take_if(|(due, _)| *due != Due::Rejoin))).await;
         self.mender.mismatch(match why {
             Refusal::Removed => return StartError::Removed { id: MemberId(self.volume.id) },
-            why if self.volume.files.is_none() => format!("this member cannot join by itself: {why}. {}", words::BY_HAND),
+            why if self.volume.files.is_none() => {
+                format!("this member cannot join by itself: {why}. {}", words::BY_HAND)
+            }
             why => {
                 tracing::info!(reason = %why, "this member cannot mend itself");
                 format!("{}. This member cannot mend itself: {why}. {}", self.trouble(), words::BY_HAND)
@@ -504,10 +530,16 @@ impl Starting<'_> {
 }
 
 /// Opens or creates the member's files, and runs it.
-async fn launch(mender: &Mender<'_>, ready: Ready, carrier: Option<Arc<dyn Carrier>>) -> Result<Arc<Parts>, StartError> {
+async fn launch(
+    mender: &Mender<'_>,
+    ready: Ready,
+    carrier: Option<Arc<dyn Carrier>>,
+) -> Result<Arc<Parts>, StartError> {
     let (Ready { plan, forces }, has_flag) = (ready, mender.config.force_new_cluster);
     let is_new = matches!(plan, Plan::Join(_));
-    let change = async |change: Box<dyn FnOnce(&mut Record) + Send>| mender.change(change).await.map_err(|what| mender.mismatch(what));
+    let change = async |change: Box<dyn FnOnce(&mut Record) + Send>| {
+        mender.change(change).await.map_err(|what| mender.mismatch(what))
+    };
     let founders = change(Box::new(move |record| record.founders.retain(|_| !is_new))).await?.founders;
     let config = Arc::new(MemberConfig { force_new_cluster: forces, ..MemberConfig::clone(&mender.config) });
     let opened = Box::pin(inner::open(mender.rt.clone(), config, plan, founders)).await?;

@@ -6,9 +6,9 @@
 use sha2::{Digest as _, Sha256};
 
 use super::wire::Refusal;
-use crate::config::MemberConfig;
-use crate::config::desired::DesiredState;
-use crate::parts::MemberParts;
+use crate::parts::Parts;
+use quorate_member::DesiredState;
+use quorate_member::MemberConfig;
 
 /// What a process without a credential is told.
 pub const NO_CREDENTIAL: &str = "permission denied: authentication is on, so self-healing needs a peer credential. Use \
@@ -23,7 +23,7 @@ fn proof(config: &MemberConfig, desired: Option<&DesiredState>, url: &str) -> Op
 }
 
 /// The proof that a running member sends to the member at `url`.
-pub fn proof_of_running(parts: &MemberParts, url: &str) -> Option<u128> {
+pub fn proof_of_running(parts: &Parts, url: &str) -> Option<u128> {
     proof(&parts.core.config, parts.desired.borrow().as_ref(), url)
 }
 
@@ -34,18 +34,19 @@ pub fn proof_of_starting(config: &MemberConfig, desired: Option<&DesiredState>, 
     proof(config, desired.filter(|_| is_listed), url)
 }
 
-fn needs_proof(MemberParts { core, .. }: &MemberParts) -> bool {
+fn needs_proof(parts: &Parts) -> bool {
+    let core = &parts.core;
     core.reader.auth().is_enabled() && !core.config.has_verified_peers
 }
 
 /// True if this member has no credential, and its peers want one.
-pub fn lacks_credential(parts: &MemberParts) -> bool {
+pub fn lacks_credential(parts: &Parts) -> bool {
     needs_proof(parts) && proof_of_running(parts, "").is_none()
 }
 
 /// Refuses a request with the proof `shown`, unless its sender is trusted. A member that lags may not know yet that
 /// authentication is on, so call it again after catching up.
-pub fn check(parts: &MemberParts, shown: Option<u128>) -> Result<(), Refusal> {
+pub fn check(parts: &Parts, shown: Option<u128>) -> Result<(), Refusal> {
     if !needs_proof(parts) {
         return Ok(());
     }
@@ -63,7 +64,7 @@ pub fn check(parts: &MemberParts, shown: Option<u128>) -> Result<(), Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::PeerSecret;
+    use quorate_member::PeerSecret;
 
     #[test]
     fn a_proof_is_for_one_member_and_a_caller_gets_none_of_a_password() {

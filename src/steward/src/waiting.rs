@@ -13,8 +13,8 @@ use quorate_runtime::spawn::{self, Worker};
 use super::lobby::Lobby;
 use super::record::Record;
 use super::wire::{self, Refusal, Standing};
-use crate::config::MemberConfig;
-use crate::config::desired::DesiredState;
+use quorate_member::DesiredState;
+use quorate_member::MemberConfig;
 
 /// A member with old files waits this long for a majority. Then it ends as it would without mending.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -78,7 +78,11 @@ impl Rounds {
     /// Without `patience` the rounds never end.
     pub fn new(rt: &Rt, patience: Option<Duration>) -> Self {
         let now = rt.mono_now();
-        Self { gives_up_at: patience.map(|patience| now + patience), logs_at: now + LOG_INTERVAL / 2, advice: String::new() }
+        Self {
+            gives_up_at: patience.map(|patience| now + patience),
+            logs_at: now + LOG_INTERVAL / 2,
+            advice: String::new(),
+        }
     }
 
     /// Waits for the next round, after one with these refusals by URL. The error says why there is none.

@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::record::Continued;
-use crate::peers::peer_http;
+use quorate_member::peer_http;
 
 /// `GET`: answers a `Standing`.
 pub const STANDING_PATH: &str = "/members/standing";

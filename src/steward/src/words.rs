@@ -15,14 +15,18 @@ pub const BY_HAND: &str = "If a majority runs, remove this member from the clust
 /// The command for a cluster that has lost its quorum.
 pub fn way_out(own: Own<'_>, way: WayOut) -> String {
     let command = match way {
-        WayOut::ContinueFrom => format!("set continueFrom in the desired state to the member {} and a new token", own.config.name),
+        WayOut::ContinueFrom => {
+            format!("set continueFrom in the desired state to the member {} and a new token", own.config.name)
+        }
         WayOut::Force if own.config.force_new_cluster && own.record.has_used_flag => {
             "start this member once without --force-new-cluster, which counts only once, and then with it".to_owned()
         }
         WayOut::Force => "start this member, and no other, with --force-new-cluster".to_owned(),
-        WayOut::Restore => "go on from a member that has its data (--force-new-cluster, or continueFrom in the desired \
+        WayOut::Restore => {
+            "go on from a member that has its data (--force-new-cluster, or continueFrom in the desired \
             state), or run `quorateutl snapshot restore`"
-            .to_owned(),
+                .to_owned()
+        }
     };
     format!("If the other members are lost for good, {command} (docs/data-safety.md)")
 }
@@ -38,8 +42,10 @@ pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way:
         None => "it may be restarting".to_owned(),
     };
     let choose = match way {
-        WayOut::ContinueFrom => "Nothing was replaced. Empty the volumes of the side that you give up. If that side is gone, \
-            name this member in continueFrom, with a new token",
+        WayOut::ContinueFrom => {
+            "Nothing was replaced. Empty the volumes of the side that you give up. If that side is gone, \
+            name this member in continueFrom, with a new token"
+        }
         WayOut::Force | WayOut::Restore => CHOOSE,
     };
     match reason {
@@ -70,20 +76,30 @@ pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way:
             format!("the cluster at {} serves another history: {}. {choose}", url(index), compared(index))
         }
         Reason::NotContained(index) => {
-            format!("the cluster at {} is not proven to contain this member's data: {}. {choose}", url(index), compared(index))
+            format!(
+                "the cluster at {} is not proven to contain this member's data: {}. {choose}",
+                url(index),
+                compared(index)
+            )
         }
         Reason::AwaitsQuorum => "this member is to go on alone, unless a quorum of its cluster answers".to_owned(),
-        Reason::Unreached => "--force-new-cluster has no effect while a quorum of this cluster answers. Remove that flag, or \
+        Reason::Unreached => {
+            "--force-new-cluster has no effect while a quorum of this cluster answers. Remove that flag, or \
             stop the other members. If this is a clone, give it its own --initial-advertise-peer-urls"
-            .to_owned(),
+                .to_owned()
+        }
         Reason::SecondSurvivor(index) => {
             format!("the member at {} has --force-new-cluster too. Remove that flag from one of the two", url(index))
         }
         Reason::NoVoter => "continueFrom names this member, but it is no voter, and may lack most of the data. Name a \
             voter, with a new token"
             .to_owned(),
-        Reason::AwaitsSurvivor => format!("the member that continueFrom names has not gone on yet. Start it. {way_out}"),
-        Reason::Incurable(Fault::Database { has_company: false }) => "the other voters are too few for a majority".to_owned(),
+        Reason::AwaitsSurvivor => {
+            format!("the member that continueFrom names has not gone on yet. Start it. {way_out}")
+        }
+        Reason::Incurable(Fault::Database { has_company: false }) => {
+            "the other voters are too few for a majority".to_owned()
+        }
         Reason::Incurable(Fault::Database { .. }) => "--auto-repair is off".to_owned(),
         Reason::Incurable(Fault::Log | Fault::Removed) => "its log is not whole, and --auto-join is not set".to_owned(),
     }

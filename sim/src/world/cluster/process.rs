@@ -70,7 +70,7 @@ pub(super) async fn live(
     }
     let net = &cluster.world.net;
     let frames = (machine.depth() == Depth::Core).then(|| FrameNet::open(net, machine.machine));
-    let joins_by_itself = config.member.auto_join;
+    let may_wait = config.member.auto_join || config.member.force_new_cluster;
     // A process tells its release also while it repairs its files.
     if !machine.mishaps().is_empty() && !machine.is_spare() {
         let release = Some(config.member.server_version);
@@ -97,7 +97,7 @@ pub(super) async fn live(
     }
     net.set_starting(machine.machine, false);
     let has_repaired = witness::take_repair(server.member().id().0);
-    if joins_by_itself || has_repaired {
+    if may_wait || has_repaired {
         net.lobby_closed(machine.machine);
     }
     // A repair would otherwise hide that the product has damaged its own files.
@@ -139,12 +139,6 @@ pub(super) async fn live(
     match &reason {
         _ if member.starts_again() && machine.is_harmed() => {
             cluster.ended(&machine, number, "starts again, to mend itself", true).await;
-        }
-        // Such a process does not repair itself, so the operator starts it without the flag (docs/mending.md).
-        StopReason::Failed(reason)
-            if member.config().force_new_cluster && member.damage().is_some() && machine.is_harmed() =>
-        {
-            cluster.ended(&machine, number, reason, true).await;
         }
         StopReason::Failed(reason) if reason.contains("invalid downgrade") && upgrades(&cluster, &machine) => {
             cluster.ended(&machine, number, reason, true).await;

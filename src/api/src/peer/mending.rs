@@ -10,11 +10,12 @@ use bytes::Bytes;
 use http::header::{CONNECTION, HeaderValue};
 use http::{Request, Response, StatusCode};
 use http_body::Body;
-use quorate_member::{JOIN_PATH, Lobby, Member, STANDING_PATH, report_without_data};
+use quorate_member::report_without_data;
 use quorate_runtime::Rt;
 use quorate_serve::pages::metrics::metrics_response;
 use quorate_serve::pages::response::{JSON, TEXT, error, respond};
 use quorate_serve::pages::{query, whole_body};
+use quorate_steward::{JOIN_PATH, Lobby, STANDING_PATH, Steward};
 use tower_service::Service;
 
 use super::QUESTION_BYTES_MAX;
@@ -22,7 +23,7 @@ use crate::ApiBody;
 use crate::pages::version::version_json;
 
 /// Answers a request to join, or for a repair.
-pub(super) async fn answer<B>(member: &Member, request: Request<B>) -> Response<ApiBody>
+pub(super) async fn answer<B>(steward: &Steward, request: Request<B>) -> Response<ApiBody>
 where
     B: Body<Data = Bytes, Error: Display>,
 {
@@ -31,9 +32,9 @@ where
         return error(StatusCode::BAD_REQUEST, "error reading body");
     };
     if is_join {
-        return respond(StatusCode::OK, JSON, member.admit(&body).await);
+        return respond(StatusCode::OK, JSON, steward.admit(&body).await);
     }
-    let mut pieces = member.give_state(body);
+    let mut pieces = steward.give_state(body);
     Response::new(ApiBody::Lines(Box::pin(futures_util::stream::poll_fn(move |context| pieces.poll_recv(context)))))
 }
 
@@ -58,7 +59,8 @@ impl LobbyPort {
         if let Some(Ok(urls)) =
             request.headers().get("x-peerurls").filter(|_| self.is_for_peers).map(HeaderValue::to_str)
         {
-            self.lobby.note_caller(urls, self.rt.mono_now());
+            let to = request.headers().get("x-raft-to").and_then(|id| id.to_str().ok());
+            self.lobby.note_caller(urls, to, self.rt.mono_now());
         }
         match (uri.path(), self.lobby.standing()) {
             (STANDING_PATH, Some(standing)) if self.is_for_peers => respond(StatusCode::OK, JSON, standing),

@@ -32,28 +32,35 @@ pub struct Examined {
 pub fn examine(rt: &Rt, config: &MemberConfig, founders: &[u64]) -> Result<Examined, StartError> {
     match data_dir::claim(rt, config)? {
         (DirContent::Member, lock) => Examined::of(rt, config, founders, lock),
-        (DirContent::Nothing, _) => Err(StartError::mismatch(&config.wal_path(), "the log was there a moment ago, and is gone")),
+        (DirContent::Nothing, _) => {
+            Err(StartError::mismatch(&config.wal_path(), "the log was there a moment ago, and is gone"))
+        }
     }
 }
 
 impl Examined {
-    pub(super) fn of(rt: &Rt, config: &MemberConfig, founders: &[u64], lock: Box<dyn FileLock>) -> Result<Self, StartError> {
+    pub(super) fn of(
+        rt: &Rt,
+        config: &MemberConfig,
+        founders: &[u64],
+        lock: Box<dyn FileLock>,
+    ) -> Result<Self, StartError> {
         let found = StoppedMember::open(rt, config)?;
         let mut membership = found.store.membership();
         let is_removed = membership.is_removed(found.id);
         if is_removed && !config.force_new_cluster {
             return Err(StartError::Removed { id: found.id });
         }
-    found.check_log_end(config)?;
-    let path = config.snap_dir().join("db");
-    if etcd_db::is_other_database(rt, &config.snap_dir())
-        .map_err(|source| DataDirError::Io { path: path.clone(), source })?
-    {
-        let what = "this is another database than quorate.redb beside it, which has the member's data. Move it out of the \
+        found.check_log_end(config)?;
+        let path = config.snap_dir().join("db");
+        if etcd_db::is_other_database(rt, &config.snap_dir())
+            .map_err(|source| DataDirError::Io { path: path.clone(), source })?
+        {
+            let what = "this is another database than quorate.redb beside it, which has the member's data. Move it out of the \
                     directory. To use its data instead, also move `member` away, and run `quorateutl snapshot restore FILE \
                     --skip-hash-check`";
-        return Err(StartError::Mismatch { path, what: what.to_owned() });
-    }
+            return Err(StartError::Mismatch { path, what: what.to_owned() });
+        }
         let history = recover_history(rt, config, &found, founders)?;
         let committed = found.store.durable_index().0 + 1..=found.hard_state.commit();
         let unapplied = found.entries.iter().filter(|entry| committed.contains(&entry.index()));

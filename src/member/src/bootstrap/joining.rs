@@ -47,7 +47,9 @@ const ASK_WITHOUT_QUORUM_LIMIT: Duration = Duration::from_millis(300);
 
 /// The ids and the other members of the cluster that this member joins.
 pub struct JoinPlan {
+    /// This member's id.
     pub own: MemberId,
+    /// The id of the cluster.
     pub cluster_id: ClusterId,
     /// The other members, as the list had them.
     pub others: Vec<StoredMember>,

@@ -53,12 +53,12 @@ use crate::start::raise;
 use crate::start::start_error::StartError;
 pub(crate) use alone::UNKNOWN_PEER_URL;
 pub use alone::{FORCING_NEW_CLUSTER, check_finished};
+pub use examined::{Examined, examine};
 pub use founding::{FoundingPlan, plan as plan_founding, plan_restored};
 pub use joining::JoinPlan;
 pub use joining::is_compatible;
 pub use stopped::StoppedMember;
 use stopped::content;
-pub use examined::{Examined, examine};
 
 /// The opened data, with which a member runs.
 pub struct MemberData {
@@ -129,8 +129,12 @@ fn boot(rt: &Rt, config: &MemberConfig, plan: Plan, founders: &[u64]) -> Result<
         Plan::Resume(examined) => restart(rt, config, *examined),
         Plan::ByFlags => restart(rt, config, examine(rt, config, founders)?),
         plan => match (data_dir::claim(rt, config)?, plan) {
-            ((DirContent::Nothing, lock), Plan::Found(founding)) => found_cluster(rt, config, &founding, lock).map_err(explain),
-            ((DirContent::Nothing, lock), Plan::Join(joining)) => join_cluster(rt, config, joining, lock).map_err(explain),
+            ((DirContent::Nothing, lock), Plan::Found(founding)) => {
+                found_cluster(rt, config, &founding, lock).map_err(explain)
+            }
+            ((DirContent::Nothing, lock), Plan::Join(joining)) => {
+                join_cluster(rt, config, joining, lock).map_err(explain)
+            }
             ((_, lock), _) => restart(rt, config, Examined::of(rt, config, founders, lock)?),
         },
     }?;
@@ -240,12 +244,7 @@ fn restart(rt: &Rt, config: &MemberConfig, examined: Examined) -> Result<MemberD
     let marker = raise::keeps_revisions_marker(config);
     let keeps_revisions = rt.exists(&marker).map_err(|source| DataDirError::Io { path: marker, source })?;
     let awaits_raise = raise::is_due(&store) && !keeps_revisions && !bug!("restore-keeps-the-old-revision");
-    Ok(MemberData {
-        dropped,
-        history,
-        awaits_raise,
-        ..assemble(rt, config, (id, cluster_id), store, log, lock)?
-    })
+    Ok(MemberData { dropped, history, awaits_raise, ..assemble(rt, config, (id, cluster_id), store, log, lock)? })
 }
 
 /// The log, with its content. `base` is the position before the first of `entries`.

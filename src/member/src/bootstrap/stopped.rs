@@ -110,7 +110,12 @@ impl StoppedMember {
 }
 
 /// The saved history, with what the log and the database add to it.
-pub(super) fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMember, founders: &[u64]) -> Result<History, StartError> {
+pub(super) fn recover_history(
+    rt: &Rt,
+    config: &MemberConfig,
+    found: &StoppedMember,
+    founders: &[u64],
+) -> Result<History, StartError> {
     let (owner, path) = ((found.id, found.cluster_id), history_file::path(config));
     let io = |source| DataDirError::Io { path: path.clone(), source };
     let saved = found.saved_history(rt, config).map_err(io)?;

@@ -238,18 +238,13 @@ impl Proposer {
     }
 
     /// Raises or takes back an alarm in the name of the member `accused`, and waits until that is applied.
-    pub(crate) async fn propose_alarm(
-        &self,
-        action: AlarmAction,
-        kind: AlarmType,
-        accused: MemberId,
-    ) -> Result<(), Error> {
+    pub async fn propose_alarm(&self, action: AlarmAction, kind: AlarmType, accused: MemberId) -> Result<(), Error> {
         let alarm = AlarmRequest { action: action as i32, member_id: accused.0, alarm: kind as i32 };
         self.propose(InternalRaftRequest { alarm: Some(alarm), ..InternalRaftRequest::default() }).await.map(drop)
     }
 
     /// Adds an entry that changes nothing, also at a member of etcd, and waits until it is applied.
-    pub(crate) async fn propose_nothing(&self) -> Result<(), Error> {
+    pub async fn propose_nothing(&self) -> Result<(), Error> {
         self.propose_alarm(AlarmAction::Get, AlarmType::None, MemberId(0)).await
     }
 

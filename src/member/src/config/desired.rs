@@ -37,11 +37,15 @@ pub struct DesiredState {
     pub flags: Vec<String>,
 }
 
+/// What a user may do with the keys of a prefix.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Access {
+    /// Read and watch them.
     Read,
+    /// Put and delete them.
     Write,
+    /// Both.
     ReadWrite,
 }
 
@@ -49,7 +53,9 @@ pub enum Access {
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Restore {
+    /// The place of an archive.
     pub archive: Option<String>,
+    /// The path of a snapshot file.
     pub snapshot: Option<String>,
     /// The file with the private keys. It may be missing.
     pub identity: Option<String>,

@@ -18,6 +18,7 @@ use crate::config::MemberConfig;
 const COPY_BYTES: usize = 12 << 10;
 const FORMAT: &str = "1";
 
+/// Where the file is.
 pub fn path(config: &MemberConfig) -> PathBuf {
     config.member_dir().join("quorate.history")
 }

@@ -62,7 +62,9 @@ const APPLY_LOOK_INTERVAL: Duration = Duration::from_millis(10);
 /// What a new member becomes.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Seat {
+    /// It does not vote.
     Learner,
+    /// It votes at once.
     Voter,
     /// A voter, but only if the cluster still has this many when the leader takes the change. Two members that each
     /// keep the quorum as it is would raise it together.
@@ -102,7 +104,7 @@ impl Reconfigurer {
 
     /// Adds a member like [`Reconfigurer::add`], with the given id. A member that `replaces` one whose removal has just
     /// passed the strict check is not checked again: a refusal would leave the cluster without both.
-    pub(crate) async fn add_as(
+    pub async fn add_as(
         &self,
         id: MemberId,
         peer_urls: Vec<String>,

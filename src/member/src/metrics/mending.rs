@@ -15,7 +15,7 @@ pub struct MendingMetrics {
     /// When this member's files were last replaced.
     pub mended_at_secs: IntGauge,
     /// 1 while peers are refused for their history.
-    pub(crate) refuses_history: IntGauge,
+    pub refuses_history: IntGauge,
     scrubbed_at_secs: IntGauge,
     steps: IntCounterVec,
 }
@@ -56,7 +56,7 @@ impl MendingMetrics {
     }
 
     /// Notes a whole pass that has found nothing.
-    pub(crate) fn scrubbed(&self, now_secs: u64) {
+    pub fn scrubbed(&self, now_secs: u64) {
         self.count("scrubbed");
         self.scrubbed_at_secs.set(now_secs.cast_signed());
     }

@@ -20,8 +20,8 @@
 
 use std::sync::{Arc, Weak};
 
-use quorate_runtime::sync::watch;
 use quorate_runtime::select;
+use quorate_runtime::sync::watch;
 
 use crate::backup::BackupResponder;
 use crate::health::survey;

@@ -117,11 +117,11 @@ impl LocalMember {
             self.inbox.peer_history(theirs);
             return Ok(());
         }
-        if is_removed() || bug!("peers-known-by-their-ids-alone") {
+        if bug!("peers-known-by-their-ids-alone") {
             return Ok(());
         }
         self.inbox.other_history(headers::text(sent, &headers::PEER_URLS).unwrap_or(""));
-        Err("another history")
+        if is_removed() { Ok(()) } else { Err("another history") }
     }
 
     /// Checks that a posted message is for this member, and that its sender was not removed from the cluster.

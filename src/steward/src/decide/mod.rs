@@ -110,7 +110,9 @@ pub fn decide(facts: &Facts<'_>) -> Action {
 /// The flags decide, but no empty cluster begins beside a backup.
 fn empty_like_etcd(facts: &Facts<'_>) -> Action {
     // Then this member is only late.
-    let has_served = |peer: &Peer| matches!(peer.answer, Answer::Etcd) || told(peer).is_some_and(|told| told.has_leader() && told.lists_id);
+    let has_served = |peer: &Peer| {
+        matches!(peer.answer, Answer::Etcd) || told(peer).is_some_and(|told| told.has_leader() && told.lists_id)
+    };
     match (facts.archive, facts.peers) {
         _ if !facts.asked.may_bootstrap => Action::Serve,
         (Archive::Unknown, _) => Action::AskArchive,
@@ -201,7 +203,9 @@ struct Case<'a> {
 impl Case<'_> {
     /// A clone has the ID and the history of its original, so only the address tells the two apart.
     fn as_a_clone(&self) -> Option<Action> {
-        let (cluster, Phase::Starting { has_waited, .. }) = (self.files.cluster?, self.facts.phase) else { return None };
+        let (cluster, Phase::Starting { has_waited, .. }) = (self.files.cluster?, self.facts.phase) else {
+            return None;
+        };
         // `member update` may have moved it while it was stopped.
         let is_reached = cluster.at_own_address == Resident::This
             || find(self.peers, |told| told.lists_id && told.lists_address).is_some();
@@ -233,7 +237,8 @@ impl Case<'_> {
         };
         // A side without a leader does not rise beside the successor that an operator has made.
         let has_succeeded = |peer: &Peer, told: &Told| {
-            let is_successor = (told.is_related && peer.seat != Seat::Outside) || (peer.is_in_flags && told.has_this_in_flags);
+            let is_successor =
+                (told.is_related && peer.seat != Seat::Outside) || (peer.is_in_flags && told.has_this_in_flags);
             is_successor && !told.lists_id && !is_served
         };
         let is_in_the_way = |peer: &Peer| match told(peer) {
@@ -280,14 +285,19 @@ impl Case<'_> {
         };
         if !self.forces() {
             let has_answered = self.peers.iter().any(|peer| peer.is_survivor && !matches!(peer.answer, Answer::Silent));
-            let may_go_on = self.files.fault.is_some() || self.is_served() || (has_answered && has_quorum) || bug!("old-majority-returns-beside-its-successor");
+            let may_go_on = self.files.fault.is_some()
+                || self.is_served()
+                || (has_answered && has_quorum)
+                || bug!("old-majority-returns-beside-its-successor");
             return (self.survivor().is_some() && !may_go_on).then_some(Action::Wait(Reason::AwaitsSurvivor));
         }
         let second = find(self.peers, |told| told.activity == Activity::Waits { forces: true } && told.has_that_seat);
         Some(match second {
             // The flag also removes learners.
             _ if asked.forces && cluster.voters == 1 && cluster.seat == Seat::Voter => Action::Force,
-            _ if has_quorum && asked.forces && cluster.at_own_address != Resident::This => Action::Wait(Reason::Unreached),
+            _ if has_quorum && asked.forces && cluster.at_own_address != Resident::This => {
+                Action::Wait(Reason::Unreached)
+            }
             _ if has_quorum => return None,
             Some(second) if asked.forces => Action::Wait(Reason::SecondSurvivor(second)),
             _ if !asked.forces && cluster.seat != Seat::Voter => Action::Wait(Reason::NoVoter),

@@ -15,14 +15,14 @@ use quorate_runtime::{bug, join, spawn};
 use sha2::{Digest as _, Sha256};
 
 use self::presence::running_peers;
-use crate::config::desired::DesiredState;
-use crate::mending::wire::{Presence, Running};
-use crate::parts::MemberParts;
+use crate::parts::Parts;
+use crate::wire::{Presence, Running};
+use quorate_member::DesiredState;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs for ever. Sets `ready` once the member is `published`, and no client can get in without a login that is desired.
-pub async fn pursue(parts: &MemberParts, published: watch::Receiver<bool>, ready: watch::Sender<bool>) {
+pub async fn pursue(parts: &Parts, published: watch::Receiver<bool>, ready: watch::Sender<bool>) {
     let (core, worker) = (&parts.core, parts.core.rt.worker("desired-state"));
     let Some(source) = &core.config.desired else { return };
     let reading = async {
@@ -85,7 +85,7 @@ fn digest(value: &impl serde::Serialize) -> u64 {
 }
 
 /// The peers that run, if none of them wants another state. The file of one that stops may never change again.
-async fn agreeing(parts: &MemberParts, state: &DesiredState) -> Result<Vec<Running>, String> {
+async fn agreeing(parts: &Parts, state: &DesiredState) -> Result<Vec<Running>, String> {
     parts.linearizer.linearize().await.map_err(|error| error.to_string())?;
     let peers = running_peers(parts).await;
     let (digest, holders) = digests(state);
@@ -99,7 +99,7 @@ async fn agreeing(parts: &MemberParts, state: &DesiredState) -> Result<Vec<Runni
     }
 }
 
-async fn change_users(parts: &MemberParts, state: &DesiredState, users: &mut users::Users) -> Result<(), String> {
+async fn change_users(parts: &Parts, state: &DesiredState, users: &mut users::Users) -> Result<(), String> {
     if users.next_step(parts, state).await?.is_some() {
         agreeing(parts, state).await?;
         users.apply(parts, state).await?;
@@ -107,7 +107,7 @@ async fn change_users(parts: &MemberParts, state: &DesiredState, users: &mut use
     Ok(())
 }
 
-async fn shrink(parts: &MemberParts, state: &DesiredState) -> Result<(), String> {
+async fn shrink(parts: &Parts, state: &DesiredState) -> Result<(), String> {
     let now = || parts.core.reader.view().members().to_vec();
     let before = now();
     if before.iter().all(|member| state.members.contains(&member.name)) {

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use quorate_runtime::{bug, clock};
 
-use crate::maintenance::corruption::ask;
-use crate::mending::wire::{self, Presence, Running};
-use crate::parts::MemberParts;
+use crate::parts::Parts;
+use crate::wire::{self, Presence, Running};
+use quorate_member::inner::ask;
 
 /// The time that a peer has to answer.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
@@ -17,7 +17,8 @@ const NOTICE: Duration = Duration::from_secs(3);
 const STAYS_MAX: Duration = Duration::from_secs(150);
 
 /// The other members that answer.
-pub async fn running_peers(MemberParts { core, .. }: &MemberParts) -> Vec<Running> {
+pub async fn running_peers(parts: &Parts) -> Vec<Running> {
+    let core = &parts.core;
     let urls = Vec::from_iter(ask::peers_of(&core.reader.view(), core.own).into_iter().flat_map(|peer| peer.urls));
     let mut peers =
         Vec::from_iter(wire::running(&core.rt, &urls, ANSWER_LIMIT).await.into_iter().map(|(_, peer)| peer));
@@ -26,7 +27,7 @@ pub async fn running_peers(MemberParts { core, .. }: &MemberParts) -> Vec<Runnin
 }
 
 /// The reason for which `/readyz` fails.
-pub fn unavailable(parts: &MemberParts) -> Option<&'static str> {
+pub fn unavailable(parts: &Parts) -> Option<&'static str> {
     parts.core.config.desired.as_ref()?;
     if !*parts.ready.borrow() {
         return Some("this member has not joined a cluster with the desired authentication yet");
@@ -47,7 +48,7 @@ pub fn unavailable(parts: &MemberParts) -> Option<&'static str> {
 }
 
 /// Waits until this member's stop costs no quorum that the others could keep.
-pub async fn until_spared(parts: &MemberParts) {
+pub async fn until_spared(parts: &Parts) {
     let core = &parts.core;
     if core.config.desired.is_none() || bug!("stops-although-the-quorum-needs-it") {
         return;

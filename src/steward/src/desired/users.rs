@@ -6,9 +6,9 @@ use quorate_proto::authpb::{Permission, permission};
 use quorate_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use quorate_store::Auth;
 
-use crate::auth::root_header;
-use crate::config::desired::{Access, DesiredState};
-use crate::parts::MemberParts;
+use crate::parts::Parts;
+use quorate_member::inner::root_header;
+use quorate_member::{Access, DesiredState};
 
 const ROOT: &str = "root";
 const OWN_ROLES: &str = "applied/";
@@ -27,7 +27,7 @@ pub struct Users(BTreeMap<String, String>);
 
 impl Users {
     /// Proposes the changes that are needed.
-    pub async fn apply(&mut self, parts: &MemberParts, state: &DesiredState) -> Result<(), String> {
+    pub async fn apply(&mut self, parts: &Parts, state: &DesiredState) -> Result<(), String> {
         for _ in 0..STEPS_MAX {
             let header = root_header(&parts.core.reader);
             let Some(step) = self.next_step(parts, state).await? else { break };
@@ -39,7 +39,7 @@ impl Users {
     /// The next change; `None` if all is as desired.
     pub(crate) async fn next_step(
         &mut self,
-        parts: &MemberParts,
+        parts: &Parts,
         state: &DesiredState,
     ) -> Result<Option<InternalRaftRequest>, String> {
         let (auth, Some(users)) = (parts.core.reader.auth(), &state.users) else { return Ok(None) };

@@ -41,7 +41,8 @@ pub struct Volume {
 }
 
 pub fn mark(rt: &Rt, config: &MemberConfig) -> Result<Mark, DataDirError> {
-    let saved = history_file::read(rt, config).map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;
+    let saved =
+        history_file::read(rt, config).map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;
     Ok((data_dir::has_member(rt, config)?, saved))
 }
 

@@ -13,8 +13,10 @@ use crate::decide::{Activity, Answer, Told};
 /// The serving voters that have an ID, and no request in common with `own`.
 pub fn in_doubt(own: Own<'_>, around: &Around) -> Vec<usize> {
     let is_in_doubt = |index: &usize| {
-        matches!(around.peers[*index].answer, Answer::Member(Told { activity: Activity::Serves, conflicts: false, has_that_seat: true, .. }))
-            && around.history(*index).is_some_and(|theirs| theirs.id() != 0 && own.history.common_end(&theirs).is_none())
+        matches!(
+            around.peers[*index].answer,
+            Answer::Member(Told { activity: Activity::Serves, conflicts: false, has_that_seat: true, .. })
+        ) && around.history(*index).is_some_and(|theirs| theirs.id() != 0 && own.history.common_end(&theirs).is_none())
     };
     (0..around.peers.len()).filter(is_in_doubt).collect()
 }
@@ -24,7 +26,11 @@ pub async fn compare(rt: &Rt, own: Own<'_>, (cluster, hash): (ClusterId, HashKv)
     for index in in_doubt(own, around) {
         let source = [HashSource { id: MemberId(0), urls: vec![around.answers[index].0.clone()] }];
         let lacks_data = around.history(index).is_some_and(|theirs| theirs.end() < own.history.end())
-            || match ask::ask_all(rt, cluster, &source, hash.hash_revision, own.config.request_timeout()).await.remove(0).answer {
+            || match ask::ask_all(rt, cluster, &source, hash.hash_revision, own.config.request_timeout())
+                .await
+                .remove(0)
+                .answer
+            {
                 Ok(its) => its.compact_revision == hash.compact_revision.0 && its.hash != hash.hash,
                 Err(why) => matches!(why, HashError::FutureRevision),
             };

@@ -4,8 +4,8 @@ pub mod disk;
 pub mod hashes;
 pub mod peers;
 
-use quorate_member::{ClusterState, DesiredState, MemberConfig};
 use quorate_member::inner::Due;
+use quorate_member::{ClusterState, DesiredState, MemberConfig};
 use quorate_store::Member as StoredMember;
 use quorate_types::history::History;
 

@@ -51,7 +51,8 @@ impl Around {
 pub async fn ask(rt: &Rt, own: Own<'_>, callers: &[String], founds: Option<u64>, limit: Duration) -> Around {
     let members = own.members.iter().filter(|member| member.id.0 != own.id).map(|member| member.peer_urls.clone());
     let flags = others_in_flags(own).map(|(_, urls)| urls.clone());
-    let further = own.record.peers.iter().chain(own.record.yielded_to.keys()).chain(callers).map(|url| vec![url.clone()]);
+    let further =
+        own.record.peers.iter().chain(own.record.yielded_to.keys()).chain(callers).map(|url| vec![url.clone()]);
     let mut addresses: Vec<Vec<String>> = Vec::new();
     for mut urls in members.chain(flags).chain(further) {
         urls.retain(|url| !own.config.advertise_peer_urls.contains(url));
@@ -65,7 +66,11 @@ pub async fn ask(rt: &Rt, own: Own<'_>, callers: &[String], founds: Option<u64>,
         let member = own.members.iter().find(|member| member.id.0 != own.id && overlap(&member.peer_urls, urls));
         let name = others_in_flags(own).find(|(_, listed)| overlap(listed, urls)).map(|(name, _)| name);
         let before = urls.iter().find_map(|url| own.record.yielded_to.get(url));
-        let place = Place { seat: member.map(|member| member.id.0), name, has_called: before.is_some() || overlap(urls, callers) };
+        let place = Place {
+            seat: member.map(|member| member.id.0),
+            name,
+            has_called: before.is_some() || overlap(urls, callers),
+        };
         let answer = match standing {
             Ok(Standing::Running(its)) => {
                 let activity = match its.serves_with.is_empty() {
@@ -77,7 +82,8 @@ pub async fn ask(rt: &Rt, own: Own<'_>, callers: &[String], founds: Option<u64>,
                 Answer::Member(told(own, &place, its, activity))
             }
             Ok(Standing::Joining { waits: Some(waits), .. }) => {
-                let activity = if waits.would_vote { Activity::Waits { forces: waits.forces } } else { Activity::Stuck };
+                let activity =
+                    if waits.would_vote { Activity::Waits { forces: waits.forces } } else { Activity::Stuck };
                 Answer::Member(told(own, &place, &waits.with, activity))
             }
             Ok(Standing::Joining { volume, founds: its, .. }) => {
@@ -95,7 +101,9 @@ pub async fn ask(rt: &Rt, own: Own<'_>, callers: &[String], founds: Option<u64>,
             is_in_flags: name.is_some(),
             seat: seat_of(member),
             is_survivor: survivor.is_some() && (name == survivor || member.map(|member| &member.name) == survivor),
-            was_in_the_way: before.and_then(|text| History::decode(text)).is_some_and(|its| !own.history.contains(&its)),
+            was_in_the_way: before
+                .and_then(|text| History::decode(text))
+                .is_some_and(|its| !own.history.contains(&its)),
             answer,
         }
     });
@@ -118,7 +126,8 @@ struct Place<'a> {
 /// Release 0.4.0 tells no name, flags or URLs, so it is taken at its word.
 fn told(own: Own<'_>, place: &Place<'_>, its: &Running, activity: Activity) -> Told {
     let (theirs, is_older) = (its.history().unwrap_or_default(), its.name.is_empty());
-    let lists = |name: &String, urls: &[String]| its.members.iter().any(|it| it.name == *name && overlap(&it.peer_urls, urls));
+    let lists =
+        |name: &String, urls: &[String]| its.members.iter().any(|it| it.name == *name && overlap(&it.peer_urls, urls));
     let here = its.members.iter().find(|member| own.advertises(&member.peer_urls));
     let has_id = its.serves_with.contains(&own.id) || its.members.iter().any(|member| member.id.0 == own.id);
     let is_called = place.has_called || (is_older && place.seat.is_some());
@@ -139,7 +148,8 @@ fn told(own: Own<'_>, place: &Place<'_>, its: &Running, activity: Activity) -> T
         lists_address: here.is_some(),
         is_meant: place.name.is_some_and(|name| is_older || *name == its.name)
             || others_in_flags(own).any(|(name, urls)| lists(name, urls))
-            || (others_in_flags(own).next().is_none() && (is_older || here.is_some_and(|it| it.name == own.config.name))),
+            || (others_in_flags(own).next().is_none()
+                && (is_older || here.is_some_and(|it| it.name == own.config.name))),
         knows_volume: own.record.volume.is_some_and(|volume| its.founders.contains(&volume)),
         knows_token: wish.is_some_and(|wish| used.has_used(&wish.token)),
         has_left: used.has_left(continued),

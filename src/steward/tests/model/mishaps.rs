@@ -30,7 +30,9 @@ pub enum Mishap {
     Flagged(usize),
     Named(usize),
     /// The first host's volume is copied to the second cluster.
-    Cloned { is_forced: bool },
+    Cloned {
+        is_forced: bool,
+    },
     /// The third host is gone, and a new cluster gets its address.
     AddressReused,
 }
@@ -51,10 +53,16 @@ impl Event {
     pub fn mishaps(world: &World) -> impl Iterator<Item = Self> {
         use Mishap::*;
         // At first the hosts are alike.
-        let (hosts, sets): (_, &[u8]) = if world.mishaps == 0 { (2..3, &[4, 6, 7]) } else { (0..3, &[1, 2, 4, 3, 5, 6, 7]) };
-        let mut mishaps = Vec::from_iter(sets.iter().flat_map(|set| [PowerOff(*set), VolumesLost(*set), RolledBack(*set)]));
+        let (hosts, sets): (_, &[u8]) =
+            if world.mishaps == 0 { (2..3, &[4, 6, 7]) } else { (0..3, &[1, 2, 4, 3, 5, 6, 7]) };
+        let mut mishaps =
+            Vec::from_iter(sets.iter().flat_map(|set| [PowerOff(*set), VolumesLost(*set), RolledBack(*set)]));
         for host in hosts.filter(|host| world.hosts[*host].flags == OWN_FLAGS) {
-            mishaps.extend([DatabaseDamaged(host), CutOff(host), if world.mode == Mode::Desired { Named(host) } else { Flagged(host) }]);
+            mishaps.extend([
+                DatabaseDamaged(host),
+                CutOff(host),
+                if world.mode == Mode::Desired { Named(host) } else { Flagged(host) },
+            ]);
         }
         mishaps.extend([AllVolumesLate, AllVanish]);
         if world.hosts[SECOND].process == Process::Down {
@@ -83,7 +91,9 @@ impl Event {
 
 /// Changes the volumes of the cluster's `hosts`, whose processes start again.
 fn change(world: &mut World, hosts: u8, volume: impl Fn(usize) -> Volume) {
-    for (number, host) in world.hosts.iter_mut().enumerate().filter(|(number, host)| hosts & 1 << number != 0 && host.flags == OWN_FLAGS) {
+    for (number, host) in
+        world.hosts.iter_mut().enumerate().filter(|(number, host)| hosts & 1 << number != 0 && host.flags == OWN_FLAGS)
+    {
         host.volume = volume(number);
         if host.process != Process::Down {
             host.process = Process::Starting;
@@ -97,12 +107,21 @@ fn strike(world: &mut World, mishap: Mishap) -> bool {
     let data = |host: usize| before.hosts[host].volume.data().copied();
     match mishap {
         Mishap::PowerOff(hosts) => {
-            before.own_hosts().filter(|host| hosts & 1 << host != 0).for_each(|host| world.hosts[host].process = Process::Down);
+            before
+                .own_hosts()
+                .filter(|host| hosts & 1 << host != 0)
+                .for_each(|host| world.hosts[host].process = Process::Down);
         }
         Mishap::VolumesLost(hosts) => change(world, hosts, |_| Volume::EMPTY),
         Mishap::RolledBack(hosts) => change(world, hosts, |host| {
             // A member that stays running remembers what the others have promised.
-            let is_noticed = before.own_hosts().any(|peer| hosts & 1 << peer == 0 && before.reaches(host, peer) && before.running(peer).is_some_and(|its| its.members[host] == host as u8 + 1 && its.log.is_related(World::first_image(0).log)));
+            let is_noticed = before.own_hosts().any(|peer| {
+                hosts & 1 << peer == 0
+                    && before.reaches(host, peer)
+                    && before.running(peer).is_some_and(|its| {
+                        its.members[host] == host as u8 + 1 && its.log.is_related(World::first_image(0).log)
+                    })
+            });
             Volume::Member(Data { fault: is_noticed.then_some(Fault::Log), ..World::first_image(host) })
         }),
         Mishap::AllVolumesLate if before.hosts.iter().any(|host| host.late.is_some()) => return false,
@@ -112,7 +131,10 @@ fn strike(world: &mut World, mishap: Mishap) -> bool {
         }
         // Without `--auto-join` the processes end.
         Mishap::AllVanish if world.mode == Mode::Plain => return false,
-        Mishap::AllVanish => change(world, OWN_FLAGS, |host| Volume::Empty { has_vanished: before.running(host).is_some(), invited: None }),
+        Mishap::AllVanish => change(world, OWN_FLAGS, |host| Volume::Empty {
+            has_vanished: before.running(host).is_some(),
+            invited: None,
+        }),
         Mishap::DatabaseDamaged(host) => {
             let Some(own) = data(host).filter(|own| own.fault.is_none()) else { return false };
             let fault = Some(Fault::Database { has_company: own.voters() > 2 });
@@ -120,12 +142,15 @@ fn strike(world: &mut World, mishap: Mishap) -> bool {
             change(world, 1 << host, |_| damaged);
         }
         Mishap::CutOff(host) => world.cut = Some(host),
-        Mishap::Flagged(host) => (world.hosts[host].has_force_flag, world.hosts[host].process) = (true, Process::Starting),
+        Mishap::Flagged(host) => {
+            (world.hosts[host].has_force_flag, world.hosts[host].process) = (true, Process::Starting)
+        }
         Mishap::Named(host) => world.name_survivor(host),
         Mishap::Cloned { is_forced } => {
             let Some(original) = data(0).filter(|original| original.fault.is_none()) else { return false };
             let clone = &mut world.hosts[SECOND];
-            (clone.volume, clone.process, clone.has_force_flag) = (Volume::Member(original), Process::Starting, is_forced);
+            (clone.volume, clone.process, clone.has_force_flag) =
+                (Volume::Member(original), Process::Starting, is_forced);
         }
         Mishap::AddressReused => {
             for host in &mut world.hosts[SECOND - 1..] {

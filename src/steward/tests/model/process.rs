@@ -42,7 +42,9 @@ fn shown(world: &World, asker: usize, host: usize) -> Option<&Volume> {
 }
 
 fn calls(world: &World, caller: usize, host: usize) -> bool {
-    caller != host && world.reaches(caller, host) && world.running(caller).is_some_and(|its| ![0, its.id].contains(&its.members[host]))
+    caller != host
+        && world.reaches(caller, host)
+        && world.running(caller).is_some_and(|its| ![0, its.id].contains(&its.members[host]))
 }
 
 fn files(world: &World, host: usize, own: &Data) -> Files {
@@ -53,9 +55,15 @@ fn files(world: &World, host: usize, own: &Data) -> Files {
         _ => Resident::Unknown,
     };
     let voters = own.voters();
-    let cluster = Cluster { voters, seat: Seat::Voter, is_listed_elsewhere: voters > 1 && home != Some(host), at_own_address };
+    let cluster =
+        Cluster { voters, seat: Seat::Voter, is_listed_elsewhere: voters > 1 && home != Some(host), at_own_address };
     let opens = !matches!(own.fault, Some(Fault::Database { .. }));
-    Files { fault: own.fault, cluster: opens.then_some(cluster), has_yielded: own.yielded_to.is_some(), ..Files::default() }
+    Files {
+        fault: own.fault,
+        cluster: opens.then_some(cluster),
+        has_yielded: own.yielded_to.is_some(),
+        ..Files::default()
+    }
 }
 
 fn peer(world: &World, host: usize, address: usize) -> Peer {
@@ -80,7 +88,8 @@ fn peer(world: &World, host: usize, address: usize) -> Peer {
                 Process::Running { .. } => Activity::Runs,
                 _ => Activity::Stuck,
             };
-            let is_parent = seat == Seat::Outside && own.log.ancestor(1).is_some_and(|id| its.log.ancestor(0) == Some(id));
+            let is_parent =
+                seat == Seat::Outside && own.log.ancestor(1).is_some_and(|id| its.log.ancestor(0) == Some(id));
             let is_listed = |other: usize| other != host && this.flags & 1 << other != 0 && its.members[other] != 0;
             Answer::Member(Told {
                 activity,
@@ -91,7 +100,8 @@ fn peer(world: &World, host: usize, address: usize) -> Peer {
                 is_smaller: its.voters() < own.voters(),
                 contains: its.log.contains(own.log),
                 lacks_data: false,
-                lists_id: its.id != own.id && its.members[host] == if own.id == 0 { first_id(this.flags, host) } else { own.id },
+                lists_id: its.id != own.id
+                    && its.members[host] == if own.id == 0 { first_id(this.flags, host) } else { own.id },
                 lists_address: its.members[host] != 0,
                 // The second cluster has other names.
                 is_meant: world.hosts[address].flags == this.flags && (is_in_flags || (0..HOSTS).any(is_listed)),
@@ -120,7 +130,10 @@ fn facts(world: &World, host: usize) -> Facts<'static> {
         Process::Running { is_ready } => Phase::Running { is_ready, has_leader: world.serves_with(host) != 0 },
         process => {
             let has_waited = matches!(process, Process::Waiting(_));
-            Phase::Starting { has_waited, may_be_called: !has_waited || (0..HOSTS).any(|caller| calls(world, caller, host)) }
+            Phase::Starting {
+                has_waited,
+                may_be_called: !has_waited || (0..HOSTS).any(|caller| calls(world, caller, host)),
+            }
         }
     };
     Facts { asked: asked(world, host), disk, peers: None, archive: Archive::Unknown, phase }
@@ -164,7 +177,8 @@ pub fn step(world: &mut World, host: usize, decider: Decider) -> Result<(), Stri
         _ if is_running => world.hosts[host].process = Process::Starting,
         action => act(world, host, action, &facts)?,
     }
-    let runs_as_a_stranger = |its: &Data| its.members.iter().zip(&world.hosts).any(|(id, at)| *id != 0 && at.flags == OWN_FLAGS);
+    let runs_as_a_stranger =
+        |its: &Data| its.members.iter().zip(&world.hosts).any(|(id, at)| *id != 0 && at.flags == OWN_FLAGS);
     let is_shared = |its: &&Data| its.voters() > 1;
     if world.hosts[host].flags != OWN_FLAGS && world.running(host).filter(is_shared).is_some_and(runs_as_a_stranger) {
         return Err("a member of the second cluster runs in the first".to_owned());
@@ -196,7 +210,8 @@ fn act(world: &mut World, host: usize, action: Action, facts: &Facts<'_>) -> Res
             if flags == OWN_FLAGS && (world.archive.is_some() || has_vanished) && !world.is_served() {
                 return Err("an empty cluster is bootstrapped in the place of one with data".to_owned());
             }
-            let log = if asked.auto_join { Log::default().then(world.entry(Entry::Begin, host)) } else { Log::default() };
+            let log =
+                if asked.auto_join { Log::default().then(world.entry(Entry::Begin, host)) } else { Log::default() };
             for other in world.hosts.iter_mut().filter(|other| other.flags == flags && asked.auto_join) {
                 if let Volume::Empty { invited, .. } = &mut other.volume {
                     *invited = Some(log);
@@ -234,7 +249,10 @@ fn act(world: &mut World, host: usize, action: Action, facts: &Facts<'_>) -> Res
         (action, _) => panic!("{action:?} for {facts:?}"),
     };
     match next {
-        Ok(data) => (world.hosts[host].volume, world.hosts[host].process) = (Volume::Member(data), Process::Running { is_ready: false }),
+        Ok(data) => {
+            (world.hosts[host].volume, world.hosts[host].process) =
+                (Volume::Member(data), Process::Running { is_ready: false })
+        }
         Err(process) => world.hosts[host].process = process,
     }
     Ok(())
@@ -250,9 +268,16 @@ fn has_published(world: &World, host: usize, flags: u8) -> bool {
 
 /// True if enough voters with whole files answer `host`, and have no other reason to wait.
 fn has_quorum_at_hand(world: &World, host: usize, own: &Data) -> bool {
-    let is_whole = |its: &Data| its.fault.is_none() && its.yielded_to.is_none() && its.forced == own.forced && !its.log.conflicts(own.log);
-    let votes = |peer: &usize| shown(world, host, *peer).and_then(Volume::data).is_some_and(|its| its.id == own.members[*peer] && is_whole(its));
-    let is_free = |peer: &usize| !matches!(world.hosts[*peer].process, Process::Waiting(reason) if !reason.would_vote());
+    let is_whole = |its: &Data| {
+        its.fault.is_none() && its.yielded_to.is_none() && its.forced == own.forced && !its.log.conflicts(own.log)
+    };
+    let votes = |peer: &usize| {
+        shown(world, host, *peer)
+            .and_then(Volume::data)
+            .is_some_and(|its| its.id == own.members[*peer] && is_whole(its))
+    };
+    let is_free =
+        |peer: &usize| !matches!(world.hosts[*peer].process, Process::Waiting(reason) if !reason.would_vote());
     2 * (0..HOSTS).filter(votes).filter(is_free).count() > own.voters()
 }
 

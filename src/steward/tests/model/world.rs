@@ -84,7 +84,10 @@ impl Data {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Volume {
     /// `invited` is the log of a cluster that was bootstrapped with this volume.
-    Empty { has_vanished: bool, invited: Option<Log> },
+    Empty {
+        has_vanished: bool,
+        invited: Option<Log>,
+    },
     Member(Data),
 }
 
@@ -103,7 +106,9 @@ pub enum Process {
     /// It answers nobody. A process that has ended is in this state, because its supervisor starts it again.
     Starting,
     Waiting(Reason),
-    Running { is_ready: bool },
+    Running {
+        is_ready: bool,
+    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -238,7 +243,9 @@ impl World {
 
     fn hear_of_removal(&mut self, host: usize, own: &Data) {
         let tells = |peer: usize| {
-            let has_removed = |its: &Data| its.log.is_related(own.log) && !own.log.contains(its.log) && !its.members.contains(&own.id);
+            let has_removed = |its: &Data| {
+                its.log.is_related(own.log) && !own.log.contains(its.log) && !its.members.contains(&own.id)
+            };
             own.members[peer] != 0 && self.reaches(host, peer) && self.running(peer).is_some_and(has_removed)
         };
         if self.serves_with(host) == 0 && (0..HOSTS).any(tells) {
@@ -284,6 +291,7 @@ impl World {
 impl std::fmt::Debug for Log {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let kinds = ["", "write", "begin", "force", "join"];
-        self.entries().try_for_each(|entry| write!(f, "{}-{}-{} ", kinds[usize::from(entry >> 5)], entry >> 2 & 7, entry & 3))
+        self.entries()
+            .try_for_each(|entry| write!(f, "{}-{}-{} ", kinds[usize::from(entry >> 5)], entry >> 2 & 7, entry & 3))
     }
 }

@@ -24,6 +24,7 @@ const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 #[serde(default)]
 pub struct HashAnswer {
     header: Header,
+    /// The hash of the rows.
     pub hash: u32,
     /// The revision up to which the member had compacted when it made the hash.
     pub compact_revision: i64,
@@ -63,15 +64,20 @@ pub enum HashError {
 /// A member that is asked for its hash.
 #[derive(Clone, Debug)]
 pub struct HashSource {
+    /// The member.
     pub id: MemberId,
+    /// Its peer URLs.
     pub urls: Vec<String>,
 }
 
 /// A member, with its hash or the reason why it gave none.
 #[derive(Clone, Debug)]
 pub struct PeerHash {
+    /// The member.
     pub id: MemberId,
+    /// Its peer URLs.
     pub urls: Vec<String>,
+    /// Its hash, or why there is none.
     pub answer: Result<HashAnswer, HashError>,
 }
 
