@@ -38,15 +38,7 @@ pub(super) fn heal_machines(world: &World, cluster: &Arc<Cluster>, machines: &[A
 /// Waits without limit until all members are sound. A downgrade that is under way may keep one from joining.
 pub(super) async fn mended(operator: &mut Operator, cluster: &Arc<Cluster>) {
     versions::settle(operator).await;
-    while clock::by(clock::now().plus(Duration::from_secs(5)), lost_data::settle(cluster)).await.is_none() {
-        // The log output of such a member asks for a start without that flag.
-        for machine in cluster.members() {
-            if machine.member().is_some_and(|member| member.config().force_new_cluster && member.damage().is_some()) {
-                cluster.kill(&machine, Death::Kill);
-                cluster.start(&machine);
-            }
-        }
-    }
+    lost_data::settle(cluster).await;
 }
 
 /// The hash of each member once all of them have the same revision. Waits for that without limit.

@@ -95,6 +95,7 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
             continue;
         }
         let (history, members) = (core.history.get(), core.reader.view().members().to_vec());
+        let removed = core.reader.view().removed().to_vec();
         let own = Own {
             config: &config,
             desired: desired.as_ref(),
@@ -102,6 +103,7 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
             id: core.own.0,
             history: &history,
             members: &members,
+            removed: &removed,
         };
         let around =
             peers::ask(&core.rt, own, &Vec::from_iter(callers.iter().cloned()), None, config.peer_dial_timeout()).await;

@@ -134,9 +134,9 @@ struct Starting<'a> {
 
 impl Starting<'_> {
     fn own(&self) -> Own<'_> {
-        let Volume { record, id, history, members, .. } = &self.volume;
+        let Volume { record, id, history, members, removed, .. } = &self.volume;
         let (config, desired) = (&self.mender.config, self.desired.as_ref());
-        Own { config, desired, record, id: *id, history, members: members.as_deref().unwrap_or_default() }
+        Own { config, desired, record, id: *id, history, members: members.as_deref().unwrap_or_default(), removed }
     }
 
     fn facts(&self) -> Facts<'_> {

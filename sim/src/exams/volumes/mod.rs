@@ -45,6 +45,8 @@ enum Mishap {
     OtherDatabase,
     Cloned,
     Forced,
+    /// `--force-new-cluster` stays in the settings of a member of a healthy cluster.
+    FlagForgotten,
     Restored,
     /// One member is restored from an older backup than the others, at the same revision.
     RestoredApart,
@@ -89,13 +91,14 @@ async fn play(site: &mut Site) -> Verdict {
         let mishap = if !is_last && world.dice("another database").percent(12) { OtherDatabase } else { mishap };
         let mishap = if !is_last && world.dice("two backups").percent(8) { RestoredApart } else { mishap };
         let mishap = if !is_last && world.dice("a term twice").percent(twice_percent) { TermUsedTwice } else { mishap };
+        let mishap = if !is_last && world.dice("a forgotten flag").percent(8) { FlagForgotten } else { mishap };
         let mut hosts = HOSTS;
         hosts.rotate_left(dice.below(3) as usize);
         let (count, overlaps) = (dice.between(1, 3) as usize, dice.percent(30) && !is_last);
         site.has_faults = dice.percent(60);
         world.tell(format!("MISHAP {mishap:?} of the hosts {:?}; --auto-join={}", &hosts[..count], site.joins()));
         let forks_at_once = match mishap {
-            Swapped | DatabasesVanish | Cloned | RolledBack | TermUsedTwice | OtherDatabase => false,
+            Swapped | DatabasesVanish | Cloned | RolledBack | TermUsedTwice | OtherDatabase | FlagForgotten => false,
             Lost if count == HOSTS.len() => false,
             Late | Lost => !site.joins() || count == HOSTS.len() || !is_settled,
             _ => true,
@@ -230,9 +233,13 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             let founder = founding_member_id(&config.advertise_peer_urls, &config.initial_cluster_token);
             site.histories.set_nearby(original.last_member().filter(|_| count > 1).or(Some(founder)).map(|id| id.0));
             site.mount(NEARBY, Some(clone).filter(|_| count > 1))?;
-            // Without `--auto-join` a clone is recognised only while its original answers.
-            let config = &mut site.bench.hosts[NEARBY].settings.member;
-            (config.force_new_cluster, config.auto_join) = (count == 3, true);
+            site.bench.hosts[NEARBY].settings.member.force_new_cluster = count == 3;
+            if site.bench.world.dice("the original is down").percent(50) {
+                site.stop(hosts[0]);
+                site.start(NEARBY);
+                site.pass(10).await?;
+                site.start(hosts[0]);
+            }
             site.start(NEARBY);
             Ok(true)
         }
@@ -241,6 +248,18 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             site.pass(4).await?;
             struck.iter().for_each(|host| force(site, *host));
             Ok(false)
+        }
+        Mishap::FlagForgotten => {
+            site.bench.hosts[hosts[0]].settings.member.force_new_cluster = true;
+            site.start(hosts[0]);
+            demand(site.settles(&HOSTS, HEALS_SECS).await?, "a forgotten flag parts a member from its cluster")?;
+            // After a power failure it is the first one back.
+            hosts.into_iter().for_each(|host| site.stop(host));
+            site.start(hosts[0]);
+            site.pass(20).await?;
+            site.bench.hosts[hosts[0]].settings.member.force_new_cluster = false;
+            hosts[1..].iter().for_each(|host| site.start(*host));
+            Ok(true)
         }
         Mishap::Restored => restore(site, struck, backup, "").await.map(|()| count == HOSTS.len()),
         Mishap::RestoredApart => {

@@ -3,6 +3,7 @@
 use quorate_runtime::Rt;
 use quorate_runtime::disk::FileLock;
 use quorate_store::Member as StoredMember;
+use quorate_types::MemberId;
 use quorate_types::history::History;
 
 use super::stopped::conf_change;
@@ -20,8 +21,8 @@ pub struct Examined {
     pub history: History,
     /// The members after the last committed entry, which the database may not have yet.
     pub members: Vec<StoredMember>,
-    /// The database says that the member was removed. Only a forced start gets that far.
-    pub is_removed: bool,
+    /// The members that were removed by then.
+    pub removed: Vec<MemberId>,
     pub(super) lock: Box<dyn FileLock>,
 }
 
@@ -47,8 +48,7 @@ impl Examined {
     ) -> Result<Self, StartError> {
         let found = StoppedMember::open(rt, config)?;
         let mut membership = found.store.membership();
-        let is_removed = membership.is_removed(found.id);
-        if is_removed && !config.force_new_cluster {
+        if membership.is_removed(found.id) && !config.force_new_cluster {
             return Err(StartError::Removed { id: found.id });
         }
         found.check_log_end(config)?;
@@ -65,6 +65,6 @@ impl Examined {
         let committed = found.store.durable_index().0 + 1..=found.hard_state.commit();
         let unapplied = found.entries.iter().filter(|entry| committed.contains(&entry.index()));
         unapplied.filter_map(conf_change).for_each(|change| _ = membership.apply(&change, config.max_learners));
-        Ok(Self { members: membership.members().to_vec(), stopped: found, history, is_removed, lock })
+        Ok(Self { members: membership.members().to_vec(), stopped: found, history, removed: membership.removed().to_vec(), lock })
     }
 }

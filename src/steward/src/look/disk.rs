@@ -28,6 +28,7 @@ pub struct Volume {
     pub history: History,
     /// `None` if the database was not opened.
     pub members: Option<Vec<StoredMember>>,
+    pub removed: Vec<MemberId>,
     /// The term and the last index of the log, if it was opened.
     pub log_end: Option<(u64, u64)>,
     /// The open files, if the member can start with them as they are.
@@ -81,7 +82,7 @@ pub fn read(
             None => {}
         }
     }
-    if volume.opened.take_if(|_| forces).is_some_and(|examined| examined.is_removed) {
+    if volume.opened.take_if(|_| forces).is_some_and(|examined| examined.removed.contains(&examined.stopped.id)) {
         found = found.or(Some((Due::AskIfRemoved, "it was removed".to_owned(), None)));
     }
     if !has_log && found.is_none() && config.auto_join && has_used_database(rt, config, &volume.record).map_err(io)? {
@@ -110,6 +111,7 @@ impl Volume {
         });
         (self.id, self.log_end) = (stopped.id.0, Some((stopped.hard_state.term(), stopped.last_index().0)));
         (self.history, self.members) = (examined.history.clone(), Some(examined.members.clone()));
+        self.removed.clone_from(&examined.removed);
         self.opened = Some(Box::new(examined));
         Ok(())
     }

@@ -7,6 +7,7 @@ pub mod peers;
 use quorate_member::inner::Due;
 use quorate_member::{ClusterState, DesiredState, MemberConfig};
 use quorate_store::Member as StoredMember;
+use quorate_types::MemberId;
 use quorate_types::history::History;
 
 use crate::decide::{Asked, Cluster, Resident, Seat, Survivor};
@@ -23,6 +24,7 @@ pub struct Own<'a> {
     pub history: &'a History,
     /// Empty if its database was not opened.
     pub members: &'a [StoredMember],
+    pub removed: &'a [MemberId],
 }
 
 /// What the operator asks of a member with this `record`.

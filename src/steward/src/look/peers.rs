@@ -73,7 +73,10 @@ pub async fn ask(rt: &Rt, own: Own<'_>, callers: &[String], founds: Option<u64>,
         };
         let answer = match standing {
             Ok(Standing::Running(its)) => {
-                let activity = match its.serves_with.is_empty() {
+                // A removed member may still believe in this one as its leader. Being followed alone proves nothing: a new
+                // bootstrap with the same flags has the same ID.
+                let is_left_over = its.leader == own.id && own.removed.iter().any(|id| id.0 == its.id);
+                let activity = match its.serves_with.is_empty() || is_left_over {
                     true => Activity::Runs,
                     // Release 0.4.0 does not say whether it is current, but a leader steps down without a quorum.
                     false if its.is_current || (its.name.is_empty() && its.leader == its.id) => Activity::Serves,
