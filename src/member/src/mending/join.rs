@@ -15,7 +15,6 @@ use super::waiting::{Mender, PATIENCE, Rounds};
 use super::wire::{self, Admission, JoinRequest, Refusal, Standing};
 use super::{aside, holdings, trust};
 use crate::bootstrap::{self, FoundingPlan, JoinPlan};
-use crate::config::desired::DesiredState;
 use crate::config::{ClusterState, MemberConfig};
 use crate::start::data_dir;
 use crate::stopping::Due;
