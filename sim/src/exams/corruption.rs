@@ -1,16 +1,19 @@
-//! The exam `corruption`: members compare their data in one of their three ways. They must accuse no healthy member, and
-//! must find one that was given the data of another cluster with the same ids. It is repaired only if that is allowed,
-//! and no other member is repaired as long as it is needed for a majority.
+//! The exam `corruption`: members compare their data, after a scrub or in one of etcd's three ways. They must accuse no healthy
+//! member, and must find one that has other data. It is repaired only if that is allowed, and no other member is repaired as
+//! long as it is needed for a majority.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_member::AutoRepair;
 use quorate_proto::etcdserverpb as pb;
-use quorate_runtime::disk::Disk;
-use quorate_runtime::witness;
+use quorate_runtime::disk::{Disk, OpenMode};
+use quorate_runtime::{Rt, witness};
 use quorate_serve::Method;
+use quorate_store::{Store, StoreOptions, import_snapshot, write_history};
 use quorate_types::Error;
+use quorate_types::history::History;
 use serde_json::json;
 
 use super::bench::{Bench, PEER_PORT, until};
@@ -18,6 +21,7 @@ use super::verdict::{Verdict, demand, same, wait};
 use super::wire::{Ask, base64};
 use crate::world::disk::Death;
 use crate::world::mishap::Mishap;
+use crate::world::runtime::SimRuntime;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -35,11 +39,21 @@ enum Check {
     AtStart,
     Periodic,
     AtCompactions,
+    Scrub,
 }
 
+/// The part in which the keys are equal, and the roles differ.
+const OF_ROLES: u64 = 7;
+
 pub async fn sit(mut bench: Bench) -> Verdict {
-    let part = bench.part(6);
-    let check = *[Check::AtStart, Check::Periodic].get(part as usize).unwrap_or(&Check::AtCompactions);
+    let part = bench.part(8);
+    let check = match part {
+        0 => Check::AtStart,
+        1 => Check::Periodic,
+        2..6 => Check::AtCompactions,
+        _ => Check::Scrub,
+    };
+    bench.configure(|settings| settings.member.scrub_interval = None);
     let own_dir = bench.hosts[ODD].settings.member.data_dir.clone();
     let odd = make_history(&mut bench, "odd", "/odd".as_ref()).await?;
     same("the contradictions in the first cluster", witness::take(), [""; 0])?;
@@ -52,6 +66,7 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     if make_history(&mut bench, "even", &own_dir).await? != odd {
         return Ok(());
     }
+    bench.configure(|settings| settings.member.scrub_interval = (check == Check::Scrub).then_some(INTERVAL));
     bench.launch(0);
     bench.start(1).await?;
     bench.serves(0).await?;
@@ -77,8 +92,11 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     // The odd data is as old as a backup, which only a new leader can bring up to date.
     bench.founders().for_each(|host| bench.end(host, Death::Kill));
     // Only the database: peers would refuse a whole directory of another history.
-    on_names(&bench, |files, name| files.rename(&Path::new("/odd").join(name), &own_dir.join(name)))?;
     witness::set_apart(id);
+    give_odd_data(&bench).await?;
+    if check == Check::Scrub {
+        return scrub_stops_the_odd_one(&mut bench).await;
+    }
     bench.launch(0);
     bench.start(1).await?;
     bench.serves(0).await?;
@@ -121,6 +139,66 @@ pub async fn sit(mut bench: Bench) -> Verdict {
         examiner.ask(Method::Alarm, &request).await?;
     }
     Ok(())
+}
+
+/// Puts the other cluster's database in the place of the odd member's. Its start refuses that, so the file then loses what
+/// tells it apart, as if a bug had changed its data.
+async fn give_odd_data(bench: &Bench) -> Verdict {
+    let (config, options) = (&bench.hosts[ODD].settings.member, StoreOptions::default());
+    let (database, snapshot) = (config.database_path(), Path::new("/odd/snapshot"));
+    on_names(bench, |files, name| files.remove_file(&config.data_dir.join(name)))?;
+    with_shell(bench, |rt| {
+        let odd = Store::open(rt, "/odd/member/snap/quorate.redb".as_ref(), options.clone())?;
+        let (mut export, file) =
+            (odd.reader().view().snapshot_source().export()?, rt.open(snapshot, OpenMode::CreateNew)?);
+        while let Some(chunk) = export.next_chunk()? {
+            file.write_all_at(&chunk, file.len_bytes()?)?;
+        }
+        Ok(import_snapshot(rt, snapshot, &database, &options).map(drop)?)
+    })?;
+    bench.refuses_to_start(ODD, "it names no history").await?;
+    on_names(bench, |files, name| files.rename(&Path::new("/odd").join(name), &config.data_dir.join(name)))?;
+    bench.refuses_to_start(ODD, "they began with different bootstraps").await?;
+    with_shell(bench, |rt| Ok(write_history(rt, &database, History::default(), &options)?))
+}
+
+fn with_shell(bench: &Bench, work: impl FnOnce(&Rt) -> Result<(), Box<dyn std::error::Error>>) -> Verdict {
+    let result = work(&(Arc::new(SimRuntime::new(&bench.world, ODD as u64 + 1, "shell", bench.disk(ODD))) as Rt));
+    bench.disk(ODD).end_process(Death::Exit, crate::world::clock::now());
+    result.map_err(|error| format!("the examiner cannot use the disk: {error}"))
+}
+
+/// Without any corruption check, the odd member stops, and stays out until it may be repaired. The others go on.
+async fn scrub_stops_the_odd_one(bench: &mut Bench) -> Verdict {
+    const DIFFERS: &str = "differs from a majority";
+    // Only a peer's comparison can tell it then.
+    let is_told = bench.dice.percent(50);
+    bench.hosts[ODD].settings.member.scrub_interval.take_if(|_| is_told);
+    bench.launch(0);
+    bench.start(1).await?;
+    bench.serves(0).await?;
+    bench.stop(1).await?;
+    bench.start(ODD).await?;
+    // Of two members that differ, neither has a majority.
+    wait(2 * CHECKED_MS).await;
+    let put = json!({"key": base64("a")});
+    bench.examiner(ODD).ask(Method::Put, &put).await?;
+    bench.start(1).await?;
+    demand(bench.ends(ODD).await?.contains(DIFFERS), "the odd member ends for another reason")?;
+    bench.refuses_to_start(ODD, DIFFERS).await?;
+    until("the others take writes", async || Ok(bench.examiner(0).ask(Method::Put, &put).await.is_ok())).await?;
+    // It needs no peer to know.
+    [0, 1].into_iter().for_each(|host| bench.end(host, Death::Kill));
+    bench.refuses_to_start(ODD, DIFFERS).await?;
+    bench.launch(0);
+    bench.start(1).await?;
+    bench.hosts[ODD].settings.member.auto_repair = AutoRepair::Diverged;
+    bench.start(ODD).await?;
+    wait(2 * CHECKED_MS).await;
+    let (examiner, key) = (bench.examiner(ODD), json!({"key": base64("c")}));
+    let keys: pb::RangeResponse = examiner.call(Method::Range, &key).await?;
+    let roles: pb::AuthRoleListResponse = examiner.call(Method::RoleList, &json!({})).await?;
+    demand(format!("{keys:?} {roles:?}").contains("even"), "the repaired member has its old data")
 }
 
 /// Does `work` with both names of the odd member's database. The member must not run.
@@ -169,11 +247,14 @@ async fn odd_one_is_repaired(bench: &mut Bench) -> Verdict {
 async fn make_history(bench: &mut Bench, name: &str, data_dir: &Path) -> Verdict<(u64, u64)> {
     const LAST_INDEX: u64 = 20;
     bench.configure(|settings| settings.member.data_dir = data_dir.to_owned());
-    // A start compares no request before the WAL's snapshot record, so only the hashes can tell the databases apart.
+    // A start compares no request before the WAL's snapshot record, so only its history tells the database apart.
     bench.configure(|settings| settings.member.snapshot_count = LAST_INDEX);
     bench.found().await?;
-    let examiner = bench.examiner(ODD);
-    for (key, value) in [("a", "same"), ("b", "same"), ("c", name)] {
+    let (examiner, is_of_roles) = (bench.examiner(ODD), bench.part(8) == OF_ROLES);
+    if is_of_roles {
+        examiner.ask(Method::RoleAdd, &json!({"name": name})).await?;
+    }
+    for (key, value) in [("a", "same"), ("b", "same"), ("c", if is_of_roles { "same" } else { name })] {
         examiner.ask(Method::Put, &json!({"key": base64(key), "value": base64(value)})).await?;
     }
     examiner.ask(Method::Compact, &json!({"revision": 1, "physical": true})).await?;

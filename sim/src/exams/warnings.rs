@@ -80,6 +80,7 @@ const CAUSED: &[(&str, &str, &[&str])] = &[
     ("this member's log has gone back", "", &["mending"]),
     ("was not able to check all peers", "", &["corruption"]),
     ("differs from a majority", "", &["corruption"]),
+    ("the members have different data", "", &["corruption"]),
     // Full disks.
     ("the disk is nearly full", "full_disk", &[]),
     // After a power failure a member posts its messages for some seconds, and that queue may overflow.

@@ -609,6 +609,9 @@ impl ApplyLoop {
                 let _ = reply.send(lease_keys::check(&self.context.rt, &self.store, &info, access, id).await);
             }
             ApplyCommand::Defragment { reply } => self.defragment_queue.want(reply),
+            ApplyCommand::NoteComparison { comparison, reply } => {
+                _ = reply.send(self.store.note_comparison(comparison))
+            }
             ApplyCommand::Flush => self.store.flush_soon(),
         }
     }

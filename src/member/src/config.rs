@@ -51,7 +51,7 @@ pub enum AutoRepair {
     Off,
     /// One that is damaged or missing.
     Damaged,
-    /// Also one that the corruption check shows to differ from a majority.
+    /// Also one that differs from a majority.
     Diverged,
 }
 

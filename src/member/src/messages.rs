@@ -92,7 +92,7 @@ pub struct ReadWaiter {
 pub enum RaftCommand {
     /// Tell how much of the log each peer has. The list is empty unless this member leads.
     Progress(oneshot::Sender<Vec<PeerProgress>>),
-    /// Hand leadership to the member with this id. Ignored unless this member leads.
+    /// Hand leadership to the member with this id. A follower can only ask for it in its own name.
     TransferLeader(MemberId),
     /// Tell the numbers of the log's segments. They hold every entry that is applied and not yet released.
     Segments(oneshot::Sender<std::ops::RangeInclusive<u64>>),
@@ -115,6 +115,8 @@ pub enum ApplyCommand {
     Defragment { reply: DefragmentReply },
     /// Write all that is applied to the database now.
     Flush,
+    /// Write a comparison to the database. The reply is false if a snapshot has replaced the state that was compared.
+    NoteComparison { comparison: quorate_store::Comparison, reply: oneshot::Sender<bool> },
 }
 
 /// Why a defragmentation did not take place. The database is as it was.

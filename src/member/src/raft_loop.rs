@@ -378,7 +378,9 @@ impl RaftLoop {
         match command {
             // The caller may have gone away.
             RaftCommand::Progress(reply) => drop(reply.send(self.node.progress())),
-            RaftCommand::TransferLeader(to) if self.raft_status.is_leader => self.node.transfer_leader(to),
+            RaftCommand::TransferLeader(to) if self.raft_status.is_leader || to == self.context.own => {
+                self.node.transfer_leader(to)
+            }
             RaftCommand::TransferLeader(_) => {}
             RaftCommand::Segments(reply) => drop(reply.send(self.log.segments())),
             RaftCommand::ShedSegments(last) if self.log.segment_seq <= last => self.log.next.begins_segment = true,

@@ -19,6 +19,7 @@
 //! | `meta` | `auth` | crc, users and roles (`auth/record.rs`); from format 2 on |
 //! | `meta` | `carried` | crc, a key of the table `key` (`carry_over`); may be missing |
 //! | `meta` | `request` | crc, index u64 and id u64 of a request that the file contains; may be missing |
+//! | `meta` | `history`, `comparison` | crc, text (`notes`); may be missing |
 //! | `meta`, `v2_…` | | the keys of the v2 API (`v2/tables.rs`); from format 3 on |
 //!
 //! A narrow row has everything that the index needs, but no value. A tombstone has bit 0 of its flags set. Its
@@ -52,6 +53,8 @@ pub(crate) const AUTH: &str = "auth";
 pub(crate) const V2: &str = "v2";
 pub(crate) const CARRIED: &str = "carried";
 pub(crate) const REQUEST: &str = "request";
+pub(crate) const HISTORY: &str = "history";
+pub(crate) const COMPARISON: &str = "comparison";
 
 /// The newest version of this format. It must be raised when the layout changes.
 ///

@@ -73,6 +73,16 @@ pub(crate) struct HashComputation {
     scan: Option<HashScan>,
 }
 
+/// Hashes the rows of one view, a slice at a time. It never answers from the memory of compactions.
+pub struct RowHasher(pub(crate) HashComputation);
+
+impl RowHasher {
+    /// Hashes about `budget_bytes` more bytes. Returns the hash once it is complete.
+    pub fn step(&mut self, budget_bytes: usize) -> Result<Option<u32>, StoreError> {
+        Ok(self.0.step(budget_bytes)?.map(|complete| complete.hash))
+    }
+}
+
 struct HashScan {
     rows: RowScan,
     counted: CountedRows,

@@ -30,6 +30,7 @@ use crate::lease::Grant;
 use crate::membership::Membership;
 use crate::mvcc::compact::RowDeletion;
 use crate::mvcc::revision::RowRevision;
+use crate::notes::Notes;
 use crate::pending::GenerationPrefix;
 use crate::pieces::PieceDeletion;
 use crate::row_cache::RowCache;
@@ -97,6 +98,8 @@ pub(crate) struct Flush {
     pub(crate) totals: RowTotals,
     pub(crate) record: StateRecord,
     pub(crate) last_request: Option<(LogIndex, u64)>,
+    /// Set if they have changed.
+    pub(crate) notes: Option<Notes>,
     pub(crate) conf_state: Arc<ConfState>,
     pub(crate) membership: Arc<Membership>,
     pub(crate) alarms: ActiveAlarms,
@@ -294,7 +297,7 @@ impl Job {
 
 impl Flush {
     fn run(&self, database: &Database, file: &FileName) -> Result<StateRecord, StoreError> {
-        if bug!("index-stored-only-with-rows") && self.rows.is_empty() {
+        if bug!("index-stored-only-with-rows") && self.rows.is_empty() && self.notes.is_none() {
             return Ok(self.record);
         }
         let transaction = tables::begin(database, file)?;
@@ -310,6 +313,9 @@ impl Flush {
         }
         if let Some(request) = self.last_request {
             tables::put_meta(&transaction, file, format::REQUEST, &format::write_request(request))?;
+        }
+        if let Some(notes) = &self.notes {
+            notes.put(&transaction, file)?;
         }
         tables::put_state(&transaction, file, &record, &self.conf_state, &self.membership, &self.alarms, lease_sum)?;
         tables::commit(transaction, file)?;

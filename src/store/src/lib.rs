@@ -39,6 +39,7 @@
 //! | `usage` | keys, living bytes and history by prefix |
 //! | `row_sizes` | the keys and sizes of rows, for limits by prefix |
 //! | `verify` `scrub` | examine a database: one that no member uses, and that of a running member |
+//! | `notes` | the history of a database file, and how it has compared with its peers |
 //! | `operations` | counts what entries did |
 //! | `options` | limits, intervals and memory |
 //! | `replicated` | everything except rows as plain values, so that states can be compared |
@@ -62,6 +63,7 @@ mod job;
 mod lease;
 mod membership;
 pub mod mvcc;
+mod notes;
 mod open;
 mod operations;
 mod options;
@@ -97,7 +99,7 @@ pub mod watch;
 pub use apply::{ApplyOutcome, ApplyProgress, Command};
 pub use auth::{Auth, AuthAnswer, AuthInfo, KeyAccess, old_password_hash};
 pub use error::{ReadError, StoreError};
-pub use hash_kv::{CompactionHash, HashKv};
+pub use hash_kv::{CompactionHash, HashKv, RowHasher};
 pub use job::{Job, JobOutcome};
 pub use lease::Grant;
 pub use membership::{Member, Membership};
@@ -105,6 +107,7 @@ pub use mvcc::apply_cost::ApplyCost;
 pub use mvcc::row_list::{AnswerMut, KeyAnswer, ListCost, RowList};
 pub use mvcc::txn::is_read_only;
 pub use mvcc::unread::UnreadAnswer;
+pub use notes::{Comparison, Notes, StateHashes, write_history};
 pub use operations::Operations;
 pub use options::StoreOptions;
 pub use packing::unpack_inline;

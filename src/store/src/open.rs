@@ -18,6 +18,7 @@ use quorate_proto::leasepb;
 use quorate_proto::raftpb::ConfState;
 use quorate_runtime::bug;
 use quorate_runtime::disk::{Disk, OpenMode, parent_dir};
+use quorate_types::history::History;
 use quorate_types::{LeaseId, LogIndex, Revision};
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata};
 
@@ -31,6 +32,7 @@ use crate::format::{self, FORMAT, StateRecord};
 use crate::lease::{Grant, LeaseTable};
 use crate::membership::Membership;
 use crate::mvcc::index::{IndexBuilder, IndexRow, KeyIndex, KeyRange};
+use crate::notes::Notes;
 use crate::operations::Operations;
 use crate::options::StoreOptions;
 use crate::row_cache::RowCache;
@@ -49,6 +51,7 @@ pub(crate) struct OpenedStore {
     pub(crate) record: StateRecord,
     pub(crate) carried: Carried,
     pub(crate) last_request: Option<(LogIndex, u64)>,
+    pub(crate) notes: Notes,
     pub(crate) state: StoreState,
 }
 
@@ -165,8 +168,8 @@ pub(crate) fn open(disk: &(dyn Disk + '_), path: &Path, options: &StoreOptions) 
             format::read_request(&payload).ok_or_else(|| reader.damaged("meta", format::REQUEST, "not a request"))
         };
         let last_request = reader.optional_meta(format::REQUEST)?.map(read_request).transpose()?;
-        let database = Arc::new(database);
-        Ok(OpenedStore { database, cache, file: file.clone(), record, carried, last_request, state })
+        let (notes, database) = (reader.notes()?, Arc::new(database));
+        Ok(OpenedStore { database, cache, file: file.clone(), record, carried, last_request, notes, state })
     })
 }
 
@@ -208,6 +211,26 @@ impl DatabaseReader<'_> {
         let Some(value) = table.get(name).map_err(|error| self.failed(error))? else { return Ok(None) };
         let payload = format::opened(format::META_TABLE, name.as_bytes(), value.value());
         payload.map(|payload| Some(payload.to_vec())).ok_or_else(|| self.damaged("meta", name, "checksum mismatch"))
+    }
+
+    /// Verifies all records of `meta`, because a note that damage hides would make the file look like another one.
+    fn notes(&self) -> Result<Notes, StoreError> {
+        let table = self.transaction.open_table(META).map_err(|error| self.failed(error))?;
+        let (mut notes, mut count) = (Notes::default(), 0);
+        for entry in table.iter().map_err(|error| self.failed(error))? {
+            let (name, value) = entry.map_err(|error| self.failed(error))?;
+            let damaged = |what| self.damaged("meta", name.value(), what);
+            let payload = format::opened(format::META_TABLE, name.value().as_bytes(), value.value());
+            let text = str::from_utf8(payload.ok_or_else(|| damaged("checksum mismatch"))?).unwrap_or_default();
+            if name.value() == format::HISTORY {
+                notes.history = Some(History::decode(text).ok_or_else(|| damaged("not a history"))?);
+            } else if name.value() == format::COMPARISON {
+                notes.comparison = Some(serde_json::from_str(text).map_err(|_| damaged("not a comparison"))?);
+            }
+            count += 1;
+        }
+        let is_whole = count == table.len().map_err(|error| self.failed(error))?;
+        is_whole.then_some(notes).ok_or_else(|| self.damaged("meta", "a record", "missing"))
     }
 
     fn state_record(&self) -> Result<StateRecord, StoreError> {

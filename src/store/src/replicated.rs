@@ -18,6 +18,9 @@ use crate::mvcc::index::KeyRange;
 use crate::v2::V2Content;
 use crate::view::View;
 
+/// The minimum TTL of a member with the longest election timeout.
+const RAISED_TTL_MAX_SECS: i64 = 75;
+
 /// The state after one entry, without rows. Members that have applied the same entries have equal values.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Replicated {
@@ -66,22 +69,29 @@ impl Store {
 }
 
 impl View {
-    /// A hash of what [`View::hash_kv`] leaves out: v2 keys, users and roles, leases, alarms and members. It is equal on
-    /// members that have applied the same entries. Reads and verifies all v2 keys.
-    pub fn hash_beside_kv(&self) -> Result<u32, StoreError> {
+    /// Two hashes of what [`View::hash_kv`] leaves out: v2 keys, users and roles, leases, alarms and members. Reads and
+    /// verifies all v2 keys.
+    ///
+    /// The first is that of release 0.4.0. The second leaves out what may differ between healthy members: the salts of
+    /// passwords, which each etcd before 3.5 has drawn itself, and short TTLs, which each member raises to its own minimum.
+    pub fn hashes_beside_kv(&self) -> Result<(u32, u32), StoreError> {
         let alarms = self.alarms().iter().map(|alarm| [alarm.member_id, alarm.alarm.cast_unsigned().into()]);
         let members = self.members().iter().map(|member| [member.id.0, member.is_learner.into()]);
-        Ok(add_numbers(self.hash_of_other_data()?, alarms.chain(members)))
+        let (v2, cluster) = (self.v2().hash()?, alarms.chain(members));
+        let exact = self.add_other_data(v2, &self.auth().encode(), i64::MIN);
+        let tolerant = self.add_other_data(v2, &self.auth().without_salts().encode(), RAISED_TTL_MAX_SECS);
+        Ok((add_numbers(exact, cluster.clone()), add_numbers(tolerant, cluster)))
     }
 
     /// A hash of all that clients have stored, without members and alarms. Reads all rows.
     pub fn hash_of_data(&self) -> Result<u64, ReadError> {
-        Ok(u64::from(self.hash_kv(Revision(0))?.hash) << 32 | u64::from(self.hash_of_other_data()?))
+        let other = self.add_other_data(self.v2().hash()?, &self.auth().encode(), i64::MIN);
+        Ok(u64::from(self.hash_kv(Revision(0))?.hash) << 32 | u64::from(other))
     }
 
-    fn hash_of_other_data(&self) -> Result<u32, StoreError> {
-        let leases = self.leases().into_iter().map(|(id, grant)| [id.0, grant.ttl_secs].map(i64::cast_unsigned));
-        Ok(add_numbers(crc32c::crc32c_append(self.v2().hash()?, &self.auth().encode()), leases))
+    fn add_other_data(&self, hash: u32, auth: &[u8], ttl_min_secs: i64) -> u32 {
+        let leases = self.leases().into_iter().map(|(id, grant)| [id.0, grant.ttl_secs.max(ttl_min_secs)]);
+        add_numbers(crc32c::crc32c_append(hash, auth), leases.map(|numbers| numbers.map(i64::cast_unsigned)))
     }
 
     /// The state of this view. Each lease has the keys that name it. Walks through all keys.

@@ -15,6 +15,7 @@ use quorate_proto::etcdserverpb::Request as V2Request;
 use quorate_proto::raftpb;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{Disk, File};
+use quorate_types::history::History;
 use quorate_types::{Error, LeaseId, LogIndex, Revision, Term};
 
 use self::jobs::JobSchedule;
@@ -26,6 +27,7 @@ use crate::format::StateRecord;
 use crate::lease::Grant;
 use crate::membership::Membership;
 use crate::mvcc::unread::UnreadAnswer;
+use crate::notes::{Comparison, Notes};
 use crate::open;
 use crate::operations::Operations;
 use crate::options::StoreOptions;
@@ -52,6 +54,11 @@ pub struct Store {
     /// Index and term of the last entry that is completely applied.
     applied: (LogIndex, Term),
     last_request: Option<(LogIndex, u64)>,
+    notes: Notes,
+    /// The notes in the file, or in the flush that is out.
+    written_notes: Notes,
+    /// The last entry that the file had when it was opened.
+    opened_at: LogIndex,
     /// The entry that is applied in part, with its index and term.
     under_way: Option<(LogIndex, Term, Box<SlicedEntry>)>,
     /// See [`Store::leave_answers_unread`].
@@ -141,7 +148,7 @@ impl Store {
     }
 
     pub(crate) fn open_on(disk: &(dyn Disk + '_), path: &Path, options: StoreOptions) -> Result<Store, StoreError> {
-        let open::OpenedStore { database, cache, file, record, carried, last_request, state } =
+        let open::OpenedStore { database, cache, file, record, carried, last_request, notes, state } =
             open::open(disk, path, &options)?;
         let file_bytes = database.file().occupied_bytes().unwrap_or_default();
         let flushed_membership = Arc::clone(&state.membership);
@@ -158,6 +165,9 @@ impl Store {
             v2_admission: Arc::new(ArcSwap::from_pointee(V2Admission::of(&state.v2, &state.membership))),
             applied: (state.applied_index, state.applied_term),
             last_request,
+            written_notes: notes.clone(),
+            notes,
+            opened_at: record.applied_index,
             published: Arc::new(PublishedState::new(state, View::of)),
             under_way: None,
             leaves_unread: false,
@@ -221,6 +231,31 @@ impl Store {
     /// from. `None` for the state of a snapshot, and for a file of release 0.3.0.
     pub fn last_request(&self) -> Option<(LogIndex, u64)> {
         self.last_request
+    }
+
+    /// What was noted about this database.
+    pub fn notes(&self) -> &Notes {
+        &self.notes
+    }
+
+    /// Notes the history of the log that is applied. The next flush saves it.
+    pub fn note_history(&mut self, history: History) {
+        self.notes.history = Some(history);
+    }
+
+    /// Notes a comparison, and makes a flush due. Returns false if a snapshot has replaced the state that was compared.
+    pub fn note_comparison(&mut self, comparison: Comparison) -> bool {
+        let is_of_this_state = comparison.index >= self.opened_at.0;
+        if is_of_this_state {
+            self.notes.comparison = Some(comparison);
+            self.flush_soon();
+        }
+        is_of_this_state
+    }
+
+    /// True if an entry or a comparison waits for a flush.
+    pub fn needs_flush(&self) -> bool {
+        self.durable.applied_index < self.applied.0 || self.notes.comparison != self.written_notes.comparison
     }
 
     /// The newest revision. It may not be published yet.

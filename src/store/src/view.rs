@@ -24,7 +24,7 @@ use crate::alarm::ActiveAlarms;
 use crate::auth::Auth;
 use crate::compaction_hashes::{CompactionHashes, DueHash};
 use crate::error::{ReadError, StoreError};
-use crate::hash_kv::{CompactionHash, HashComputation, HashKv, HashPurpose};
+use crate::hash_kv::{CompactionHash, HashComputation, HashKv, HashPurpose, RowHasher};
 use crate::lease::{Grant, LeaseSnapshot};
 use crate::membership::{Member, Membership};
 use crate::mvcc::apply_cost::ApplyCost;
@@ -393,6 +393,11 @@ impl View {
             None => self.hash_now(revision.0)?,
         };
         Ok(HashKv { hash, hash_revision, compact_revision, current_revision: self.revision() })
+    }
+
+    /// Begins the hash of [`View::hash_kv`] at the newest revision.
+    pub fn row_hasher(&self) -> RowHasher {
+        RowHasher(HashComputation::new(&self.index, &self.rows, HashPurpose::Request, self.compacted, self.revision))
     }
 
     /// The hash that a compaction at the newest revision would leave. It differs from that of [`View::hash_kv`] only if

@@ -25,6 +25,8 @@ pub struct History {
     draws_at: u64,
     /// Ordered by term, and so by index.
     terms: Vec<TermSpan>,
+    /// True once the member's database has durably named its history. It is about one directory, so the text lacks it.
+    pub is_in_database: bool,
 }
 
 /// The `base` of a log that is older than its id. No newly bootstrapped or restored member belongs to such a log.
@@ -215,7 +217,8 @@ impl History {
         let is_better = if self.id == 0 { other.id != self.parent } else { other.origin < self.origin };
         if other.id != 0 && is_better {
             let content = if other.content == 0 { self.content } else { other.content };
-            *self = Self { terms: std::mem::take(&mut self.terms), content, ..*other };
+            *self =
+                Self { terms: std::mem::take(&mut self.terms), content, is_in_database: self.is_in_database, ..*other };
         }
     }
 
@@ -269,7 +272,7 @@ impl History {
         let content = if let Some(&[1, _, _, content, 0]) = groups.first() { content } else { 0 };
         let terms = groups.into_iter().map(span).collect::<Option<Vec<_>>>()?;
         let is_valid = terms.len() <= TERMS_MAX && terms.is_sorted_by(|a, b| a.term < b.term);
-        is_valid.then_some(Self { origin, base, content, id, parent, draws_at, terms })
+        is_valid.then_some(Self { origin, base, content, id, parent, draws_at, terms, is_in_database: false })
     }
 }
 

@@ -42,7 +42,7 @@ impl ApplyLoop {
     /// Before a clean stop, writes everything applied to the database, so that the next start need not replay the log.
     pub(super) async fn flush_last(&mut self) -> Result<(), StoreError> {
         testify::of_state(self.context.own, self.store.applied().0, || self.store.replicated());
-        while self.store.durable_index() < self.store.applied().0 {
+        while self.store.needs_flush() {
             self.store.flush_soon();
             let Some(due_at) = self.store.next_job_at() else { return Ok(()) };
             // On a full disk the flush waits for the trim, which has pauses.
@@ -50,7 +50,7 @@ impl ApplyLoop {
                 self.context.rt.sleep_until(due_at).await;
             }
             // A compaction that finds nothing to delete yields no job, but the flush may still be due.
-            let Some(job) = self.store.take_job(self.context.rt.mono_now()) else { continue };
+            let Some(job) = self.take_job(self.context.rt.mono_now()) else { continue };
             let rt = Arc::clone(&self.context.rt);
             let Ok(done) = spawn::run_on(&*self.context.flush_worker, move || FinishedJob::of(job, &rt)).await else {
                 return Ok(());
@@ -60,11 +60,17 @@ impl ApplyLoop {
         Ok(())
     }
 
+    /// The next job. A flush takes the history with it.
+    fn take_job(&mut self, now: MonoTime) -> Option<Job> {
+        self.store.note_history(self.context.history.lock().outline());
+        self.store.take_job(now)
+    }
+
     pub(super) fn start_job(&mut self) -> Option<RunningJob> {
         let now = self.context.rt.mono_now();
         self.store.next_job_at().filter(|at| *at <= now || self.store.pending_full())?;
         let walks = self.store.index_walks();
-        let job = self.store.take_job(now);
+        let job = self.take_job(now);
         if self.store.index_walks() > walks {
             self.context.metrics.keys.index_compacted(self.context.rt.mono_now() - now);
         }
@@ -139,6 +145,9 @@ impl ApplyLoop {
             match event {
                 Finished::Flushed { index, conf_state } => {
                     invariant!(index <= self.store.applied().0, "only applied entries are flushed");
+                    if !self.context.history.lock().is_in_database {
+                        self.context.history.change(|history| history.is_in_database = true);
+                    }
                     // The raft loop ends only when the member stops.
                     let _ = self.context.to_raft.send(ApplyToRaft::Durable { index, conf_state });
                 }

@@ -86,8 +86,20 @@ impl StoppedMember {
     /// Why the database is not a state of this log, although it may end in the right term.
     pub fn foreign_database(&self, saved: &History) -> Option<String> {
         let (store, revision) = (&self.store, self.store.revision());
-        // A database that was just bootstrapped or restored has no request yet.
-        if store.applied().1.0 == 1 && saved.id() != 0 && !saved.may_begin_with(revision.0, content(store)) {
+        let (applied, term) = store.applied();
+        let why = match &store.notes().history {
+            // In term 1 each start derives the history anew.
+            Some(named) => saved.conflict(&named.up_to(applied.0)).filter(|_| term.0 > 1),
+            None if saved.is_in_database && applied.0 > 0 => {
+                Some(format!("it names no history, and this member's database has named {saved}"))
+            }
+            None => None,
+        };
+        if why.is_some() {
+            return why;
+        }
+        // The rest also finds files that were copied into a directory of release 0.4.0.
+        if term.0 == 1 && saved.id() != 0 && !saved.may_begin_with(revision.0, content(store)) {
             return Some(format!(
                 "it was bootstrapped or restored at revision {revision}, and the WAL's cluster began with other data"
             ));
@@ -117,10 +129,7 @@ pub(super) fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMem
     } else {
         saved.up_to(if config.force_new_cluster { commit } else { last })
     };
-    if history.end() < saved.end() {
-        // The log may get other entries at these indexes.
-        HistoryFile::open(rt, config, owner).and_then(|file| file.save(&history)).map_err(io)?;
-    }
+    let kept = (history.end() < saved.end()).then(|| history.clone());
     // Without an id, the oldest entries are what tells this log from another one.
     let whole = (history.id() == 0).then(|| LogOutline::read(rt, config)).filter(|(.., read)| read.is_ok());
     let mut outline = whole.map(|(outline, ..)| outline).unwrap_or_default();
@@ -140,6 +149,18 @@ pub(super) fn recover_history(rt: &Rt, config: &MemberConfig, found: &StoppedMem
     let why = history.conflict(&of_database).filter(|_| saved.id() != 0).or_else(|| found.foreign_database(&saved));
     if let Some(why) = why {
         return Err(StartError::other_database(config, &why));
+    }
+    // The voters are those of today, so the comparison stops counting once this member has forced a new cluster.
+    let (comparison, voters) = (&found.store.notes().comparison, &found.store.conf_state().voters);
+    let outvoted = comparison.as_ref().and_then(|comparison| comparison.outvotes(found.id.0, voters));
+    if let Some(why) = outvoted.filter(|_| !config.force_new_cluster) {
+        return Err(StartError::Inconsistent(format!(
+            "found data inconsistency with peers: {why}. --auto-repair=diverged fetches the majority's data. Without that flag"
+        )));
+    }
+    if let Some(kept) = kept {
+        // The log may get other entries at these indexes.
+        HistoryFile::open(rt, config, owner).and_then(|file| file.save(&kept)).map_err(io)?;
     }
     history.adopt(&of_database);
     Ok(history)

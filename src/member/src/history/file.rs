@@ -17,6 +17,9 @@ use crate::config::MemberConfig;
 /// Enough for the longest history.
 const COPY_BYTES: usize = 12 << 10;
 const FORMAT: &str = "1";
+/// Also says that the database names its history. Only the first copy has it: release 0.4.0 reads the second one, and
+/// overwrites both before it can install a database that names none.
+const FORMAT_IN_DATABASE: &str = "2";
 
 pub fn path(config: &MemberConfig) -> PathBuf {
     config.member_dir().join("quorate.history")
@@ -34,9 +37,14 @@ pub fn read(rt: &Rt, config: &MemberConfig) -> io::Result<Option<((MemberId, Clu
     };
     Ok(content.chunks(COPY_BYTES).find_map(|copy| {
         let (sum, text) = str::from_utf8(copy).ok()?.trim_end().split_once(' ')?;
-        let [FORMAT, member, cluster, history] = Vec::from_iter(text.split(' '))[..] else { return None };
+        let [format @ (FORMAT | FORMAT_IN_DATABASE), member, cluster, history] = Vec::from_iter(text.split(' '))[..]
+        else {
+            return None;
+        };
         let [member, cluster] = [member, cluster].map(|id| u64::from_str_radix(id, 16).ok());
-        (sum == checksum(text)).then_some(((MemberId(member?), ClusterId(cluster?)), History::decode(history)?))
+        let mut history = History::decode(history)?;
+        history.is_in_database = format == FORMAT_IN_DATABASE;
+        (sum == checksum(text)).then_some(((MemberId(member?), ClusterId(cluster?)), history))
     }))
 }
 
@@ -56,13 +64,14 @@ impl HistoryFile {
 
     /// Writes `history` durably. Blocking.
     pub fn save(&self, history: &History) -> io::Result<()> {
-        let text = format!("{FORMAT} {} {} {}", self.owner.0, self.owner.1, history.encode());
-        let mut copy = format!("{} {text}\n", checksum(&text)).into_bytes();
-        assert!(copy.len() <= COPY_BYTES, "a history has a limited number of terms");
-        copy.resize(COPY_BYTES, b' ');
-        [0, COPY_BYTES as u64]
-            .into_iter()
-            .try_for_each(|at| self.file.write_all_at(&copy, at).and_then(|()| self.file.sync_data()))
+        let first = if history.is_in_database { FORMAT_IN_DATABASE } else { FORMAT };
+        [(0, first), (COPY_BYTES as u64, FORMAT)].into_iter().try_for_each(|(at, format)| {
+            let text = format!("{format} {} {} {}", self.owner.0, self.owner.1, history.encode());
+            let mut copy = format!("{} {text}\n", checksum(&text)).into_bytes();
+            assert!(copy.len() <= COPY_BYTES, "a history has a limited number of terms");
+            copy.resize(COPY_BYTES, b' ');
+            self.file.write_all_at(&copy, at).and_then(|()| self.file.sync_data())
+        })
     }
 }
 
@@ -79,13 +88,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_format_1_is_read() {
-        let config = MemberConfig::single("default", concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures").as_ref(), "", "");
-        let (owner, history) =
-            quorate_runtime_tokio::TokioRuntime::run(1, async |rt| read(&rt, &config)).unwrap().unwrap();
-        assert_eq!(
-            format!("{} {} {:x}", owner.0, owner.1, history.id()),
-            "8e9e05c52164694d cdf818194e3a8c32 694d28d9b1ffa855"
-        );
+    fn files_of_both_formats_are_read() {
+        for (dir, is_in_database) in [("fixtures", false), ("fixtures/history-2", true)] {
+            let config = MemberConfig::single("default", &PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(dir), "", "");
+            let (owner, history) =
+                quorate_runtime_tokio::TokioRuntime::run(1, async |rt| read(&rt, &config)).unwrap().unwrap();
+            assert_eq!(
+                format!("{} {} {:x}", owner.0, owner.1, history.id()),
+                "8e9e05c52164694d cdf818194e3a8c32 694d28d9b1ffa855"
+            );
+            assert_eq!(history.is_in_database, is_in_database);
+        }
     }
 }

@@ -1,68 +1,144 @@
-//! What a member does when its data differs from that of a majority.
+//! Compares all replicated state between the members, and stops a member that differs from a majority.
+//!
+//! A member compares after its scrub, unless a peer has just done so. All members hash their states at one barrier (`give`).
+//! A member stops only for a comparison of its own, so a peer that finds it outvoted asks it to compare. It first writes the
+//! hashes into its database, where each later start finds them until that database is replaced.
 
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+
+use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
-use quorate_store::HashKv;
-use quorate_types::{MemberId, Revision};
+use quorate_runtime::sync::oneshot;
+use quorate_runtime::{clock, select};
+use quorate_store::{Comparison, StateHashes};
+use quorate_types::MemberId;
 
-use super::give::hashing_time;
-use super::monitor::{ASK_PAUSE, confirmation, leave};
-use super::wire::Confirmation;
+use super::give::{self, hashes_in, hashing_time};
+use super::monitor::{ASK_PAUSE, leave};
+use super::repair::Answer;
+use super::wire::{Refusal, RepairRequest};
 use crate::config::AutoRepair;
 use crate::maintenance::corruption::ask;
+use crate::messages::ApplyCommand;
 use crate::parts::MemberParts;
 
-/// While a CORRUPT alarm stands: leaves if this member differs from a majority. The leader takes the alarm back once all
-/// members agree.
+/// The number of the barrier that asks `member` to compare.
+fn doubt_of(member: u64) -> u64 {
+    !member
+}
+
+/// Compares the members, unless a peer has done so since the last scrub.
+pub async fn compare_after_scrub(parts: &MemberParts) {
+    let was_compared = &parts.core.barriers.was_compared;
+    if !was_compared.load(Ordering::Relaxed) {
+        Box::pin(compare(parts, false)).await;
+    }
+    was_compared.store(false, Ordering::Relaxed);
+}
+
+/// Compares the members when a peer asks for it. With `--auto-repair=diverged` it also does so while a CORRUPT alarm stands,
+/// and the leader takes the alarm back once all members agree.
 pub async fn repair_divergence(parts: &MemberParts) {
     let core = &parts.core;
-    if core.config.auto_repair != AutoRepair::Diverged {
-        return;
-    }
-    loop {
+    let until_alarm = async || loop {
         core.rt.sleep(ASK_PAUSE).await;
         let view = core.reader.view();
         let corrupt = view.alarms().iter().filter(|alarm| alarm.alarm() == AlarmType::Corrupt);
-        let (accused, pause) = (Vec::from_iter(corrupt.map(|alarm| MemberId(alarm.member_id))), hashing_time(&view));
-        drop(view);
-        if accused.is_empty() {
-            continue;
+        let accused = Vec::from_iter(corrupt.map(|alarm| MemberId(alarm.member_id)));
+        if !accused.is_empty() {
+            return accused;
         }
-        if let Some(own) = newest_hash(parts).await {
-            if differs_from_majority(parts, &own).await == Some(true) {
-                return leave(parts, "the corruption check shows that this member differs from a majority".into())
-                    .await;
-            }
-            if core.status.is_leader() && all_agree(parts, &own).await {
-                disarm(parts, &accused).await;
-            }
+    };
+    loop {
+        let accused = select! {
+            biased;
+            _ = core.barriers.expect(doubt_of(core.own.0)) => Vec::new(),
+            accused = until_alarm(), if core.config.auto_repair == AutoRepair::Diverged => accused,
+        };
+        if Box::pin(compare(parts, !accused.is_empty())).await && core.status.is_leader() {
+            disarm(parts, &accused).await;
         }
+        let pause = hashing_time(&core.reader.view());
         core.rt.sleep(pause).await;
     }
 }
 
-async fn newest_hash(parts: &MemberParts) -> Option<HashKv> {
-    parts.linearizer.linearize().await.ok()?;
-    parts.hasher.hash_kv(Revision(0)).await.ok()
+/// Compares the members, and acts on the result. Returns true if all of them are known to agree.
+async fn compare(parts: &MemberParts, needs_all: bool) -> bool {
+    let core = &parts.core;
+    let comparison = match collect(parts, needs_all).await {
+        Ok(comparison) => comparison,
+        Err(why) => {
+            tracing::debug!(reason = %why, "cannot compare the members now");
+            return false;
+        }
+    };
+    let (voters, members) = (core.reader.view().conf_state().voters.clone(), core.reader.view().members().len());
+    if comparison.hashes.len() > 1 {
+        core.metrics.mending.count("compared");
+    }
+    if comparison.is_unanimous() {
+        return comparison.hashes.len() == members;
+    }
+    let hashes = Vec::from_iter(comparison.hashes.iter().map(|(id, hashes)| format!("{id:x}: {hashes:?}")));
+    tracing::error!(index = comparison.index, ?hashes, "the members have different data; see docs/troubleshooting.md");
+    for id in comparison.hashes.keys().filter(|id| **id != core.own.0 && comparison.outvotes(**id, &voters).is_some()) {
+        // If this fails, the next comparison asks again.
+        let _ = give::propose_barrier(parts, doubt_of(*id)).await;
+    }
+    if let Some(why) = comparison.outvotes(core.own.0, &voters) {
+        stop(parts, comparison, format!("found data inconsistency with peers: {why}")).await;
+    }
+    false
 }
 
-async fn differs_from_majority(parts: &MemberParts, own: &HashKv) -> Option<bool> {
-    let Confirmation { revision, compact_revision, hash, .. } = confirmation(parts).await?;
-    // The two can be compared only if nothing was written in between.
-    parts.linearizer.linearize().await.ok()?;
-    let (view, hashed) = (parts.core.reader.view(), (own.hash_revision, own.compact_revision));
-    let is_same = (Revision(revision), Revision(compact_revision)) == hashed && hash == own.hash;
-    ((view.revision(), view.compact_revision()) == hashed).then_some(!is_same)
+/// The hashes of all members that answer. etcd is asked only if `needs_all`, or to decide between members of Quorate.
+async fn collect(parts: &MemberParts, needs_all: bool) -> Result<Comparison, Refusal> {
+    let (core, peers) = (&parts.core, ask::peers_of(&parts.core.reader.view(), parts.core.own));
+    if peers.is_empty() || core.stopping.damage().is_some() {
+        return Err(Refusal::NotNow("this member is alone or damaged".to_owned()));
+    }
+    let request = RepairRequest { cluster: core.cluster_id.0, id: core.own.0, is_routine: true, ..Default::default() };
+    let (view, own, answers) = give::pass_barrier(parts, request, &peers).await?;
+    let is_etcd = Vec::from_iter(answers.iter().map(|answer| matches!(answer, Err(Refusal::NotHere(_)))));
+    // A peer whose disk hangs still gives signs of life.
+    let limit = 2 * (core.config.request_timeout() + hashing_time(&view));
+    let hashes_of = async |answer: Result<Answer<'_>, Refusal>| {
+        let (its, _) = clock::timeout(&*core.rt, limit, answer.ok()?.confirmation()).await.ok()?.ok()?;
+        // After a compaction at revision 0, release 0.4.0 answers with the hash of that compaction.
+        (its.revision > 0).then(|| hashes_in(&its))
+    };
+    let (told, own) = (join_all(answers.into_iter().map(hashes_of)).await, hashes_in(&own));
+    let mut hashes = BTreeMap::from_iter(peers.iter().zip(told).filter_map(|(peer, its)| Some((peer.id.0, its?))));
+    hashes.insert(core.own.0, own);
+    if needs_all || hashes.values().any(|its| its.keys != own.keys) {
+        for (etcd, _) in peers.iter().zip(is_etcd).filter(|(_, is_etcd)| *is_etcd) {
+            // Its hash depends on its release and on later compactions, so it can only confirm that of another member.
+            let keys = give::keys_of_etcd(parts, &view, etcd).await;
+            let keys = keys.filter(|keys| hashes.values().any(|its| its.keys == *keys));
+            hashes.extend(keys.map(|keys| (etcd.id.0, StateHashes { keys, rest: None })));
+        }
+    }
+    Ok(Comparison { index: view.applied().0.0, hashes })
 }
 
-async fn all_agree(parts: &MemberParts, own: &HashKv) -> bool {
-    let (core, view) = (&parts.core, parts.core.reader.view());
-    let (peers, limit) = (ask::peers_of(&view, core.own), core.config.request_timeout() + hashing_time(&view));
-    drop(view);
-    let wanted = (own.hash_revision.0, own.compact_revision.0, own.hash);
-    let answers = ask::ask_all(&core.rt, core.cluster_id, &peers, Revision(0), limit).await;
-    let agrees = |answer: ask::HashAnswer| (answer.current_revision(), answer.compact_revision, answer.hash) == wanted;
-    !answers.is_empty() && answers.into_iter().all(|peer| peer.answer.is_ok_and(agrees))
+async fn stop(parts: &MemberParts, comparison: Comparison, reason: String) {
+    let (core, (reply, noted)) = (&parts.core, oneshot::channel());
+    let _ = parts.defragmenter.apply_commands.send(ApplyCommand::NoteComparison { comparison, reply });
+    if noted.await != Ok(true) {
+        return;
+    }
+    if core.config.auto_repair == AutoRepair::Diverged {
+        leave(parts, reason.clone()).await;
+    }
+    if !core.stopping.is_asked() {
+        core.stopping.set_leaving();
+        parts.leadership.transfer_leadership().await;
+        core.stopping
+            .fail(format!("{reason}. Start it with --auto-repair=diverged, which fetches the majority's data"));
+    }
 }
 
 async fn disarm(parts: &MemberParts, accused: &[MemberId]) {

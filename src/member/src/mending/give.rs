@@ -1,9 +1,10 @@
-//! Gives this member's state to a peer that repairs its database (`repair`).
+//! Gives this member's state to a peer that repairs its database (`repair`), and its hashes to one that compares (`divergence`).
 //!
 //! The member verifies all its data, and a majority of the voters must have the same hashes at one index. Voters that know
 //! of their own damage have no opinion. If they are too many for such a majority, all other voters must agree.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,13 +15,13 @@ use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::sync::{mpsc, oneshot};
 use quorate_runtime::{bug, clock, pin, select, spawn};
-use quorate_store::{HashKv, Member as StoredMember, ReadError, SnapshotSource, View};
+use quorate_store::{ReadError, SnapshotSource, StateHashes, StoreError, View};
 use quorate_types::{Error, HumanBytes, MemberId, Revision};
 
 use super::repair::Answer;
 use super::trust;
 use super::wire::{self, Confirmation, Refusal, RepairRequest, Standing};
-use crate::maintenance::corruption::ask::{self, HashAnswer, HashError, HashSource};
+use crate::maintenance::corruption::ask::{self, HashError, HashSource};
 use crate::maintenance::save::{self, SavedSnapshot, SnapshotPiece};
 use crate::parts::MemberParts;
 
@@ -29,6 +30,9 @@ const SIGN_OF_LIFE: Duration = Duration::from_secs(1);
 
 /// A member is expected to hash at least this fast.
 const HASHED_BYTES_PER_SEC: u64 = 10 << 20;
+
+/// Rows are hashed in slices of this size, so that other work on the same worker need not wait for all of them.
+const SLICE_BYTES: usize = 4 << 20;
 
 /// How often, and after which pause, a follower is asked again that has not applied the state yet.
 const LAGGING_TRIES: u32 = 10;
@@ -43,7 +47,11 @@ pub fn hashing_time(view: &View) -> Duration {
 pub fn answer(parts: &Arc<MemberParts>, body: Bytes) -> mpsc::Receiver<Bytes> {
     let ((sender, pieces), parts) = (mpsc::channel(1), Arc::clone(parts));
     let request = wire::decode::<RepairRequest>(&body);
-    let request = trust::check(&parts, request.as_ref().ok().and_then(|request| request.proof)).and(request);
+    let request = match request {
+        // Hashes are as open as those of etcd's `/members/hashkv`.
+        Ok(RepairRequest { barrier: Some(_), is_routine: true, .. }) => request,
+        _ => trust::check(&parts, request.as_ref().ok().and_then(|request| request.proof)).and(request),
+    };
     let barrier = request.as_ref().ok().and_then(|request| Some(parts.core.barriers.expect(request.barrier?)));
     parts.core.rt.clone().spawn(Box::pin(async move {
         send(&parts, Box::pin(async { prepare(&parts, request?, barrier).await }), &sender).await;
@@ -86,7 +94,9 @@ async fn prepare(parts: &MemberParts, request: RepairRequest, barrier: Option<Ba
         return Err(Refusal::NotNow("it is damaged itself".to_owned()));
     }
     if let Some(barrier) = barrier {
-        return Ok((hashes(parts, &view_at(parts, barrier).await?).await?, None));
+        let own = hashes(parts, &view_at(parts, barrier).await?, request).await?;
+        core.barriers.was_compared.fetch_or(request.is_routine, Ordering::Relaxed);
+        return Ok((own, None));
     }
     let find_asker = || core.reader.view().members().iter().find(|member| member.id.0 == request.id).cloned();
     if find_asker().is_none() {
@@ -124,24 +134,72 @@ async fn view_at(parts: &MemberParts, barrier: Barrier) -> Result<Arc<View>, Ref
 }
 
 /// Reads and verifies all data of `view`.
-async fn hashes(parts: &MemberParts, view: &Arc<View>) -> Result<Confirmation, Refusal> {
-    let view = Arc::clone(view);
-    let hashed = spawn::run_on(&*parts.hasher.worker, move || Ok((view.hash_kv(Revision(0))?, view.hash_beside_kv()?)));
-    let (HashKv { hash, hash_revision, compact_revision, .. }, hash_beside_kv) =
-        hashed.await.unwrap_or_else(|_gone| Err(Error::Stopped.into())).map_err(|error| unreadable(parts, error))?;
-    let (revision, compact_revision) = (hash_revision.0, compact_revision.0);
-    Ok(Confirmation { revision, compact_revision, hash, hash_beside_kv, history: String::new(), len_bytes: 0 })
+async fn hashes(parts: &MemberParts, view: &Arc<View>, request: RepairRequest) -> Result<Confirmation, Refusal> {
+    let (rt, worker, mut hasher) = (&parts.core.rt, &*parts.hasher.worker, view.row_hasher());
+    let (failed, gone) = (|error: StoreError| unreadable(parts, error.into()), |_| Refusal::from(Error::Stopped));
+    let hash = loop {
+        let began_at = rt.mono_now();
+        let slice = spawn::run_on(worker, move || hasher.step(SLICE_BYTES).map(|hash| (hash, hasher)));
+        match slice.await.map_err(gone)?.map_err(failed)? {
+            (Some(hash), _) => break hash,
+            (None, unfinished) => hasher = unfinished,
+        }
+        if request.is_routine {
+            // Half of the disk's time stays free. A longer pause would keep the view's pages from being used again.
+            rt.sleep(rt.mono_now() - began_at).await;
+        }
+    };
+    let (revision, compact_revision, view) = (view.revision().0, view.compact_revision().0, Arc::clone(view));
+    let (hash_beside_kv, rest) =
+        spawn::run_on(worker, move || view.hashes_beside_kv()).await.map_err(gone)?.map_err(failed)?;
+    let (hash_of_rest, history) = (Some(rest), String::new());
+    Ok(Confirmation { revision, compact_revision, hash, hash_beside_kv, hash_of_rest, history, len_bytes: 0 })
 }
 
-/// A voter with which this member can compare its state.
-struct Witness {
-    voter: StoredMember,
-    /// The URL at which it takes part in a barrier. etcd tells only the hash of its v3 keys.
-    barrier_url: Option<String>,
+/// The hashes in a confirmation.
+pub(super) fn hashes_in(of: &Confirmation) -> StateHashes {
+    StateHashes { keys: (of.revision, of.compact_revision, of.hash), rest: of.hash_of_rest }
+}
+
+/// This member's state at a barrier, and the answers of the peers that expect it. An etcd's is [`Refusal::NotHere`].
+type AtBarrier<'a> = (Arc<View>, Confirmation, Vec<Result<Answer<'a>, Refusal>>);
+
+/// Has `peers` and this member hash their states at one index.
+pub(super) async fn pass_barrier<'a>(
+    parts: &'a MemberParts,
+    request: RepairRequest,
+    peers: &[HashSource],
+) -> Result<AtBarrier<'a>, Refusal> {
+    let (core, number) = (&parts.core, parts.core.rt.random_u64() | 1);
+    let (barrier, question) = (core.barriers.expect(number), RepairRequest { barrier: Some(number), ..request });
+    let begin = async |peer: &HashSource| {
+        let mut answer = Err(Refusal::NotNow("it has no peer URL".to_owned()));
+        for url in &peer.urls {
+            let proof = trust::proof_of_running(parts, url).filter(|_| !request.is_routine);
+            let asking = Answer::begin(&core.rt, &core.config, url, RepairRequest { proof, ..question });
+            // The others wait for the barrier for one request timeout.
+            let asked = clock::timeout(&*core.rt, core.config.request_timeout() / 2, asking).await;
+            answer = asked.unwrap_or_else(|clock::Elapsed| Err(Error::Timeout.into()));
+            if matches!(answer, Ok(_) | Err(Refusal::NotHere(_))) {
+                break;
+            }
+        }
+        answer
+    };
+    let answers = join_all(peers.iter().map(begin)).await;
+    propose_barrier(parts, number).await.map_err(Refusal::no_majority)?;
+    let view = view_at(parts, barrier).await?;
+    let own = hashes(parts, &view, request).await?;
+    Ok((view, own, answers))
+}
+
+/// Puts the barrier `number` into the log.
+pub(super) async fn propose_barrier(parts: &MemberParts, number: u64) -> Result<(), Error> {
+    parts.proposer.propose_alarm(AlarmAction::Get, AlarmType::None, MemberId(number)).await
 }
 
 /// The other voters that are not known to be damaged, and how many of them must agree.
-async fn witnesses(parts: &MemberParts, request: RepairRequest) -> Result<(Vec<Witness>, usize), Refusal> {
+async fn witnesses(parts: &MemberParts, request: RepairRequest) -> Result<(Vec<HashSource>, usize), Refusal> {
     let core = &parts.core;
     let mut voters = Vec::from_iter(core.reader.view().members().iter().filter(|member| !member.is_learner).cloned());
     let needed = voters.len() / 2 + 1 - voters.iter().filter(|voter| voter.id == core.own).count();
@@ -156,15 +214,14 @@ async fn witnesses(parts: &MemberParts, request: RepairRequest) -> Result<(Vec<W
     }
     let (mut witnesses, mut is_first) = (Vec::new(), true);
     for (voter, answers) in voters.iter().zip(join_all(asking).await) {
-        let is_etcd = answers.iter().any(|answer| matches!(answer, Err(Refusal::NotHere(_))));
-        let witness = |barrier_url| Witness { voter: voter.clone(), barrier_url };
+        let witness = |urls| HashSource { id: voter.id, urls };
         match voter.peer_urls.iter().zip(answers).find_map(|(url, answer)| Some((url, answer.ok()?))) {
             Some((_, Standing::Repairing { id })) if id == voter.id.0 => is_first = false,
             Some((_, Standing::Running(its))) if its.is_damaged && its.id == voter.id.0 => {
                 is_first &= request.id < its.id
             }
-            Some((url, _)) => witnesses.push(witness(Some(url.clone()))),
-            None => witnesses.push(witness(voter.peer_urls.first().filter(|_| !is_etcd).cloned())),
+            Some((url, _)) => witnesses.push(witness(vec![url.clone()])),
+            None => witnesses.push(witness(voter.peer_urls.clone())),
         }
     }
     // Damaged voters that are needed for the quorum leave one at a time.
@@ -178,35 +235,23 @@ async fn witnesses(parts: &MemberParts, request: RepairRequest) -> Result<(Vec<W
 
 /// A verified state on which enough voters agree.
 async fn agreed_state(parts: &MemberParts, request: RepairRequest) -> Result<(Arc<View>, Confirmation), Refusal> {
-    let (core, (witnesses, needed)) = (&parts.core, witnesses(parts, request).await?);
+    let (witnesses, needed) = witnesses(parts, request).await?;
     if needed == 0 || bug!("healed-from-a-damaged-peer") {
         // Any committed state will do, and a quorum may need the repair first.
-        let view = core.reader.view();
-        return hashes(parts, &view).await.map(|own| (view, own));
+        let view = parts.core.reader.view();
+        return hashes(parts, &view, request).await.map(|own| (view, own));
     }
-    let number = core.rt.random_u64() | 1;
-    let (barrier, question) = (core.barriers.expect(number), RepairRequest { barrier: Some(number), ..request });
-    let begin = async |witness: &Witness| {
-        let url = witness.barrier_url.as_ref()?;
-        let question = RepairRequest { proof: trust::proof_of_running(parts, url), ..question };
-        Some(Answer::begin(&core.rt, &core.config, url, question).await)
+    let (view, own, answers) = pass_barrier(parts, request, &witnesses).await?;
+    let agrees = |its: Confirmation| match its.hash_of_rest {
+        Some(_) => hashes_in(&its) == hashes_in(&own),
+        None => Confirmation { hash_of_rest: own.hash_of_rest, ..its } == own,
     };
-    let answers = join_all(witnesses.iter().map(begin)).await;
-    parts
-        .proposer
-        .propose_alarm(AlarmAction::Get, AlarmType::None, MemberId(number))
-        .await
-        .map_err(Refusal::no_majority)?;
-    let view = view_at(parts, barrier).await?;
-    let own = hashes(parts, &view).await?;
     let (mut asked, mut agreeing) = (FuturesUnordered::new(), 0);
     for (witness, answer) in witnesses.iter().zip(answers) {
         asked.push(Box::pin(async {
             match answer {
-                Some(answer) => Some(answer.ok()?.confirmation().await.ok()?.0 == own),
-                None => hash_of(parts, &view, &witness.voter)
-                    .await
-                    .map(|its| (its.compact_revision, its.hash) == (own.compact_revision, own.hash)),
+                Err(Refusal::NotHere(_)) => Some(keys_of_etcd(parts, &view, witness).await? == hashes_in(&own).keys),
+                answer => Some(agrees(answer.ok()?.confirmation().await.ok()?.0)),
             }
         }));
     }
@@ -221,13 +266,10 @@ async fn agreed_state(parts: &MemberParts, request: RepairRequest) -> Result<(Ar
     Ok((view, own))
 }
 
-/// The hash that `voter` has for the revision of `view`.
-async fn hash_of(parts: &MemberParts, view: &View, voter: &StoredMember) -> Option<HashAnswer> {
+/// The [`StateHashes::keys`] that `etcd` has at the revision of `view`. It tells nothing about its other data.
+pub(super) async fn keys_of_etcd(parts: &MemberParts, view: &View, etcd: &HashSource) -> Option<(i64, i64, u32)> {
     let core = &parts.core;
-    let (source, limit) = (
-        [HashSource { id: voter.id, urls: voter.peer_urls.clone() }],
-        core.config.request_timeout() + hashing_time(view),
-    );
+    let (source, limit) = ([etcd.clone()], core.config.request_timeout() + hashing_time(view));
     // For the revision of a compaction a member may answer an older hash from its memory.
     let revision = if view.revision() == view.compact_revision() { Revision(0) } else { view.revision() };
     let asking = async {
@@ -240,5 +282,6 @@ async fn hash_of(parts: &MemberParts, view: &View, voter: &StoredMember) -> Opti
         }
         None
     };
-    clock::timeout(&*core.rt, 2 * limit, asking).await.ok()?
+    let answer = clock::timeout(&*core.rt, 2 * limit, asking).await.ok()??;
+    Some((view.revision().0, answer.compact_revision, answer.hash))
 }

@@ -15,7 +15,7 @@ use quorate_proto::walpb;
 use quorate_raft::wal::{self, Batch, LoggedRecord, SnapshotPosition, Wal, WalError};
 use quorate_runtime::disk::{File, OpenMode, remove_all};
 use quorate_runtime::{Rt, bug, clock, mark, witness};
-use quorate_store::{ImportOutcome, StoreError, import_snapshot};
+use quorate_store::{ImportOutcome, StoreError, import_snapshot, write_history};
 use quorate_types::history::History;
 use quorate_types::{GoDuration, HumanBytes, LogIndex};
 use sha2::{Digest as _, Sha256};
@@ -212,8 +212,8 @@ async fn fetch(mender: &Mender<'_>, url: &str, log: WholeLog, held: &History) ->
         wants_state: true,
         reads_packed: true,
         is_damaged: true,
-        barrier: None,
         proof: trust::proof_of_starting(&mender.config, desired.as_ref(), url),
+        ..RepairRequest::default()
     };
     let (confirmation, answer) = Answer::to(mender.rt, &mender.config, url, request).await?;
     let (len_bytes, reached) =
@@ -224,11 +224,14 @@ async fn fetch(mender: &Mender<'_>, url: &str, log: WholeLog, held: &History) ->
     }
     tracing::info!(from = url, size = %HumanBytes(len_bytes), "fetching a state on which a majority agrees");
     let received = receive(mender, answer, len_bytes, is_proven).await;
+    let history = held.clone();
     mender
         .on_disk(move |rt, config| {
             let [snapshot, database] = work_files(config);
             let built = received.and_then(|()| {
-                let built = import_snapshot(rt, &snapshot, &database, &config.store_options());
+                let options = config.store_options();
+                let built = import_snapshot(rt, &snapshot, &database, &options)
+                    .and_then(|built| write_history(rt, &database, history, &options).map(|()| built));
                 built.map_err(|error| match error {
                     StoreError::Io { source, .. } => own_disk(source),
                     other => Refusal::NotNow(other.to_string()),

@@ -1,7 +1,8 @@
 //! Reads this member's files in the background, so that damage is found before a client or a restart needs them.
 //!
 //! The slices of the database run on the worker that writes it, so no write disturbs them. A damaged database is left to
-//! `monitor`. Damaged segments of the log are removed, once the database holds their entries.
+//! `monitor`. Damaged segments of the log are removed, once the database holds their entries. Intact files may still hold
+//! wrong data, so `divergence` then compares the members.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::{bug, mark, tunable};
 use quorate_store::{ScrubPass, StoreError};
 
+use super::divergence;
 use crate::parts::MemberParts;
 
 /// The first pass begins no later than this after the start.
@@ -34,7 +36,10 @@ pub async fn run(parts: &MemberParts, flush_worker: Arc<dyn Worker>, interval: D
     while core.stopping.damage().is_none() {
         core.rt.sleep(std::mem::replace(&mut pause, interval)).await;
         match database(parts, &*flush_worker).await {
-            Ok(()) if log(parts).await => core.metrics.mending.scrubbed(core.rt.wall_now().unix_secs()),
+            Ok(()) if log(parts).await => {
+                core.metrics.mending.scrubbed(core.rt.wall_now().unix_secs());
+                divergence::compare_after_scrub(parts).await;
+            }
             Ok(()) => pause = interval.min(FIRST_AFTER),
             // A member that stops closes its database on another thread.
             Err(_) if core.stopping.is_asked() => return,
@@ -68,7 +73,7 @@ async fn database(parts: &MemberParts, worker: &dyn Worker) -> Result<(), StoreE
     }
     // The v2 keys can be checked only as a whole, in one view.
     let reader = parts.core.reader.clone();
-    let hashed = spawn::run_on(&*parts.hasher.worker, move || reader.view().hash_beside_kv().map(drop));
+    let hashed = spawn::run_on(&*parts.hasher.worker, move || reader.view().hashes_beside_kv().map(drop));
     hashed.await.map_err(|_gone| StoreError::Poisoned)?
 }
 

@@ -61,6 +61,8 @@ pub struct Intent {
     pub digest: u64,
     /// Stands for the names of the users to whom it gives passwords; 0 if its release does not tell.
     pub password_holders: u64,
+    /// Stand for its passwords that are not in force; see `desired::passwords`.
+    pub wanted_passwords: Vec<u64>,
     pub presence: Presence,
     pub continued: Continued,
 }
@@ -128,6 +130,9 @@ pub struct RepairRequest {
     /// If set, only the receiver's own hashes at this barrier are wanted. It expects the barrier once it has begun to answer.
     #[serde(default)]
     pub barrier: Option<u64>,
+    /// The barrier is that of a routine comparison (`divergence`), which is in no hurry and needs no credential.
+    #[serde(default)]
+    pub is_routine: bool,
     /// See `trust`.
     #[serde(default)]
     pub proof: Option<u128>,
@@ -141,6 +146,9 @@ pub struct Confirmation {
     pub hash: u32,
     #[serde(default)]
     pub hash_beside_kv: u32,
+    /// See `quorate_store::StateHashes::rest`.
+    #[serde(default)]
+    pub hash_of_rest: Option<u32>,
     #[serde(default)]
     pub history: String,
     /// The size of the snapshot; 0 if none follows.

@@ -4,8 +4,16 @@ use prometheus::{IntCounterVec, IntGauge, Opts, Registry};
 
 use super::registry::register;
 
-const STEPS: [&str; 7] =
-    ["scrubbed", "log_repaired", "state_given", "member_removed", "member_admitted", "promoted", "alarm_disarmed"];
+const STEPS: [&str; 8] = [
+    "scrubbed",
+    "compared",
+    "log_repaired",
+    "state_given",
+    "member_removed",
+    "member_admitted",
+    "promoted",
+    "alarm_disarmed",
+];
 
 /// What a member has found, and has done for itself and for others.
 #[derive(Clone)]

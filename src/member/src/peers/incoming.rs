@@ -32,8 +32,9 @@ use quorate_raft::wal;
 use quorate_runtime::disk::{self, File, OpenMode};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, bug, mark};
-use quorate_store::{StoreError, StoreOptions, import_sent};
+use quorate_store::{StoreError, StoreOptions, import_sent, write_history};
 use quorate_types::LogIndex;
+use quorate_types::history::History;
 
 use crate::config::MemberConfig;
 use crate::start::data_dir::DataDirError;
@@ -100,12 +101,13 @@ impl From<String> for BuildError {
     }
 }
 
-/// Step 1: builds a database from the received file, and removes the file. Returns the message for Raft, with the
+/// Step 1: builds a database of `history` from the received file, and removes the file. Returns the message for Raft, with the
 /// database's index. Blocking.
 pub fn build(
     rt: &Rt,
     snap_dir: &Path,
     received: ReceivedSnapshot,
+    history: History,
     options: &StoreOptions,
 ) -> Result<raftpb::Message, BuildError> {
     let ReceivedSnapshot { mut message, file, .. } = received;
@@ -114,7 +116,8 @@ pub fn build(
     // One snapshot is received at a time, so a leftover database belongs to a snapshot that Raft has ignored.
     remove_left_over(rt, snap_dir)?;
     let unsafe_no_fsync = options.unsafe_no_fsync || bug!("received-snapshot-not-synced");
-    let built = import_sent(rt, &file, &path, snapshot, &StoreOptions { unsafe_no_fsync, ..options.clone() });
+    let options = StoreOptions { unsafe_no_fsync, ..options.clone() };
+    let built = import_sent(rt, &file, &path, snapshot, &options);
     let sent = snapshot.metadata.get_or_insert_default();
     // The file is not needed any more, whether the database was built or not.
     let removed = disk::remove_gently(&**rt, &file);
@@ -123,6 +126,7 @@ pub fn build(
         error => BuildError::Failed(error.to_string()),
     })?;
     removed.map_err(|error| format!("{}: {error}", file.display()))?;
+    write_history(rt, &path, history, &options).map_err(|error| error.to_string())?;
     if imported.index.0 != sent.index() {
         mark!("snapshot_ahead_of_its_message");
         tracing::info!(

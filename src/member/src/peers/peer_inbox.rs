@@ -93,7 +93,7 @@ impl Inbox for PeerInbox {
         let (rt, snap_dir, options) = (self.rt.clone(), self.snap_dir.clone(), self.store_options.clone());
         let (messages, incoming, worker) =
             (self.messages.clone(), Arc::clone(&self.snapshot_slot), Arc::clone(&self.worker));
-        let (metrics, stopping) = (self.metrics.clone(), Arc::clone(&self.stopping));
+        let (metrics, stopping, history) = (self.metrics.clone(), Arc::clone(&self.stopping), self.history.get());
         let taking = async move {
             let index = incoming::index_of(&received.message);
             if index.0 == 0 || !incoming.begin() {
@@ -111,7 +111,8 @@ impl Inbox for PeerInbox {
                 "received a snapshot; building the database"
             );
             metrics.database.saved(received.saved);
-            let built = spawn::run_on(&*worker, move || incoming::build(&rt, &snap_dir, received, &options)).await;
+            let built =
+                spawn::run_on(&*worker, move || incoming::build(&rt, &snap_dir, received, history, &options)).await;
             let sent = match built {
                 Ok(Ok(message)) => messages.send(message).await.map_err(|_gone| "the member stops".to_owned()),
                 Ok(Err(BuildError::Failed(reason))) => Err(reason),
@@ -131,6 +132,10 @@ impl Inbox for PeerInbox {
         // `snapshot_slot` would stay taken, and no other snapshot could ever be received.
         let taken = spawn::spawn_with_result(&*self.rt, taking);
         Box::pin(async move { taken.await.unwrap_or_else(|_dropped| Err("the member stops".to_owned())) })
+    }
+
+    fn has_v2_keys(&self) -> bool {
+        self.reader.view().v2_key_count() > Some(0)
     }
 
     fn history(&self) -> History {

@@ -12,7 +12,7 @@
 //! | `survey` | asks the other voters how fit they are, while this leader has a trouble |
 //! | `files_guard` | stops the member if its files are removed |
 //! | `leases` | revokes leases that have ended |
-//! | `v2` | lets v2 keys expire |
+//! | `v2` | lets v2 keys expire, and takes the lead from an etcd that lacks them |
 //! | `auto_compaction` | compacts without being asked |
 //! | `mending` | reads all files, leaves for a repair, and asks for this learner's promotion |
 //! | `history` | saves the history, and compares it with the peers' |
@@ -151,6 +151,7 @@ pub fn spawn(
         stopping: stopping(),
     };
     rt.spawn(Box::pin(expiry_proposer.run()));
+    rt.spawn(Box::pin(crate::v2::lead::take_from_etcd(Arc::clone(parts))));
     let auto_compactor = AutoCompactor {
         rt: rt.clone(),
         kept: config.auto_compaction,

@@ -8,6 +8,7 @@
 
 mod clock;
 mod expiry;
+pub(crate) mod lead;
 mod readers;
 
 use std::sync::Arc;

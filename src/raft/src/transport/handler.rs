@@ -187,6 +187,14 @@ where
         return finish_post(transport, Err((StatusCode::PRECONDITION_FAILED, text.to_owned())));
     }
     learn_sender(transport, request.headers());
+    if PeerProgram::of_request(request.headers()).skips_v2() && transport.local.inbox.has_v2_keys() {
+        let text = "refused a snapshot of etcd, because it lacks this member's v2 keys. This member catches up once \
+                    Quorate leads. To give the keys up, convert it to etcd with --drop-v2";
+        tracing::warn!(from = headers::text(request.headers(), &headers::FROM), "{text}");
+        // The sender tries again at once.
+        transport.local.rt.sleep(transport.local.config.election_timeout).await;
+        return finish_post(transport, Err((StatusCode::INTERNAL_SERVER_ERROR, text.to_owned())));
+    }
     let result = snapshot_receive::receive(&transport.local, request.into_body()).await;
     finish_post(transport, result.map_err(|refusal| (refusal.status, refusal.text)))
 }

@@ -57,6 +57,11 @@ pub trait Inbox: Send + Sync + 'static {
     /// can be large. An error goes to the sender, which then checks again what this member needs.
     fn ready_for_snapshot(&self) -> BoxFuture<'static, Result<(), String>>;
 
+    /// True if the member has keys of the v2 API. It then takes no snapshot that may lack them.
+    fn has_v2_keys(&self) -> bool {
+        false
+    }
+
     /// Delivers a snapshot. `Ok` means that Raft has the message. An error goes to the sender, which tries again later.
     fn deliver_snapshot(&self, received: ReceivedSnapshot) -> BoxFuture<'static, Result<(), String>>;
 

@@ -321,6 +321,11 @@ impl Transport {
         })
     }
 
+    /// True if `peer` is an etcd whose snapshots lack the keys of the v2 API.
+    pub fn skips_v2(&self, peer: MemberId) -> bool {
+        self.peer(peer).and_then(|peer| peer.program()).is_some_and(PeerProgram::skips_v2)
+    }
+
     /// True if Quorate has dialed the last stream of `peer`. etcd reads no [packed](SnapshotBody::is_packed) snapshots.
     pub fn reads_packed_snapshots(&self, peer: MemberId) -> bool {
         self.peer(peer).is_some_and(|peer| peer.program() == Some(PeerProgram::Quorate))

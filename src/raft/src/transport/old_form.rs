@@ -71,10 +71,15 @@ impl PeerProgram {
         version.map_or(Self::STRICTEST, Self::Etcd)
     }
 
+    /// True if this program applies no entry about v2 keys, so that its snapshots lack them.
+    pub(super) fn skips_v2(self) -> bool {
+        matches!(self, Self::Etcd(version) if version >= EtcdVersion::new(3, 6))
+    }
+
     /// Wraps the entries that this program cannot read.
     pub fn adapt(self, entries: &mut [raftpb::Entry]) {
         let Self::Etcd(version) = self else { return };
-        if version < EtcdVersion::new(3, 6) || bug!("v2-entries-sent-to-etcd") {
+        if !self.skips_v2() || bug!("v2-entries-sent-to-etcd") {
             return;
         }
         for entry in entries {

@@ -45,6 +45,7 @@ pub struct RecordingInbox {
     pub changed: Notify,
     pub removed: Mutex<BTreeSet<MemberId>>,
     pub is_full: std::sync::atomic::AtomicBool,
+    pub has_v2_keys: std::sync::atomic::AtomicBool,
     /// True while another snapshot is being installed. A sender then waits until that has ended, and is refused.
     pub is_busy: watch::Sender<bool>,
 }
@@ -63,6 +64,10 @@ impl Inbox for RecordingInbox {
         }
         self.tell(|told| told.messages.push(message));
         Ok(())
+    }
+
+    fn has_v2_keys(&self) -> bool {
+        self.has_v2_keys.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     fn ready_for_snapshot(&self) -> BoxFuture<'static, Result<(), String>> {

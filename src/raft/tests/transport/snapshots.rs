@@ -156,6 +156,24 @@ impl SnapshotBody for EndlessBody {
 }
 
 #[test]
+fn a_member_with_v2_keys_takes_no_snapshot_of_an_etcd_without_them() {
+    TokioRuntime::run(1, |rt| async move {
+        let (one, two) = pair(&rt).await;
+        one.recorder.has_v2_keys.store(true, std::sync::atomic::Ordering::Relaxed);
+        let message = snapshot(&two, &one, 3).encode_to_vec();
+        let body = [&(message.len() as u64).to_be_bytes()[..], &message, b"database"].concat();
+        for (header, value, is_taken) in
+            [("x-server-version", "3.6.0", false), ("x-server-version", "3.5.0", true), ("x-quorate", "true", true)]
+        {
+            let mut request = request(Method::POST, "/raft/snapshot", &two, &one, body.clone());
+            request.headers_mut().insert(header, value.parse().unwrap());
+            let (status, _, text) = text(ask(&rt, &one, request).await).await;
+            assert_eq!((status.is_success(), text.contains("v2 keys")), (is_taken, !is_taken), "{value}: {text}");
+        }
+    });
+}
+
+#[test]
 fn malformed_snapshots_are_refused() {
     TokioRuntime::run(1, |rt| async move {
         let (one, two) = pair(&rt).await;

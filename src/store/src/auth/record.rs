@@ -42,6 +42,19 @@ impl Auth {
         payload
     }
 
+    /// This state without what depends on the program that has applied the entries. Only good for a hash.
+    pub(crate) fn without_salts(&self) -> Self {
+        let mut plain = Self { enabled: Some(self.is_enabled()), ..self.clone() };
+        for user in plain.users.values_mut() {
+            user.options.get_or_insert_default();
+            user.password = Bytes::new();
+        }
+        for role in plain.roles.values_mut() {
+            role.key_permission.sort_by_cached_key(Message::encode_to_vec);
+        }
+        plain
+    }
+
     /// Decodes the payload of the record `auth`, and derives the rights of all users.
     pub(crate) fn decode(payload: Vec<u8>) -> Result<Self, InvalidRecord> {
         let mut rest = Bytes::from(payload);

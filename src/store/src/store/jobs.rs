@@ -137,7 +137,8 @@ impl Store {
     fn flush_due_at(&self) -> Option<MonoTime> {
         // Otherwise this seeded bug would flush without end.
         let lag = u64::from(bug!("applied-index-behind-the-rows"));
-        if !self.may_begin_job() || self.applied.0.0 == self.durable.applied_index.0 + lag {
+        let has_comparison = self.notes.comparison != self.written_notes.comparison;
+        if !self.may_begin_job() || (self.applied.0.0 == self.durable.applied_index.0 + lag && !has_comparison) {
             return None;
         }
         // A flush that waits for room would keep the trim from making it.
@@ -307,7 +308,9 @@ impl Store {
             has_v2,
             has_packed: self.durable.has_packed,
         };
-        invariant!(state.applied_index > self.durable.applied_index, "each flush holds a later entry than the last");
+        let notes = (self.notes != self.written_notes).then(|| self.notes.clone());
+        invariant!(state.applied_index > self.durable.applied_index || notes.is_some(), "each flush holds news");
+        self.written_notes.clone_from(&self.notes);
         invariant!(record.revision >= self.durable.revision, "the revision never falls");
         assert_eq!(record.row_bytes, state.row_bytes, "all rows are durable or in this flush");
         self.jobs.sealed = sealed;
@@ -319,6 +322,7 @@ impl Store {
             totals: RowTotals { row_bytes: sealed.row_bytes + v2_bytes, ..sealed },
             record,
             last_request: self.last_request,
+            notes,
             conf_state: state.conf_state.clone(),
             membership: state.membership.clone(),
             alarms: state.alarms.clone(),

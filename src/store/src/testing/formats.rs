@@ -12,6 +12,7 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::disk::Disk as _;
+use quorate_types::history::History;
 use quorate_types::{Error, Revision};
 
 use super::disk::{Dice, MemoryDisk};
@@ -19,7 +20,7 @@ use super::large_rows::{verified, with_large_rows};
 use super::snapshots::{filled, put_file, with_users};
 use super::v2::with_v2_keys;
 use super::{FILE, TestBench};
-use crate::{AuthInfo, Store, StoreOptions};
+use crate::{AuthInfo, Comparison, StateHashes, Store, StoreOptions};
 
 /// The database of a bench after all its jobs.
 fn file_of(mut bench: TestBench) -> Vec<u8> {
@@ -114,6 +115,21 @@ fn a_database_of_format_4_2_opens_whole() {
     let store = open("4.2", super::damage::with_a_lease_and_events);
     assert_eq!(store.replicated(), super::damage::with_a_lease_and_events().store.replicated());
     assert_eq!(store.replicated().leases.len(), 1);
+}
+
+#[test]
+fn a_database_of_format_4_3_opens_whole() {
+    let today = || {
+        let mut bench = with_large_rows();
+        bench.run_jobs().unwrap();
+        bench.store.note_history(History::decode("7.1.7.0.0,2.4.5.5.7").unwrap());
+        let hashes = [(1, StateHashes { keys: (5, -1, 6), rest: Some(7) })].into();
+        assert!(bench.store.note_comparison(Comparison { index: bench.store.applied().0.0, hashes }));
+        bench
+    };
+    let store = open("4.3", today);
+    assert_eq!(store.notes(), today().store.notes());
+    assert_eq!(store.replicated(), today().store.replicated());
 }
 
 /// Version 0.1.0 has written this file, and has told its hash.

@@ -234,6 +234,10 @@ impl Swap {
             files::rename(rt, &self.new, &self.kept)?;
         }
         files::remove(rt, &self.data_dir.join(UNFINISHED))?;
+        if self.snap.is_some() && self.to == Owner::Quorate {
+            // It is left from before an earlier conversion, and would refuse the new database.
+            files::remove(rt, &self.member.join("quorate.history"))?;
+        }
         files::sync_dir(rt, &self.member)?;
         // An etcd ignores the marker. It cannot start as long as the database is Quorate's.
         let places = if self.to == Owner::Quorate { [&self.snap, &self.log] } else { [&self.log, &self.snap] };
