@@ -58,6 +58,13 @@ fn a_hole_in_the_archive_is_not_taken_for_a_second_cluster() {
     assert!(report.is_good(), "{report}");
 }
 
+/// The members have logins and a desired state, so the run ends with changes of a password.
+#[test]
+fn an_outdated_file_brings_no_password_back() {
+    let report = run(&Options { world: Some(volumes::world()), ..Options::new(7) });
+    assert!(report.is_good(), "{report}");
+}
+
 /// A seed plays only one part of these exams.
 #[test]
 fn every_part_of_the_exams_on_members_passes() {

@@ -7,14 +7,19 @@ use std::time::Duration;
 use quorate_member::{DesiredSource, DesiredState};
 use quorate_runtime::disk::OpenMode;
 use quorate_runtime::{BoxFuture, Rt};
+use quorate_serve::Method;
 use serde_json::{Value, json};
 
 use super::site::{HEALS_SECS, HOSTS, PASSWORD, Site, USER};
+use crate::exams::bench::until;
 use crate::exams::verdict::{Verdict, demand};
 use crate::history::access::ROOT;
 use crate::world::clock::{self, SimTime};
 use crate::world::disk::Death;
 use crate::world::lock;
+
+/// The user whose password changes.
+const ROTATED: &str = "ann";
 
 /// What one member is given.
 #[derive(Debug, Default)]
@@ -22,6 +27,8 @@ struct Projection {
     /// The desired states, each with the time at which it arrives.
     states: Mutex<Vec<(SimTime, Value)>>,
     backup: Mutex<Vec<u8>>,
+    /// The password of [`ROTATED`], after the first one.
+    rotated: Mutex<Option<&'static str>>,
 }
 
 impl DesiredSource for Projection {
@@ -30,6 +37,7 @@ impl DesiredSource for Projection {
         let (_, json) = states.iter().rfind(|(at, _)| *at <= clock::now()).expect("a pod begins with a state");
         let mut state = DesiredState::parse(json.to_string())?;
         state.passwords.extend([USER, ROOT].map(|user| (user.to_owned(), PASSWORD.to_owned())));
+        state.passwords.insert(ROTATED.to_owned(), lock(&self.rotated).unwrap_or("first").to_owned());
         Ok(state)
     }
 
@@ -55,7 +63,7 @@ struct Platform<'a> {
     projections: [Arc<Projection>; 3],
 }
 
-/// Plays two changes or disasters.
+/// Plays two changes or disasters, and then changes a password.
 pub async fn play(site: &mut Site) -> Verdict {
     let projections = HOSTS.map(|_| Arc::<Projection>::default());
     for (host, projection) in site.bench.hosts.iter_mut().zip(&projections) {
@@ -64,7 +72,7 @@ pub async fn play(site: &mut Site) -> Verdict {
         host.settings.member.peer_secret = None;
     }
     site.has_logins = site.bench.dice.percent(50);
-    let users = site.has_logins.then(|| json!({USER: {"w": "readwrite"}}));
+    let users = site.has_logins.then(|| json!({USER: {"w": "readwrite"}, ROTATED: {}}));
     let mut platform = Platform { site, state: json!({"members": names(3), "users": users}), projections };
     HOSTS.into_iter().for_each(|host| platform.start_pod(host));
     platform.settles(&HOSTS, "the installation").await?;
@@ -77,6 +85,9 @@ pub async fn play(site: &mut Site) -> Verdict {
             _ => Box::pin(platform.lose_all(round)).await?,
         }
         platform.site.histories.are_one();
+    }
+    if platform.site.has_logins {
+        Box::pin(platform.rotate()).await?;
     }
     Ok(())
 }
@@ -109,6 +120,41 @@ impl Platform<'_> {
         )?;
         let lost = &acknowledged - &self.site.ledger.held[0];
         demand(lost.is_empty(), &format!("the acknowledged writes {lost:?} are lost after {after}"))
+    }
+
+    /// A machine misses two changes of a password. Later the operator goes back to an earlier one.
+    async fn rotate(&mut self) -> Verdict {
+        let mut hosts = HOSTS;
+        hosts.rotate_left(self.site.bench.dice.below(3) as usize);
+        let (late, others) = (hosts[0], &hosts[1..]);
+        self.site.stop(late);
+        self.give_password("second", others, others, "second").await?;
+        self.start_pod(late);
+        self.site.has_faults = true;
+        self.site.pass(10).await?;
+        self.settles(&HOSTS, "a start with an old password").await?;
+        self.give_password("first", &[late], &HOSTS, "second").await?;
+        self.give_password("third", others, &HOSTS, "third").await?;
+        self.give_password("first", &hosts[..2], &HOSTS, "third").await?;
+        self.give_password("first", &HOSTS, &HOSTS, "first").await
+    }
+
+    /// Changes the password in the files of `hosts`. Some seconds later, `valid` must log in at all of `running`.
+    async fn give_password(
+        &mut self,
+        password: &'static str,
+        hosts: &[usize],
+        running: &[usize],
+        valid: &str,
+    ) -> Verdict {
+        hosts.iter().for_each(|host| *lock(&self.projections[*host].rotated) = Some(password));
+        self.site.pass_time(Duration::from_secs(5)).await?;
+        let login = json!({"name": ROTATED, "password": valid});
+        for host in running {
+            let logs_in = async || Ok(self.site.bench.examiner(*host).ask(Method::Authenticate, &login).await.is_ok());
+            until(&format!("the password is {valid:?} after {hosts:?} were given {password:?}"), logs_in).await?;
+        }
+        Ok(())
     }
 
     async fn shrink_and_grow(&mut self) -> Verdict {

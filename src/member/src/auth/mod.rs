@@ -222,6 +222,11 @@ impl Logins {
         self.passwords.check(&password.into(), hash.as_bytes()).await.is_ok()
     }
 
+    /// Hashes a password with a salt that other members use too.
+    pub(crate) async fn hash_with_salt(&self, password: String, salt: [u8; 16]) -> Result<String, Error> {
+        self.passwords.hash_with_salt(password, salt).await
+    }
+
     /// Hashes a new password into the form in which it is stored.
     ///
     /// # Errors

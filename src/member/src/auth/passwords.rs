@@ -34,11 +34,19 @@ impl Passwords {
     /// # Errors
     /// `PasswordTooLong`, `Stopped`.
     pub async fn hash(&self, password: String) -> Result<String, Error> {
+        let mut salt = [0; 16];
+        self.rt.fill_random(&mut salt);
+        self.hash_with_salt(password, salt).await
+    }
+
+    /// Hashes `password` with `salt`. Returns the hash in base64.
+    ///
+    /// # Errors
+    /// `PasswordTooLong`, `Stopped`.
+    pub async fn hash_with_salt(&self, password: String, salt: [u8; 16]) -> Result<String, Error> {
         if password.len() > PASSWORD_BYTES_MAX {
             return Err(Error::PasswordTooLong);
         }
-        let mut salt = [0; 16];
-        self.rt.fill_random(&mut salt);
         let cost = self.cost;
         let hashed = self.workers.run(move || bcrypt::hash_with_salt(password, cost, salt)).await?;
         let hashed = hashed.map_err(|error| {

@@ -1,10 +1,12 @@
 //! Brings a running cluster to its desired state. `mending` does the part of a member that starts.
 //!
 //! A platform changes the members' files one by one, so any file may be outdated. Therefore members and users are changed
-//! only while all members that answer want the same. Each step can be repeated, and any member may take it.
+//! only while all members that answer want the same (`poll`); `passwords` has the rule for those. Each step can be repeated, and any member may take it.
 
 mod continuation;
 mod members;
+mod passwords;
+mod poll;
 pub(crate) mod presence;
 mod users;
 
@@ -13,11 +15,11 @@ use std::time::Duration;
 
 use quorate_runtime::sync::watch;
 use quorate_runtime::{bug, join, spawn};
-use sha2::{Digest as _, Sha256};
 
-use self::presence::running_peers;
+use self::passwords::Passwords;
+use self::poll::{Poll, digests};
 use crate::config::desired::DesiredState;
-use crate::mending::wire::{Presence, Running};
+use crate::mending::wire::Presence;
 use crate::parts::MemberParts;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,12 +54,12 @@ pub async fn pursue(parts: &MemberParts, published: watch::Receiver<bool>, ready
         }
     };
     let changing = async {
-        let (mut users, mut told) = (users::Users::default(), [None, None]);
+        let (mut passwords, mut told) = (Passwords::default(), [None, None]);
         loop {
             let Some(state) = next().await.filter(|_| *published.borrow()) else { continue };
             tell(
                 "the users are not as desired yet",
-                change_users(parts, &state, &mut users).await.err().as_ref(),
+                Box::pin(users::change(parts, &state, &mut passwords)).await.err().as_ref(),
                 &mut told[0],
             );
             if users::may_serve(&core.reader.auth(), &state) {
@@ -80,48 +82,13 @@ fn tell(message: &str, reason: Option<&String>, told: &mut Option<String>) {
     *told = reason.cloned();
 }
 
-/// Stand for the members and users, and for the users with a password. Passwords are left out, so that the digests cannot
-/// help to guess them.
-fn digests(state: &DesiredState) -> (u64, u64) {
-    (digest(&(&state.members, &state.users)), digest(&Vec::from_iter(state.passwords.keys())))
-}
-
-/// Never 0.
-fn digest(value: &impl serde::Serialize) -> u64 {
-    let json = serde_json::to_vec(value).expect("texts");
-    u64::from_be_bytes(Sha256::digest(json)[..8].try_into().expect("eight bytes")) | 1
-}
-
-/// The peers that run, if none of them wants another state. The file of one that stops may never change again.
-async fn agreeing(parts: &MemberParts, state: &DesiredState) -> Result<Vec<Running>, String> {
-    parts.linearizer.linearize().await.map_err(|error| error.to_string())?;
-    let peers = running_peers(parts).await;
-    let (digest, holders) = digests(state);
-    let differs = |Running { intent, .. }: &&Running| {
-        let agrees = [0, digest].contains(&intent.digest) && [0, holders].contains(&intent.password_holders);
-        intent.presence == Presence::Stays && !agrees
-    };
-    match peers.iter().find(differs).filter(|_| !bug!("outdated-desired-state-followed")) {
-        Some(peer) => Err(format!("the member {:x} has another desired state", peer.id)),
-        None => Ok(peers),
-    }
-}
-
-async fn change_users(parts: &MemberParts, state: &DesiredState, users: &mut users::Users) -> Result<(), String> {
-    if users.next_step(parts, state).await?.is_some() {
-        agreeing(parts, state).await?;
-        users.apply(parts, state).await?;
-    }
-    Ok(())
-}
-
 async fn shrink(parts: &MemberParts, state: &DesiredState) -> Result<(), String> {
     let now = || parts.core.reader.view().members().to_vec();
     let before = now();
     if before.iter().all(|member| state.members.contains(&member.name)) {
         return Ok(());
     }
-    let running = Vec::from_iter(agreeing(parts, state).await?.iter().map(|peer| peer.id).chain([parts.core.own.0]));
+    let running = Poll::take(parts, state).await?.running();
     // A member that was added meanwhile was not asked.
     let Some(surplus) = members::surplus(&before, &state.members, &running)?.filter(|_| before == now()) else {
         return Ok(());

@@ -9,7 +9,7 @@ use crate::mending::wire::{self, Presence, Running};
 use crate::parts::MemberParts;
 
 /// The time that a peer has to answer.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// A member that is to stop serves for at least this time. Load balancers drop it meanwhile, and each peer that has not seen
 /// its notice has decided.
 const NOTICE: Duration = Duration::from_secs(3);

@@ -6,6 +6,8 @@ use quorate_proto::authpb::{Permission, permission};
 use quorate_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use quorate_store::Auth;
 
+use super::passwords::{self, Change, Passwords};
+use super::poll::Poll;
 use crate::auth::root_header;
 use crate::config::desired::{Access, DesiredState};
 use crate::parts::MemberParts;
@@ -21,60 +23,76 @@ macro_rules! request {
     };
 }
 
-/// The passwords that were seen in force. None is set a second time, so an outdated file cannot undo a change.
-#[derive(Default)]
-pub struct Users(BTreeMap<String, String>);
+enum Step<'a> {
+    Propose(Box<InternalRaftRequest>),
+    SetPassword { name: &'a String, password: &'a String },
+}
 
-impl Users {
-    /// Proposes the changes that are needed.
-    pub async fn apply(&mut self, parts: &MemberParts, state: &DesiredState) -> Result<(), String> {
-        for _ in 0..STEPS_MAX {
-            let header = root_header(&parts.core.reader);
-            let Some(step) = self.next_step(parts, state).await? else { break };
-            parts.proposer.propose(InternalRaftRequest { header, ..step }).await.map_err(|error| error.to_string())?;
-        }
-        Ok(())
-    }
-
-    /// The next change; `None` if all is as desired.
-    pub(crate) async fn next_step(
-        &mut self,
-        parts: &MemberParts,
-        state: &DesiredState,
-    ) -> Result<Option<InternalRaftRequest>, String> {
-        let (auth, Some(users)) = (parts.core.reader.auth(), &state.users) else { return Ok(None) };
-        let has_root_password = state.passwords.contains_key(ROOT) || has_password(&auth, ROOT);
-        if !has_root_password && !state.has_certificate_logins {
-            return Err(
-                "root could not log in: give it a password in passwordDir, or use --client-cert-auth".to_owned()
-            );
-        }
-        if let Some(step) = withdrawal(&auth, state, users).or_else(|| change_of_rights(&auth, users)) {
-            return Ok(Some(step));
-        }
-        let mut outcome = Ok(None);
-        for (name, password) in &state.passwords {
-            let Some(user) = auth.users().get(name).filter(|_| self.0.get(name) != Some(password)) else { continue };
-            if user.options.is_some_and(|options| options.no_password) {
-                outcome = Err(format!(
-                    "the user {name:?} was added with --no-password. Delete it, and it is added anew. For root, first take the \
-                     users out of the desired state, and disable authentication"
-                ));
-            } else if parts.logins.fits_password(password.clone(), &String::from_utf8_lossy(&user.password)).await {
-                self.0.insert(name.clone(), password.clone());
-            } else {
+/// Proposes the changes that are needed, and that the other members want too.
+pub async fn change(parts: &MemberParts, state: &DesiredState, passwords: &mut Passwords) -> Result<(), String> {
+    let mut poll: Option<Poll> = None;
+    for _ in 0..STEPS_MAX {
+        let (auth, header) = (parts.core.reader.auth(), root_header(&parts.core.reader));
+        passwords.look(parts, &auth, state).await?;
+        let check = |change| poll.as_ref().map_or(Ok(()), |poll| poll.check_password(change));
+        let request = match next_step(&auth, state, passwords, check)? {
+            None => break,
+            Some(_) if poll.is_none() => {
+                poll.insert(Poll::take(parts, state).await?).check_users()?;
+                continue;
+            }
+            Some(Step::Propose(request)) => *request,
+            Some(Step::SetPassword { name, password }) => {
                 let hashed_password =
                     parts.logins.hash_password(password.clone()).await.map_err(|error| error.to_string())?;
                 let change =
                     pb::AuthUserChangePasswordRequest { name: name.clone(), hashed_password, password: String::new() };
-                return Ok(request!(auth_user_change_password, change));
+                InternalRaftRequest { auth_user_change_password: Some(change), ..InternalRaftRequest::default() }
             }
+        };
+        // bcrypt takes long, and another member may have taken the step meanwhile.
+        if parts.core.reader.auth().revision() == auth.revision() {
+            parts
+                .proposer
+                .propose(InternalRaftRequest { header, ..request })
+                .await
+                .map_err(|error| error.to_string())?;
         }
-        // A password that was withdrawn, or whose user was deleted, may be set again.
-        self.0.retain(|name, _| has_password(&auth, name));
-        let would_lock_out = !state.has_certificate_logins && !has_password(&auth, ROOT);
-        if auth.is_enabled() || would_lock_out { outcome } else { Ok(request!(auth_enable, pb::AuthEnableRequest {})) }
     }
+    Ok(())
+}
+
+/// The next change; `None` if all is as desired. `check` says why a password must wait.
+fn next_step<'a>(
+    auth: &Auth,
+    state: &DesiredState,
+    passwords: &'a Passwords,
+    check: impl Fn(Change) -> Result<(), String>,
+) -> Result<Option<Step<'a>>, String> {
+    let propose = |request: Option<_>| request.map(Box::new).map(Step::Propose);
+    let Some(users) = &state.users else { return Ok(None) };
+    let would_lock_out = !state.has_certificate_logins && !has_password(auth, ROOT);
+    if would_lock_out && !state.passwords.contains_key(ROOT) {
+        return Err("root could not log in: give it a password in passwordDir, or use --client-cert-auth".to_owned());
+    }
+    if let Some(step) = propose(withdrawal(auth, state, users).or_else(|| change_of_rights(auth, users))) {
+        return Ok(Some(step));
+    }
+    let (mut outcome, mut is_waiting) = (Ok(None), would_lock_out);
+    for (name, password, change) in passwords.due() {
+        let Some(user) = auth.users().get(name) else { continue };
+        if user.options.is_some_and(|options| options.no_password) {
+            outcome = Err(format!(
+                "the user {name:?} was added with --no-password. Delete it, and it is added anew. For root, first take the \
+                 users out of the desired state, and disable authentication"
+            ));
+        } else if let Err(why) = check(change) {
+            (outcome, is_waiting) = (Err(format!("the password of {name:?} is not set: {why}")), true);
+        } else {
+            return Ok(propose(passwords::remember(auth, name)).or(Some(Step::SetPassword { name, password })));
+        }
+    }
+    if auth.is_enabled() || is_waiting { outcome } else { Ok(propose(request!(auth_enable, pb::AuthEnableRequest {}))) }
 }
 
 /// False while clients would get in without a login. Also if root could never log in here, so that a rollout stops.
