@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use quorate_raft::transport::Transport;
-use quorate_runtime::sync::{mpsc, watch};
+use quorate_runtime::sync::{mpsc, oneshot, watch};
 use quorate_runtime::{Rt, bug};
-use quorate_store::StoreReader;
+use quorate_store::{Comparison, StoreReader};
 use quorate_types::{ClusterId, MemberId, Revision};
 
 use crate::auth::Logins;
@@ -91,6 +91,13 @@ pub struct MemberParts {
 }
 
 impl MemberParts {
+    /// Writes `comparison` into the database. False if the member has stopped first.
+    pub async fn note_comparison(&self, comparison: Comparison) -> bool {
+        let (reply, noted) = oneshot::channel();
+        let _ = self.defragmenter.apply_commands.send(ApplyCommand::NoteComparison { comparison, reply });
+        noted.await == Ok(true)
+    }
+
     /// Makes all parts, and connects them to the loops' `queues` and to `transport`.
     pub(crate) fn new(core: &Core, queues: HandleQueues, transport: &Arc<Transport>, hasher: Hasher) -> Self {
         let Core { rt, config, own, reader, metrics, status, stopping, .. } = core;
