@@ -169,6 +169,7 @@ lint: $(TOOLS)/installed ## linters for Python, Go, JavaScript and shell, and a 
 	$(STEP) "gofmt and go vet" scripts/vet.sh
 	$(STEP) "tsc and oxlint" env PYTHONPATH=interop python3 -m groups.simulator.browser
 	$(STEP) "import cycles" python3 scripts/circles.py src/*/src sim/src sim/program/src
+	$(STEP) "cycles of folders" python3 scripts/circles.py --folders src/member/src
 
 deny: $(TOOLS)/installed ## dependencies: licences, sources, banned crates, unused entries
 	$(CARGO) fetch --locked --quiet

@@ -1,10 +1,11 @@
 #!/usr/bin/env python3
 """Finds import cycles inside a crate ("circles"), and fails if one has more than three files.
 
-    scripts/circles.py SRC...      `make lint` calls it with the src/ of every crate
+    scripts/circles.py SRC...              `make lint` calls it with the src/ of every crate
+    scripts/circles.py --folders SRC...    fails for any circle between the top-level modules, each with its folder
 
 A file needs another one if it uses an item that the other one defines. A file that only passes a name on, with `use` or
-`pub use`, is not needed for it. Tests do not count: files and folders whose names begin with "test", and what follows
+`pub use`, is not needed for it. Tests do not count: files and folders named `tests`, `testing` or `test_…`, and what follows
 `#[cfg(test)] mod … {`. Between crates cargo refuses every cycle.
 """
 
@@ -19,6 +20,7 @@ Module = tuple[str, ...]
 
 COMMENT_OR_TEXT = re.compile(r"""(//[^\n]*|/\*.*?\*/)|r(#*)".*?"\2|b?"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""", re.DOTALL)
 INLINE_TESTS = re.compile(r"#\[cfg\((?:test|all\(test[^\n]*)\)\]\s*(?:pub(?:\([^)]*\))? )?mod \w+ \{.*", re.DOTALL)
+OF_TESTS = re.compile(r"tests?(_.*)?|testing")
 USE = re.compile(r"^\s*(pub(?:\([^)]*\))? )?use ([^;]+);", re.MULTILINE)
 PATH = re.compile(r"\b((?:crate|super|self)(?:::\w+)+)")
 
@@ -70,7 +72,7 @@ class Crate:
         # Names that a file has from others. Its children may use them, too, even if it does not export them.
         self.passed_on: dict[Module, dict[str, str]] = {}
         for file in sorted(root.rglob("*.rs")):
-            if any(part.startswith("test") for part in file.relative_to(root).with_suffix("").parts):
+            if any(OF_TESTS.fullmatch(part) for part in file.relative_to(root).with_suffix("").parts):
                 continue
             module = module_of(file, root)
             self.files[module] = file
@@ -107,9 +109,16 @@ class Crate:
         found = {self.defined_in(module, path) for path in paths}
         return {other for other in found if other is not None and other != module}
 
-    def circles(self) -> list[list[Module]]:
-        """The strongly connected sets of files: each file needs every other one, directly or through others."""
-        needs = {module: self.imports(module) for module in self.files}
+    def needs(self, depth: int | None) -> dict[Module, set[Module]]:
+        """What each module needs. Modules below `depth` count as their parent."""
+        needs: dict[Module, set[Module]] = {}
+        for module in self.files:
+            needs.setdefault(module[:depth], set()).update({other[:depth] for other in self.imports(module)} - {module[:depth]})
+        return needs
+
+    def circles(self, depth: int | None) -> list[list[Module]]:
+        """The strongly connected sets of modules: each needs every other one, directly or through others."""
+        needs = self.needs(depth)
         reached: dict[Module, set[Module]] = {}
         for module in needs:
             seen: set[Module] = set()
@@ -128,16 +137,17 @@ class Crate:
 
 def main() -> int:
     """Prints each circle that is too large: its files, and which of the others each one needs."""
-    failed = False
-    for root in sorted(Path(argument) for argument in sys.argv[1:]):
+    failed, roots = False, [argument for argument in sys.argv[1:] if argument != "--folders"]
+    depth, size_max = (1, 1) if "--folders" in sys.argv else (None, FILES_MAX)
+    for root in sorted(map(Path, roots)):
         crate = Crate(root)
-        for circle in crate.circles():
-            if len(circle) <= FILES_MAX:
+        for circle in crate.circles(depth):
+            if len(circle) <= size_max:
                 continue
             failed = True
-            print(f"{root}: a circle of {len(circle)} files, {FILES_MAX} are allowed:")
+            print(f"{root}: a circle of {len(circle)} modules; the limit is {size_max}:")
             for module in circle:
-                needed = sorted(crate.imports(module) & set(circle))
+                needed = sorted(crate.needs(depth)[module] & set(circle))
                 print(f"  {crate.files[module]} needs {', '.join('::'.join(other) or 'lib.rs' for other in needed)}")
     return int(failed)
 

@@ -21,9 +21,7 @@
 pub(crate) mod gates;
 mod jobs;
 pub(crate) mod lease_keys;
-pub(crate) mod old_entries;
 pub(crate) mod replaced;
-pub(crate) mod testify;
 pub(crate) mod waiters;
 
 use std::collections::VecDeque;
@@ -43,7 +41,6 @@ use quorate_store::{ApplyOutcome, ApplyProgress, Command, Response, Store, Store
 use quorate_types::{Error, LogIndex, MemberId, Revision, Term};
 
 use crate::apply_loop::jobs::RunningJob;
-use crate::apply_loop::old_entries::LoggedRequest;
 use crate::apply_loop::replaced::ReplacedDatabases;
 use crate::apply_loop::waiters::Waiters;
 use crate::archiving::ArchiveFeed;
@@ -58,12 +55,14 @@ use crate::maintenance::disk_room;
 use crate::membership::follow::MembershipFollower;
 use crate::messages::{ApplyCommand, ApplyToRaft, ProposalOutcome, RaftToApply};
 use crate::metrics::{AlarmMetrics, Metrics, Operation};
+use crate::old_entries::LoggedRequest;
 use crate::peers::incoming;
 use crate::readers::WorkerPool;
 use crate::status::PublishedStatus;
 use crate::stopping::{StopReason, StopSignal};
+use crate::testify;
 use crate::v2::V2Clock;
-use crate::versions::version::SERVER_VERSION;
+use crate::version::SERVER_VERSION;
 use crate::watches::WatchHubs;
 
 /// After applying entries for this long, the loop lets other tasks run.

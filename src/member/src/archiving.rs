@@ -29,7 +29,8 @@ use crate::config::MemberConfig;
 use crate::config::desired::Restore;
 use crate::maintenance::save::{self, SavedSnapshot, SnapshotPiece};
 use crate::metrics::registry::register;
-use crate::parts::{Core, MemberParts};
+use crate::parts::MemberParts;
+use crate::shared::Core;
 
 /// The pause after the request that follows a snapshot has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);

@@ -2,5 +2,6 @@
 
 pub(crate) mod linearizer;
 pub(crate) mod proposer;
+pub mod refusal;
 pub(crate) mod timed_out;
 pub mod trace;

@@ -2,6 +2,7 @@
 //! the simulator make their own.
 
 pub(crate) mod desired;
+pub mod prefix_rules;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -18,7 +19,7 @@ use quorate_store::watch::WatchLimits;
 
 use crate::admission::shares;
 use crate::stopping::Due;
-use crate::versions::version::SERVER_VERSION;
+use crate::version::SERVER_VERSION;
 
 /// Proposals are refused while more than this many entries are committed and not applied (etcd
 /// `server/etcdserver/v3_server.go`). For revocations of leases it can be twice as many; see

@@ -4,15 +4,17 @@ pub use crate::auth::root_header;
 pub use crate::bootstrap::{
     Examined, FoundingPlan, JoinPlan, Plan, check_finished, examine, is_compatible, wal_options,
 };
+pub use crate::files::{data_dir, kept};
 pub use crate::history::{CHOOSE, LogOutline, file as history_file};
 pub use crate::maintenance::corruption::ask;
 pub use crate::maintenance::save;
 pub use crate::membership::Seat;
-pub use crate::parts::{Core, MemberParts};
+pub use crate::parts::MemberParts;
 pub use crate::peers::incoming::is_transfer;
-pub use crate::start::publish::until_ready;
-pub use crate::start::raise::keeps_revisions_marker;
-pub use crate::start::{HeldFiles, Opened, Started, data_dir, fit_to_volumes, kept, open, run};
+pub use crate::raise::keeps_revisions_marker;
+pub use crate::shared::Core;
+pub use crate::start::{HeldFiles, Opened, Started, fit_to_volumes, open, run};
+pub use crate::status::until_ready;
 pub use crate::stopping::Due;
 
 /// The member's archive, before it runs.

@@ -39,6 +39,8 @@ mod barriers;
 mod bootstrap;
 mod calls;
 mod config;
+mod files;
+mod handle;
 mod health;
 mod history;
 pub mod ids;
@@ -49,16 +51,22 @@ mod membership;
 mod messages;
 mod metrics;
 pub mod offline;
+mod old_entries;
 mod parts;
 mod peers;
 mod prefix_limits;
 mod promises;
 mod raft_loop;
+mod raise;
 mod readers;
+mod shared;
 mod start;
 mod status;
 mod stopping;
+mod tasks;
+mod testify;
 mod v2;
+mod version;
 mod versions;
 mod watches;
 
@@ -82,32 +90,31 @@ pub use auth::{SimpleTokens, TokenChange, simple_token};
 pub use calls::trace;
 pub use config::desired::{Access, DesiredSource, DesiredState, Restore};
 pub use config::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, PeerSecret, REVISION_INTERVAL};
+pub use files::data_dir::DataDirError;
+pub use files::start_error::StartError;
+pub use handle::reporter::report_without_data;
 pub use leases::{HAND_OVER_PATH, LeasePeerAnswer, TimeToLive};
 pub use maintenance::save::{SavedSnapshot, SnapshotPiece};
 pub use membership::promotion::UNKNOWN_TOKEN;
 pub use membership::promotion::refusal_text;
 pub use messages::DefragmentError;
+pub use messages::REQUEST_BYTES_MAX;
 pub use metrics::{Metrics, Operation, RequestTimes};
-pub use peers::append_traffic::AppendRate;
 pub use peers::peer_http;
 pub use peers::peer_statistics::{FollowerStatistics, PeerStatistics};
-pub use peers::reporter::report_without_data;
 pub use prefix_limits::{Admitted, NotAdmitted, PrefixLimits, PrefixRules, PrefixRulesSource};
-pub use raft_loop::held::REQUEST_BYTES_MAX;
 pub use readers::ReadLength;
-pub use start::data_dir::DataDirError;
-pub use start::start_error::StartError;
 pub use status::RaftStatus;
+pub use status::append_traffic::AppendRate;
 pub use stopping::StopReason;
 pub use v2::V2Error;
-pub use versions::version::{CLUSTER_VERSION, SERVER_VERSION};
+pub use version::{CLUSTER_VERSION, SERVER_VERSION};
 pub use watches::WatchStream;
 
 use health::Health;
 use maintenance::{disk_room, save};
 use parts::MemberParts;
-use start::publish;
-use versions::version::Version;
+use version::Version;
 
 /// A handle on a running member. Cheap to clone.
 ///
@@ -144,7 +151,7 @@ impl Member {
     /// Waits until the member belongs to a working cluster, which is when it has applied its own name. Also returns
     /// when the member stops.
     pub async fn ready(&self) {
-        publish::until_ready(self.parts.ready.clone()).await;
+        status::until_ready(self.parts.ready.clone()).await;
     }
 
     /// True once the member belongs to a working cluster; see [`Member::ready`].

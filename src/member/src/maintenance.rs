@@ -6,7 +6,6 @@ pub(crate) mod corruption;
 pub(crate) mod defragment;
 pub(crate) mod disk_room;
 pub(crate) mod erase;
-pub(crate) mod etcd_db;
 pub(crate) mod files_guard;
 pub(crate) mod hasher;
 pub(crate) mod leadership;

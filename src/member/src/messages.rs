@@ -9,13 +9,24 @@ use std::sync::Arc;
 use bytes::Bytes;
 use quorate_proto::raftpb;
 use quorate_raft::node::{Committed, PeerProgress};
+use quorate_raft::transport::codec::FRAME_BYTES_MAX;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::oneshot;
 use quorate_store::{AuthInfo, KeyAccess, Response, UnreadAnswer};
 use quorate_types::{Error, LeaseId, LogIndex, MemberId, Term};
 
 use crate::admission::writes::Admitted;
-use crate::leases::ahead::LeaseDecision;
+use crate::status::ahead::LeaseDecision;
+
+/// The most bytes that are proposed as one batch.
+pub const BATCH_BYTES_MAX: usize = 4 << 20;
+
+/// The largest request that may be proposed.
+///
+/// A follower passes a whole batch on in one message, and no member of etcd reads a message longer than
+/// [`FRAME_BYTES_MAX`]. The limit leaves the size of two batches free: for the batch's other requests, and for the
+/// framing of each request.
+pub const REQUEST_BYTES_MAX: usize = FRAME_BYTES_MAX - 2 * BATCH_BYTES_MAX;
 
 /// The result of a proposal, as its caller gets it. `LeaderChanged` means that it will never be applied.
 #[derive(Debug)]

@@ -1,16 +1,16 @@
 //! Exports the parts of a member's start that `quorateutl` needs to work on the files of a stopped member.
 
-pub use crate::apply_loop::old_entries::LoggedRequest;
 pub use crate::auth::redact::{Redacted, without_credentials};
 pub use crate::bootstrap::{
     FORCING_NEW_CLUSTER, FoundingPlan, StoppedMember, check_finished, plan_founding, plan_restored,
 };
+pub use crate::files::data_dir::{
+    DirContent, LOCK, UNFINISHED, claim, has_member, is_locked, lock, lock_files, sync_names,
+};
+pub use crate::files::etcd_db::{DATABASE, NO_DATABASE, link as link_as_etcd_db};
+pub use crate::files::new_log::{Identity, NewLog};
 pub use crate::history::file::begin_restored as begin_restored_history;
 pub use crate::maintenance::disk_room::monitor::NOTE as NOSPACE_FOR_DISK;
 pub use crate::maintenance::disk_room::volume::fit;
-pub use crate::maintenance::etcd_db::{DATABASE, NO_DATABASE, link as link_as_etcd_db};
-pub use crate::start::data_dir::{
-    DirContent, LOCK, UNFINISHED, claim, has_member, is_locked, lock, lock_files, sync_names,
-};
-pub use crate::start::new_log::{Identity, NewLog};
-pub use crate::start::raise::{copy_marker, is_raise, keeps_revisions_marker};
+pub use crate::old_entries::LoggedRequest;
+pub use crate::raise::{copy_marker, is_raise, keeps_revisions_marker};

@@ -4,53 +4,31 @@
 use std::sync::Arc;
 
 use quorate_raft::transport::Transport;
+use quorate_runtime::bug;
 use quorate_runtime::sync::{mpsc, oneshot, watch};
-use quorate_runtime::{Rt, bug};
-use quorate_store::{Comparison, StoreReader};
-use quorate_types::{ClusterId, MemberId, Revision};
+use quorate_store::Comparison;
+use quorate_types::{MemberId, Revision};
 
 use crate::auth::Logins;
-use crate::barriers::Barriers;
 use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
+use crate::calls::refusal::EarlyRefusal;
 use crate::calls::timed_out::TimeoutCauses;
-use crate::config::MemberConfig;
-use crate::history::OwnHistory;
 use crate::ids::RequestIds;
 use crate::leases::{LeaderClient, LeaderConnections, LeaseHandler, Lessor};
 use crate::maintenance::defragment::Defragmenter;
 use crate::maintenance::disk_room::DiskRoom;
-use crate::maintenance::disk_room::refusal::EarlyRefusal;
 use crate::maintenance::erase::Eraser;
 use crate::maintenance::hasher::Hasher;
 use crate::maintenance::leadership::LeadershipTransfer;
 use crate::membership::Reconfigurer;
 use crate::messages::{ApplyCommand, Proposal, RaftCommand, ReadWaiter};
-use crate::metrics::Metrics;
 use crate::prefix_limits::PrefixLimits;
 use crate::readers::Readers;
-use crate::status::PublishedStatus;
-use crate::stopping::StopSignal;
+use crate::shared::Core;
 use crate::v2::{V2Clock, V2Handler, V2Readers};
 use crate::versions::downgrade::Downgrades;
 use crate::watches::WatchHubs;
-
-/// The ids, settings and shared state that most parts of the member use.
-#[expect(missing_docs, reason = "the type of each field says what it is")]
-#[derive(Clone)]
-pub struct Core {
-    pub rt: Rt,
-    pub config: Arc<MemberConfig>,
-    /// This member.
-    pub own: MemberId,
-    pub cluster_id: ClusterId,
-    pub reader: StoreReader,
-    pub metrics: Metrics,
-    pub status: Arc<PublishedStatus>,
-    pub stopping: Arc<StopSignal>,
-    pub history: Arc<OwnHistory>,
-    pub barriers: Arc<Barriers>,
-}
 
 /// The ends of the loops' queues that the member's handles use.
 pub struct HandleQueues {

@@ -1,14 +1,13 @@
 //! Keeps the transport's peers the same as the cluster's members. `membership::follow` calls it with each new
 //! membership.
 
-pub(crate) mod append_traffic;
 pub(crate) mod incoming;
+pub mod late_heartbeats;
 pub mod peer_http;
 pub(crate) mod peer_inbox;
 pub(crate) mod peer_outbox;
 pub(crate) mod peer_statistics;
 pub(crate) mod report;
-pub(crate) mod reporter;
 pub(crate) mod snapshot_sender;
 
 use std::collections::BTreeMap;

@@ -24,7 +24,6 @@
 mod elections;
 pub(crate) mod heard;
 pub(crate) mod held;
-pub(crate) mod late_heartbeats;
 mod leaving;
 mod limits;
 pub(crate) mod log_read;
@@ -33,7 +32,6 @@ pub(crate) mod log_writer;
 mod own_health;
 mod proposing;
 mod queues;
-pub(crate) mod read_age;
 #[cfg(test)]
 mod scripts;
 mod slow_disk;

@@ -2,12 +2,8 @@
 //! and `quorate_steward` call it.
 
 pub(crate) mod background;
-pub mod data_dir;
-pub mod kept;
-pub(crate) mod new_log;
 pub(crate) mod publish;
-pub(crate) mod raise;
-pub(crate) mod start_error;
+mod restored;
 pub(crate) mod waiting;
 
 use std::sync::Arc;
@@ -28,6 +24,7 @@ use crate::apply_loop::{ApplyContext, ApplyInbox, ApplyLoop};
 use crate::archiving;
 use crate::bootstrap::{self, MemberData, Plan};
 use crate::config::MemberConfig;
+use crate::files::start_error::StartError;
 use crate::history::OwnHistory;
 use crate::history::file::HistoryFile;
 use crate::maintenance::corruption;
@@ -38,7 +35,7 @@ use crate::membership::follow::MembershipFollower;
 use crate::membership::report::MembershipReporter;
 use crate::messages::{ApplyToRaft, RaftToApply};
 use crate::metrics::Metrics;
-use crate::parts::{Core, HandleQueues, MemberParts};
+use crate::parts::{HandleQueues, MemberParts};
 use crate::peers::Peers;
 use crate::peers::incoming::SnapshotSlot;
 use crate::peers::peer_inbox::{INBOX_MESSAGES, PeerInbox, PeerReport};
@@ -46,10 +43,10 @@ use crate::peers::peer_outbox::PeerOutbox;
 use crate::peers::snapshot_sender::SnapshotSender;
 use crate::raft_loop::log_writer::LogWriter;
 use crate::raft_loop::{self, RaftContext, RaftInbox, RaftLimits, RecoveredRaft};
-use crate::start::start_error::StartError;
+use crate::shared::Core;
 use crate::status::PublishedStatus;
 use crate::stopping::spawn_stopping_on_panic;
-use crate::versions::version::Version;
+use crate::version::Version;
 
 /// Requests that may wait for the raft loop. Further callers wait until the queue has room.
 const PROPOSAL_QUEUE: usize = 8192;

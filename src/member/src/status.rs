@@ -4,6 +4,10 @@
 //! Each number is an atomic that one loop writes. So two numbers that are read one after the other may come from
 //! different moments.
 
+pub mod ahead;
+pub mod append_traffic;
+pub mod read_age;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -12,10 +16,10 @@ use quorate_runtime::sync::{Notify, watch};
 use quorate_types::{LogIndex, MemberId, Term};
 
 use crate::health::SharedHealth;
-use crate::leases::ahead::Revocations;
-use crate::peers::append_traffic::AppendTraffic;
 use crate::promises::Promises;
-use crate::raft_loop::read_age::ReadAge;
+use crate::status::ahead::Revocations;
+use crate::status::append_traffic::AppendTraffic;
+use crate::status::read_age::ReadAge;
 
 /// Raft's state, as this member knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -173,4 +177,10 @@ impl PublishedStatus {
             is_learner: self.is_learner.load(Ordering::Acquire),
         }
     }
+}
+
+/// Waits until `ready` is set. Returns also if the member stops before that.
+pub async fn until_ready(mut ready: watch::Receiver<bool>) {
+    // An error means that the publisher has ended because the member stops.
+    let _ = ready.wait_for(|ready| *ready).await;
 }

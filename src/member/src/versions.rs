@@ -2,4 +2,3 @@
 
 pub(crate) mod cluster_version;
 pub(crate) mod downgrade;
-pub(crate) mod version;

@@ -18,9 +18,9 @@ use super::give::{self, hashes_in, hashing_time};
 use super::monitor::{ASK_PAUSE, leave};
 use super::repair::Answer;
 use super::wire::{Refusal, RepairRequest};
+use crate::parts::Parts;
 use quorate_member::AutoRepair;
 use quorate_member::inner::ask;
-use crate::parts::Parts;
 
 /// The number of the barrier that asks `member` to compare.
 fn doubt_of(member: u64) -> u64 {

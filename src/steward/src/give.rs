@@ -21,9 +21,9 @@ use quorate_types::{Error, HumanBytes, MemberId, Revision};
 use super::repair::Answer;
 use super::trust;
 use super::wire::{self, Confirmation, Refusal, RepairRequest, Standing};
+use crate::parts::Parts;
 use quorate_member::inner::ask::{self, HashError, HashSource};
 use quorate_member::inner::save::{self, SavedSnapshot, SnapshotPiece};
-use crate::parts::Parts;
 
 /// An empty line at this interval tells the peer that this member still works for it.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(1);

@@ -80,6 +80,9 @@ pub async fn play(site: &mut Site) -> Verdict {
     for round in 0..2 {
         match platform.site.bench.dice.below(4) {
             0 => Box::pin(platform.shrink_and_grow()).await?,
+            1 if platform.site.bench.world.dice("all return").percent(35) => {
+                Box::pin(platform.all_return(round)).await?
+            }
             1 => Box::pin(platform.lose_two(round)).await?,
             2 => Box::pin(platform.change_of_mind(round)).await?,
             _ => Box::pin(platform.lose_all(round)).await?,
@@ -206,6 +209,21 @@ impl Platform<'_> {
         self.site.isolate(survivor);
         self.site.pass(25).await?;
         self.settles(&HOSTS, "a later partition").await
+    }
+
+    /// The operator names a member that is behind, but all three come back with their data. No write may be given up.
+    async fn all_return(&mut self, round: u32) -> Verdict {
+        self.site.stop(2);
+        self.site.pass_time(Duration::from_secs(5)).await?;
+        [0, 1].into_iter().for_each(|host| self.site.stop(host));
+        self.change("continueFrom", json!({"member": "m3", "token": round.to_string()}), &[]);
+        let mut hosts = HOSTS;
+        hosts.rotate_left(self.site.bench.dice.below(3) as usize);
+        for host in hosts {
+            self.start_pod(host);
+            self.site.pass(5).await?;
+        }
+        self.settles(&HOSTS, "the return of all members").await
     }
 
     /// The first member continues, but the others have the cluster after all: they were only cut off, or they return when it has

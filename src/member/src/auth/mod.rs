@@ -223,7 +223,7 @@ impl Logins {
     }
 
     /// Hashes a password with a salt that other members use too.
-    pub(crate) async fn hash_with_salt(&self, password: String, salt: [u8; 16]) -> Result<String, Error> {
+    pub async fn hash_with_salt(&self, password: String, salt: [u8; 16]) -> Result<String, Error> {
         self.passwords.hash_with_salt(password, salt).await
     }
 

@@ -10,7 +10,7 @@ use prost::Message as _;
 use quorate_store::old_password_hash;
 use quorate_types::LogIndex;
 
-use crate::apply_loop::old_entries::LoggedRequest;
+use crate::old_entries::LoggedRequest;
 
 /// The fields of `InternalRaftRequest` that can have credentials. Decoding only these costs a put next to nothing.
 #[derive(Clone, PartialEq, prost::Message)]

@@ -9,9 +9,9 @@ use quorate_types::history::History;
 use super::stopped::conf_change;
 use super::stopped::{StoppedMember, recover_history};
 use crate::config::MemberConfig;
-use crate::maintenance::etcd_db;
-use crate::start::data_dir::{self, DataDirError, DirContent};
-use crate::start::start_error::StartError;
+use crate::files::data_dir::{self, DataDirError, DirContent};
+use crate::files::etcd_db;
+use crate::files::start_error::StartError;
 
 /// The open files of a member that can restart.
 pub struct Examined {
@@ -65,6 +65,12 @@ impl Examined {
         let committed = found.store.durable_index().0 + 1..=found.hard_state.commit();
         let unapplied = found.entries.iter().filter(|entry| committed.contains(&entry.index()));
         unapplied.filter_map(conf_change).for_each(|change| _ = membership.apply(&change, config.max_learners));
-        Ok(Self { members: membership.members().to_vec(), stopped: found, history, removed: membership.removed().to_vec(), lock })
+        Ok(Self {
+            members: membership.members().to_vec(),
+            stopped: found,
+            history,
+            removed: membership.removed().to_vec(),
+            lock,
+        })
     }
 }

@@ -24,8 +24,8 @@ use serde::Serialize;
 
 use super::{initial_cluster, others};
 use crate::config::MemberConfig;
+use crate::files::start_error::StartError;
 use crate::ids;
-use crate::start::start_error::StartError;
 
 /// The time that each other member has to answer (etcd `server/config/config.go`, `BootstrapTimeoutEffective`).
 const ASK_LIMIT: Duration = Duration::from_secs(1);

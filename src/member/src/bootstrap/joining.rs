@@ -33,10 +33,10 @@ use super::initial_cluster;
 use super::others::{self, ClusterListing};
 use super::peer_urls::{self, RESOLVE_LIMIT};
 use crate::config::MemberConfig;
+use crate::files::start_error::StartError;
 use crate::ids;
-use crate::start::start_error::StartError;
+use crate::version::Version;
 use crate::versions::cluster_version::OLDEST;
-use crate::versions::version::Version;
 
 /// The time that each other member has to list the members.
 const ASK_LIMIT: Duration = Duration::from_secs(10);

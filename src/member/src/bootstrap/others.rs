@@ -15,7 +15,7 @@ use quorate_store::Member as StoredMember;
 use quorate_types::{ClusterId, MemberId};
 
 use crate::peers::peer_http;
-use crate::versions::version::VersionResponse;
+use crate::version::VersionResponse;
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 

@@ -11,12 +11,12 @@ use quorate_types::{ClusterId, LogIndex, MemberId};
 
 use super::wal_options;
 use crate::config::MemberConfig;
+use crate::files::data_dir::DataDirError;
+use crate::files::etcd_db;
+use crate::files::start_error::StartError;
 use crate::history::file::{self as history_file, HistoryFile};
 use crate::history::{self, LogOutline};
-use crate::maintenance::etcd_db;
 use crate::peers::incoming;
-use crate::start::data_dir::DataDirError;
-use crate::start::start_error::StartError;
 
 /// The data of a member that does not run, as its next start finds them. The offline tools use them too.
 pub struct StoppedMember {

@@ -19,17 +19,17 @@ use quorate_store::{ApplyCost, Response, StoreError, StoreReader, UnreadAnswer};
 use quorate_types::{Error, MemberId, Term};
 
 use crate::admission::writes::{WriteBound, WriteCost};
+use crate::calls::refusal::{EarlyRefusal, LARGE_REQUEST_BYTES};
 use crate::calls::timed_out::TimeoutCauses;
 use crate::calls::trace;
 use crate::config::MemberConfig;
 use crate::ids::RequestIds;
-use crate::leases::ahead::LeaseDecision;
-use crate::maintenance::disk_room::refusal::{EarlyRefusal, LARGE_REQUEST_BYTES};
+use crate::messages::REQUEST_BYTES_MAX;
 use crate::messages::{Proposal, ProposalBody, ProposalOutcome, ProposalWaiter};
 use crate::metrics::{Operation, RequestTimes};
-use crate::raft_loop::held::REQUEST_BYTES_MAX;
 use crate::readers::{ReadLength, Readers};
 use crate::status::PublishedStatus;
+use crate::status::ahead::LeaseDecision;
 use crate::stopping::StopSignal;
 
 /// After a request's deadline, the member's loops get this many ticks to answer it. Then the caller stops waiting.

@@ -9,8 +9,6 @@
 
 pub(crate) mod policy;
 pub(crate) mod proof;
-mod queries;
-pub mod survey;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -48,7 +46,7 @@ impl Health {
         }
     }
 
-    fn ends_streams(self, client_resumes: bool) -> bool {
+    pub(crate) fn ends_streams(self, client_resumes: bool) -> bool {
         match self {
             Self::Serving | Self::OutOfTouch => false,
             // A client that wants to hear of a partition says so, with the header `hasleader`.
@@ -133,7 +131,7 @@ impl Findings {
 pub struct SharedHealth {
     /// A [`Health`]. Each call reads it, so it has no lock.
     state: AtomicU8,
-    changed: watch::Sender<()>,
+    pub(crate) changed: watch::Sender<()>,
     findings: Mutex<Findings>,
     /// Has the task in `survey` ask the other voters.
     pub wants_survey: Notify,

@@ -13,8 +13,8 @@ use quorate_runtime::sync::Notify;
 use quorate_types::Url;
 use quorate_types::history::History;
 
-use crate::apply_loop::old_entries::LoggedRequest;
 use crate::config::MemberConfig;
+use crate::old_entries::LoggedRequest;
 
 /// What an operator can do if two histories conflict.
 pub const CHOOSE: &str = "Nothing was replaced. If volumes are missing, mount them. To keep this member's data, stop the \

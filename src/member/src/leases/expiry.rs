@@ -19,12 +19,12 @@ use quorate_runtime::{Rt, bug, mark, select, tunable};
 use quorate_store::StoreReader;
 use quorate_types::{Error, LeaseId, Term};
 
-use super::ahead::LeaseDecision;
 use super::lessor::{Lessor, now};
 use crate::auth::root_header;
 use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
 use crate::status::PublishedStatus;
+use crate::status::ahead::LeaseDecision;
 use crate::stopping::StopSignal;
 
 /// Time between two batches.

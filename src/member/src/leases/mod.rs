@@ -26,7 +26,6 @@
 //!
 //! Source: etcd `server/lease/lessor.go`, `server/etcdserver/v3_server.go` (`LeaseRenew`, `LeaseTimeToLive`).
 
-pub mod ahead;
 mod connections;
 mod count;
 mod expiry;
@@ -52,7 +51,7 @@ use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
 use crate::messages::ApplyCommand;
 use crate::status::PublishedStatus;
-use ahead::LeaseDecision;
+use crate::status::ahead::LeaseDecision;
 use count::{CheckpointNumber, Renewal};
 use expiry::propose_checkpoints;
 

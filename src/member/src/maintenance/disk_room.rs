@@ -34,7 +34,6 @@
 pub mod answer;
 pub(crate) mod monitor;
 pub mod others;
-pub mod refusal;
 mod stand_in;
 pub mod volume;
 

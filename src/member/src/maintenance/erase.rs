@@ -16,8 +16,8 @@ use quorate_types::Error;
 use super::defragment::Defragmenter;
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
+use crate::files::kept;
 use crate::messages::{ApplyCommand, DefragmentError, RaftCommand};
-use crate::start::kept;
 
 const STEP_INTERVAL: Duration = Duration::from_millis(100);
 /// Four steps are enough, unless the disk is slow to prepare a segment.

@@ -12,8 +12,8 @@ use quorate_runtime::disk::PinnedDir;
 use quorate_runtime::{Rt, bug, select};
 
 use crate::config::MemberConfig;
+use crate::files::data_dir;
 use crate::maintenance::disk_room::DiskRoom;
-use crate::start::data_dir;
 use crate::stopping::{Due, StopSignal};
 
 /// Time between two looks at the files.

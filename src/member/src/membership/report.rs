@@ -8,7 +8,7 @@ use quorate_store::{Member as StoredMember, View};
 use quorate_types::{ClusterId, MemberId};
 
 use crate::metrics::Metrics;
-use crate::versions::version::Version;
+use crate::version::Version;
 
 /// Reports each difference from the last membership and cluster version that it has seen.
 pub struct MembershipReporter {

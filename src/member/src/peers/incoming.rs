@@ -37,8 +37,8 @@ use quorate_types::LogIndex;
 use quorate_types::history::History;
 
 use crate::config::MemberConfig;
-use crate::start::data_dir::DataDirError;
-use crate::start::start_error::StartError;
+use crate::files::data_dir::DataDirError;
+use crate::files::start_error::StartError;
 
 const PREFIX: &str = "incoming-";
 const SUFFIX: &str = ".redb";

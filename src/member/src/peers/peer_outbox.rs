@@ -11,12 +11,12 @@ use quorate_runtime::Rt;
 use quorate_runtime::clock::MonoTime;
 use quorate_types::{LogIndex, MemberId};
 
-use crate::apply_loop::testify::testify;
+use crate::peers::late_heartbeats::LateHeartbeats;
 use crate::peers::peer_inbox::PeerReport;
 use crate::peers::snapshot_sender::SnapshotSender;
-use crate::raft_loop::late_heartbeats::LateHeartbeats;
-use crate::start::raise;
+use crate::raise;
 use crate::status::PublishedStatus;
+use crate::testify::testify;
 
 /// After a snapshot was sent, the entries that its receiver needs next are kept for this long (etcd
 /// `server/etcdserver/snapshot_merge.go`).

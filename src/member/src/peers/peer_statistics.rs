@@ -8,8 +8,8 @@ use quorate_raft::transport::{RoundTrips, Transport};
 use quorate_runtime::clock::WallTime;
 use quorate_types::MemberId;
 
-use crate::parts::Core;
-use crate::peers::append_traffic::AppendRate;
+use crate::shared::Core;
+use crate::status::append_traffic::AppendRate;
 
 /// The statistics of one member.
 #[derive(Clone, Debug)]

@@ -14,13 +14,13 @@ use quorate_types::{ClusterId, MemberId, Revision};
 
 use super::peer_http;
 use crate::health::Fitness;
-use crate::versions::version::VersionResponse;
+use crate::version::VersionResponse;
 
 /// Has the question, and the [`Reply`].
 const ROOM: HeaderName = HeaderName::from_static("x-quorate-room");
 const LAG: HeaderName = HeaderName::from_static("x-quorate-lag-ms");
 /// The fields of an [`Age`], separated by spaces.
-pub(super) const AGE: HeaderName = HeaderName::from_static("x-quorate-age-ms");
+pub const AGE: HeaderName = HeaderName::from_static("x-quorate-age-ms");
 const V2: HeaderName = HeaderName::from_static(READS_V2);
 
 const ALARM_OF: &str = "alarm of ";
@@ -55,7 +55,7 @@ impl Question {
     }
 
     /// `None` if the request is no question. A question of a later release counts as [`Question::STATE`].
-    pub(super) fn of(headers: &HeaderMap) -> Option<Self> {
+    pub fn of(headers: &HeaderMap) -> Option<Self> {
         let Some(text) = headers.get(ROOM) else { return headers.contains_key(V2).then_some(Self::Release) };
         let (text, id) = (text.to_str().unwrap_or_default(), |id: &str| id.parse().ok().map(MemberId));
         Some(match text.strip_prefix(ALARM_OF).and_then(id) {
@@ -134,7 +134,7 @@ impl Report {
     }
 
     /// The release is in the body of the page.
-    pub(super) fn headers(&self) -> HeaderMap {
+    pub fn headers(&self) -> HeaderMap {
         let ms = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         let lag = |fitness| if let Fitness::Lags(lag) = fitness { ms(lag).to_string() } else { "unfit".to_owned() };
         let all = [

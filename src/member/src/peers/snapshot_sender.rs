@@ -13,10 +13,10 @@ use quorate_runtime::{Rt, tunable};
 use quorate_store::{SnapshotExport, StoreReader};
 use quorate_types::MemberId;
 
-use crate::apply_loop::testify;
 use crate::metrics::{DatabaseMetrics, SnapshotTimer};
 use crate::peers::peer_inbox::PeerReport;
 use crate::stopping::StopSignal;
+use crate::testify;
 
 /// Makes and sends the snapshots that Raft asks for.
 pub struct SnapshotSender {

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
+use quorate_runtime::sync::watch;
 use quorate_runtime::{clock, join, mark, select, spawn, tunable};
 use quorate_store::{RowLengths, StoreError, View};
 use quorate_types::{Revision, escaped_key};
@@ -19,9 +20,10 @@ use quorate_types::{Revision, escaped_key};
 use super::early::{EarlyCounts, Stage, count_slice};
 use super::{PrefixLimits, PrefixRules};
 use crate::admission::queue::Ticket;
+use crate::calls::linearizer::Linearizer;
 use crate::metrics::registry::register;
-use crate::parts::MemberParts;
-use crate::start::publish;
+use crate::shared::Core;
+use crate::status::until_ready;
 
 /// The time between two counts of new rows while no write waits.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
@@ -87,19 +89,24 @@ impl Tally {
 }
 
 /// Runs until the member stops.
-pub(crate) async fn run(limits: Arc<PrefixLimits>, parts: Arc<MemberParts>) {
+pub(crate) async fn run(
+    limits: Arc<PrefixLimits>,
+    core: Core,
+    linearizer: Arc<Linearizer>,
+    ready: watch::Receiver<bool>,
+) {
     select! {
         biased;
-        () = parts.core.stopping.asked() => {}
-        _ = async { join!(follow(&limits, &parts), recount(&limits)) } => {}
+        () = core.stopping.asked() => {}
+        _ = async { join!(follow(&limits, &core, &linearizer, ready), recount(&limits)) } => {}
     }
 }
 
-async fn follow(limits: &Arc<PrefixLimits>, parts: &MemberParts) {
-    let (rt, worker) = (&parts.core.rt, parts.core.rt.worker("prefix-limits"));
+async fn follow(limits: &Arc<PrefixLimits>, core: &Core, linearizer: &Linearizer, ready: watch::Receiver<bool>) {
+    let (rt, worker) = (&core.rt, core.rt.worker("prefix-limits"));
     // The process before this one has left no windows. A ready member has applied that process's writes.
-    publish::until_ready(parts.ready.clone()).await;
-    let view = parts.core.reader.view();
+    until_ready(ready).await;
+    let view = core.reader.view();
     limits.books().tally.revision = view.revision();
     limits.books().early = Some(EarlyCounts::new(view));
     limits.stage.send_replace(Stage::Early);
@@ -107,7 +114,7 @@ async fn follow(limits: &Arc<PrefixLimits>, parts: &MemberParts) {
     loop {
         ended.append(&mut limits.books().answered);
         unconfirmed.append(&mut limits.books().unanswered);
-        if !unconfirmed.is_empty() && parts.linearizer.linearize().await.is_ok() {
+        if !unconfirmed.is_empty() && linearizer.linearize().await.is_ok() {
             ended.append(&mut unconfirmed);
         }
         let own = Arc::clone(limits);
@@ -327,7 +334,7 @@ mod tests {
                 member.propose(Box::new(put(key, 1000))).await.unwrap();
             }
             let config = Arc::new(MemberConfig { prefix_rules: Some(Arc::new(Tenants)), ..config });
-            let core = crate::parts::Core { config, ..member.parts.core.clone() };
+            let core = crate::shared::Core { config, ..member.parts.core.clone() };
             let limits = PrefixLimits::of(&core, &member.parts.linearizer).unwrap();
             let writing = async {
                 for (key, bytes, fits) in [
@@ -350,7 +357,7 @@ mod tests {
             };
             select! {
                 biased;
-                () = follow(&limits, &member.parts) => unreachable!("the member runs"),
+                () = follow(&limits, &member.parts.core, &member.parts.linearizer, member.parts.ready.clone()) => unreachable!("the member runs"),
                 () = writing => {}
             }
             member.stop();

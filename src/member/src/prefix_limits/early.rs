@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use quorate_store::{RowLengths, StoreError, View};
 
-use super::rules::PrefixRules;
 use crate::admission::queue::Queue;
+use crate::config::prefix_rules::PrefixRules;
 
 /// The workers mainly wait for the disk, which serves many reads at once.
 pub(super) const WORKERS: usize = 8;

@@ -12,7 +12,6 @@
 
 mod count;
 mod early;
-mod rules;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -30,11 +29,11 @@ use quorate_types::{Error, escaped_key};
 pub(crate) use self::count::run;
 use self::count::{LimitMetrics, Tally};
 use self::early::{EarlyCounts, Stage};
-use self::rules::Rule;
-pub use self::rules::{PrefixRules, PrefixRulesSource};
 use crate::calls::linearizer::Linearizer;
-use crate::parts::Core;
+use crate::config::prefix_rules::Rule;
+pub use crate::config::prefix_rules::{PrefixRules, PrefixRulesSource};
 use crate::readers::WorkerPool;
+use crate::shared::Core;
 use crate::{Place, Queue, Ticket};
 
 /// A row takes less than this besides its key and its value.

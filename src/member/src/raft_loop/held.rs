@@ -14,29 +14,20 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use quorate_proto::raftpb;
-use quorate_raft::transport::codec::FRAME_BYTES_MAX;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{bug, mark, tunable};
 use quorate_types::{Error, LogIndex, MemberId, Term};
 
-use crate::leases::ahead;
 use crate::membership::context::expected_voters;
-use crate::messages::{Proposal, ProposalBody, ProposalWaiter};
+use crate::messages::{BATCH_BYTES_MAX, Proposal, ProposalBody, ProposalWaiter};
+use crate::status::ahead;
 
-/// The most requests, and the most bytes, that are proposed as one batch. A batch takes one write and one sync.
+/// The most requests that are proposed as one batch. A batch takes one write and one sync.
 const BATCH_REQUESTS_MAX: usize = 4096;
-const BATCH_BYTES_MAX: usize = 4 << 20;
 
 /// A batch with so many requests or bytes is worth a round of its own, and waits for no more.
 const GATHERED_ENTRIES_MAX: usize = 48;
 const GATHERED_BYTES_MAX: usize = 128 << 10;
-
-/// The largest request that may be proposed.
-///
-/// A follower passes a whole batch on in one message, and no member of etcd reads a message longer than
-/// [`FRAME_BYTES_MAX`]. The limit leaves the size of two batches free: for the batch's other requests, and for the
-/// framing of each request.
-pub const REQUEST_BYTES_MAX: usize = FRAME_BYTES_MAX - 2 * BATCH_BYTES_MAX;
 
 /// The most forwarded messages, and the most bytes of them, that are held. Further messages are dropped, as Raft
 /// allows. If no other forwarded message is held, a message is held whatever its size.

@@ -24,17 +24,17 @@ use quorate_runtime::select;
 use quorate_runtime::sync::watch;
 
 use crate::backup::BackupResponder;
-use crate::health::survey;
 use crate::leases::LeaseRevoker;
 use crate::maintenance::auto_compaction::AutoCompactor;
 use crate::maintenance::corruption::CorruptionMonitor;
 use crate::maintenance::disk_room::DiskRoom;
 use crate::maintenance::disk_room::monitor::DiskRoomMonitor;
 use crate::maintenance::{defragment, files_guard};
-use crate::parts::{Core, MemberParts};
+use crate::parts::MemberParts;
+use crate::shared::Core;
 use crate::start::publish::Publisher;
-use crate::start::raise;
 use crate::start::waiting::StartReporter;
+use crate::tasks::survey;
 use crate::v2::ExpiryProposer;
 use crate::versions::cluster_version::VersionMonitor;
 
@@ -68,7 +68,7 @@ pub fn spawn(
             select! {
                 biased;
                 () = parts.core.stopping.asked() => return,
-                () = Box::pin(raise::see_to_it(&parts)) => {}
+                () = Box::pin(super::restored::see_to_it(&parts)) => {}
             }
         }
         publisher.run().await;
@@ -145,7 +145,7 @@ pub fn spawn(
         stopping: stopping(),
     };
     rt.spawn(Box::pin(expiry_proposer.run()));
-    rt.spawn(Box::pin(crate::v2::lead::take_from_etcd(Arc::clone(parts))));
+    rt.spawn(Box::pin(crate::tasks::v2_lead::take_from_etcd(Arc::clone(parts))));
     let auto_compactor = AutoCompactor {
         rt: rt.clone(),
         kept: config.auto_compaction,
@@ -165,7 +165,7 @@ pub fn spawn(
     };
     rt.spawn(Box::pin(backup_responder.run()));
     if let Some(limits) = parts.prefix_limits.clone() {
-        rt.spawn(Box::pin(crate::prefix_limits::run(limits, Arc::clone(parts))));
+        rt.spawn(Box::pin(crate::prefix_limits::run(limits, parts.core.clone(), linearizer(), parts.ready.clone())));
     }
     if let Some(threshold_bytes) = config.bootstrap_defrag_threshold_bytes {
         rt.spawn(Box::pin(defragment::at_start(parts.defragmenter.clone(), threshold_bytes)));

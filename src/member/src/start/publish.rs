@@ -71,9 +71,3 @@ impl Publisher {
         }
     }
 }
-
-/// Waits until a [`Publisher`] has set `ready`. Returns also if the member stops before that.
-pub async fn until_ready(mut ready: watch::Receiver<bool>) {
-    // An error means that the publisher has ended because the member stops.
-    let _ = ready.wait_for(|ready| *ready).await;
-}

@@ -13,9 +13,9 @@ use quorate_runtime::{Rt, select};
 use quorate_store::StoreReader;
 use quorate_types::MemberId;
 
-use crate::parts::Core;
-use crate::start::publish::until_ready;
+use crate::shared::Core;
 use crate::status::PublishedStatus;
+use crate::status::until_ready;
 use crate::stopping::StopSignal;
 
 /// Time until the first line. By then the other members are usually there.

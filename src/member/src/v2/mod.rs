@@ -8,7 +8,6 @@
 
 mod clock;
 mod expiry;
-pub(crate) mod lead;
 mod readers;
 
 use std::sync::Arc;

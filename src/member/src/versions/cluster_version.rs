@@ -28,8 +28,8 @@ use crate::calls::proposer::Proposer;
 use crate::peers::report::{self, Question};
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
+use crate::version::Version;
 use crate::versions::downgrade::Downgrades;
-use crate::versions::version::Version;
 
 /// The longest time between two rounds of questions.
 const LOOK_INTERVAL: Duration = Duration::from_secs(4);

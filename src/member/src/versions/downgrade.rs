@@ -16,7 +16,7 @@ use quorate_types::Error;
 
 use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
-use crate::versions::version::Version;
+use crate::version::Version;
 
 /// Enables and cancels downgrades.
 #[derive(Clone)]

@@ -17,9 +17,9 @@ use quorate_runtime::{bug, join, spawn};
 
 use self::passwords::Passwords;
 use self::poll::{Poll, digests};
-use quorate_member::DesiredState;
-use crate::wire::Presence;
 use crate::parts::Parts;
+use crate::wire::Presence;
+use quorate_member::DesiredState;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 

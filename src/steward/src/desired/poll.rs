@@ -6,10 +6,10 @@ use sha2::{Digest as _, Sha256};
 
 use super::passwords::Change;
 use super::presence::ANSWER_LIMIT;
+use crate::parts::Parts;
+use crate::wire::{self, Intent, Presence, Refusal, Standing};
 use quorate_member::DesiredState;
 use quorate_member::inner::ask;
-use crate::wire::{self, Intent, Presence, Refusal, Standing};
-use crate::parts::Parts;
 
 /// Stand for the members and users, and for the users with a password. Passwords are left out, so that the digests cannot
 /// help to guess them.

@@ -8,9 +8,9 @@ use quorate_store::Auth;
 
 use super::passwords::{self, Change, Passwords};
 use super::poll::Poll;
+use crate::parts::Parts;
 use quorate_member::inner::root_header;
 use quorate_member::{Access, DesiredState};
-use crate::parts::Parts;
 
 const ROOT: &str = "root";
 const OWN_ROLES: &str = "applied/";

@@ -6,20 +6,22 @@ use std::sync::atomic::Ordering;
 use quorate_runtime::bug;
 use quorate_types::MemberId;
 
+use quorate_raft::transport::Transport;
+
 use super::others::{Others, ask};
 use super::{free_bytes, is_raised_by, reserve_bytes};
 use crate::health::Room;
-use crate::parts::{Core, MemberParts};
 use crate::peers::report::{Question, Reply};
-use crate::readers::ReadLength;
+use crate::readers::{ReadLength, Readers};
+use crate::shared::Core;
 
 /// This member's answer. Volumes of one size fill up together, but not at the same moment. If the first member stepped
 /// aside, it would soon be needed again, and have no room for a snapshot. So the others count only with twice the reserve.
-async fn own(parts: &MemberParts) -> Reply {
-    let Core { rt, config, status, .. } = &parts.core;
+async fn own(core: &Core, readers: &Readers) -> Reply {
+    let Core { rt, config, status, .. } = core;
     let (rt, config) = (rt.clone(), Arc::clone(config));
     let is_close = move || free_bytes(&rt, &config).is_ok_and(|bytes| bytes < 2 * reserve_bytes(&config));
-    let is_close = parts.readers.run(ReadLength::Short, is_close).await.unwrap_or(true);
+    let is_close = readers.run(ReadLength::Short, is_close).await.unwrap_or(true);
     match (is_close || status.health.findings().room != Room::Enough, status.leader()) {
         (true, _) => Reply::NoRoom,
         (false, Some(_)) => Reply::Enough,
@@ -28,9 +30,9 @@ async fn own(parts: &MemberParts) -> Reply {
 }
 
 /// The reply to `question`. It is this member's room, unless it keeps its alarm, or the named voters are not needed.
-pub async fn to(parts: &MemberParts, question: Question) -> Reply {
-    let own_answer = own(parts).await;
-    let Core { rt, config, status, reader, own, .. } = &parts.core;
+pub async fn to(core: &Core, readers: &Readers, transport: &Transport, question: Question) -> Reply {
+    let own_answer = own(core, readers).await;
+    let Core { rt, config, status, reader, own, .. } = core;
     let members = reader.view().members().to_vec();
     // A member without room or without a leader may have missed a change of the voters.
     let is_voter =
@@ -47,7 +49,7 @@ pub async fn to(parts: &MemberParts, question: Question) -> Reply {
         _ => return own_answer,
     };
     // Whatever answers at a peer URL, it takes entries from this member only over a Raft connection.
-    let is_unlinked = |id: &MemberId| id != own && parts.transport.active_since(*id).is_none();
+    let is_unlinked = |id: &MemberId| id != own && transport.active_since(*id).is_none();
     if !bug!("voter-counted-without-a-raft-link") {
         without.extend(members.iter().map(|member| member.id).filter(is_unlinked));
     }

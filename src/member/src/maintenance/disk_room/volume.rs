@@ -17,7 +17,7 @@ use quorate_types::HumanBytes;
 
 use super::{log_bytes_max, size_bytes_max};
 use crate::config::MemberConfig;
-use crate::start::start_error::StartError;
+use crate::files::start_error::StartError;
 
 /// Lowers the settings that are too large for the member's volumes. Blocking.
 pub fn fit(rt: &Rt, config: MemberConfig) -> MemberConfig {

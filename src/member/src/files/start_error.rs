@@ -8,7 +8,7 @@ use quorate_raft::wal::WalError;
 use quorate_store::StoreError;
 use quorate_types::{HumanBytes, MemberId};
 
-use crate::start::data_dir::DataDirError;
+use crate::files::data_dir::DataDirError;
 
 /// The reason why a member cannot start. Nothing was changed, unless a variant says so.
 #[derive(Debug, thiserror::Error)]

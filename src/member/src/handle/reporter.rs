@@ -2,9 +2,9 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-use super::report::{AGE, Age, Question, Reply, Report};
 use crate::Member;
 use crate::maintenance::disk_room;
+use crate::peers::report::{AGE, Age, Question, Reply, Report};
 
 /// The headers with which a process answers `GET /version` at the peer port while it waits to join, or repairs itself.
 pub fn report_without_data() -> HeaderMap {
@@ -18,7 +18,13 @@ impl Member {
             None => return HeaderMap::new(),
             Some(Question::Release) => Report::default(),
             Some(question) => {
-                let reply = Box::pin(disk_room::answer::to(&self.parts, question)).await;
+                let reply = Box::pin(disk_room::answer::to(
+                    &self.parts.core,
+                    &self.parts.readers,
+                    &self.parts.transport,
+                    question,
+                ))
+                .await;
                 let fitness = Some(self.parts.core.status.health.findings().own);
                 Report { reply, fitness, age: self.reported_age(), ..Report::default() }
             }

@@ -21,7 +21,7 @@ use quorate_runtime::{Rt, bug};
 use quorate_store::second_name;
 
 use crate::config::MemberConfig;
-use crate::maintenance::etcd_db;
+use crate::files::etcd_db;
 
 /// What a data directory holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -24,7 +24,7 @@ pub trait PrefixRulesSource: Debug + Send + Sync {
 
 /// One line of the file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Rule {
+pub(crate) struct Rule {
     /// A prefix that ends with `/`, and then `*` if the limits are for each child.
     pub name: String,
     pub bytes: Option<u64>,
@@ -94,12 +94,12 @@ impl PrefixRules {
         rules.insert(prefix.into(), Arc::new(rule)).map_or(Ok(()), |_| Err("the prefix has a rule already".into()))
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<Rule>> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Rule>> {
         self.whole.values().chain(self.for_children.values())
     }
 
     /// Calls `visit` once for each limited prefix of `key`. A child's own rule replaces the rule for all children.
-    pub(super) fn visit<'a>(&'a self, key: &'a [u8], mut visit: impl FnMut(&'a [u8], &'a Arc<Rule>)) {
+    pub(crate) fn visit<'a>(&'a self, key: &'a [u8], mut visit: impl FnMut(&'a [u8], &'a Arc<Rule>)) {
         let mut of_parent = None;
         let mut end = 0;
         for name in key.split_inclusive(|byte| *byte == b'/') {
@@ -118,7 +118,7 @@ impl PrefixRules {
     }
 
     /// The ranges that have all keys with a limit on bytes. They do not overlap.
-    pub(super) fn counted_ranges(&self) -> Vec<(&[u8], Vec<u8>)> {
+    pub(crate) fn counted_ranges(&self) -> Vec<(&[u8], Vec<u8>)> {
         let mut prefixes = Vec::from_iter(self.all().filter(|rule| rule.bytes.is_some()).map(|rule| rule.prefix()));
         prefixes.sort_unstable();
         prefixes.dedup_by(|inner, outer| inner.starts_with(outer));
@@ -126,7 +126,7 @@ impl PrefixRules {
     }
 
     /// A number that is equal for equal rules, whatever their order and the comments are.
-    pub(super) fn digest(&self) -> u32 {
+    pub(crate) fn digest(&self) -> u32 {
         let line = |rule: &Arc<Rule>| {
             format!("{} {} {}\n", rule.name, rule.bytes.unwrap_or(0), rule.puts_per_second.unwrap_or(0))
         };

@@ -8,9 +8,10 @@ use quorate_runtime::select;
 use quorate_store::Member as StoredMember;
 use quorate_types::MemberId;
 
-use super::Fitness;
-use crate::parts::{Core, MemberParts};
+use crate::health::Fitness;
+use crate::parts::MemberParts;
 use crate::peers::report::{self, Question, Reply};
+use crate::shared::Core;
 
 /// Where a voter is asked.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,7 +1,7 @@
 //! What calls and streams ask a [`Member`] about its health.
 
-use super::Health;
 use crate::Member;
+use crate::health::Health;
 
 /// The member's health.
 impl Member {

@@ -9,7 +9,6 @@
 //! etcd and older releases cannot apply the entry. It is withheld from them, and they get a snapshot in its place.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use prost::Message as _;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, RaiseRevisionRequest};
@@ -19,7 +18,6 @@ use quorate_store::{Store, View};
 use quorate_types::{MemberId, Term};
 
 use crate::config::MemberConfig;
-use crate::parts::MemberParts;
 
 /// The clock's revision is 0 at the start of 2025.
 const EPOCH_UNIX_MICROS: i64 = 1_735_689_600_000_000;
@@ -32,9 +30,6 @@ const RISE_MIN: i64 = 1_000_000_000;
 
 /// No entry that raises the revision is longer.
 const ENTRY_BYTES_MAX: usize = 48;
-
-/// Time between two looks of a member that waits for the raise.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The marker file of a restore with `--bump-revision 0`.
 pub fn keeps_revisions_marker(config: &MemberConfig) -> PathBuf {
@@ -77,29 +72,9 @@ pub fn is_due(store: &Store) -> bool {
     has_data && !has_published(&view, |_| true)
 }
 
-fn has_published(view: &View, counts: impl Fn(MemberId) -> bool) -> bool {
+/// True if a member that `counts` has served.
+pub fn has_published(view: &View, counts: impl Fn(MemberId) -> bool) -> bool {
     view.members().iter().any(|member| counts(member.id) && !member.client_urls.is_empty())
-}
-
-/// Waits until this member has raised the revision, or a member that it was restored with serves. That member has seen the
-/// raise, or was told to keep the revisions, or cannot raise them.
-pub async fn see_to_it(parts: &MemberParts) {
-    let core = &parts.core;
-    let restored = core.reader.view().members().to_vec();
-    let voters = || restored.iter().filter(|member| !member.is_learner).map(|voter| voter.id);
-    while !has_published(&core.reader.view(), |id| restored.iter().any(|member| member.id == id)) {
-        // Without a majority that reads it, the entry would keep all later ones from being committed.
-        let readers = voters().filter(|id| *id == core.own || parts.transport.reads_raises(*id) == Some(true));
-        if let Some(term) = core.status.leads_in().filter(|_| readers.count() * 2 > voters().count())
-            // The log may have what the database lacks: this cluster may have served before a crash.
-            && parts.linearizer.linearize().await.is_ok()
-            && !has_published(&core.reader.view(), |id| restored.iter().any(|member| member.id == id))
-            && parts.proposer.propose_in(term, request(core.rt.wall_now())).await.is_ok()
-        {
-            return;
-        }
-        core.rt.sleep(LOOK_INTERVAL).await;
-    }
 }
 
 #[cfg(test)]
