@@ -18,7 +18,7 @@ use quorate_store::StoreOptions;
 use quorate_store::watch::WatchLimits;
 
 use crate::admission::shares;
-use crate::stopping::Due;
+use crate::stopping::Finding;
 use crate::version::SERVER_VERSION;
 
 /// Proposals are refused while more than this many entries are committed and not applied (etcd
@@ -327,9 +327,9 @@ impl MemberConfig {
         self.wal_dir.clone().unwrap_or_else(|| self.member_dir().join("wal"))
     }
 
-    /// True if the settings let a start do this work.
-    pub fn allows(&self, due: Due) -> bool {
-        if due == Due::Repair { self.auto_repair != AutoRepair::Off } else { self.auto_join }
+    /// True if the settings allow a cure for `finding`.
+    pub fn allows(&self, finding: Finding) -> bool {
+        if finding == Finding::Damage { self.auto_repair != AutoRepair::Off } else { self.auto_join }
     }
 
     /// The number of ticks in an election timeout.

@@ -15,7 +15,7 @@ pub use crate::raise::keeps_revisions_marker;
 pub use crate::shared::Core;
 pub use crate::start::{HeldFiles, Opened, Started, fit_to_volumes, open, run};
 pub use crate::status::until_ready;
-pub use crate::stopping::Due;
+pub use crate::stopping::Finding;
 
 /// The member's archive, before it runs.
 pub mod archiving {

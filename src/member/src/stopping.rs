@@ -21,16 +21,18 @@ pub enum StopReason {
     Failed(String),
 }
 
-/// What the next start has to do (`mending`).
+/// What a member has found out about its files. The stored names are those of docs/format.md.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Due {
-    /// Replace the database.
-    Repair,
-    /// The log has lost promises: replace this member.
-    Rejoin,
-    /// This member was removed. Rejoin if its successor had this volume, and it was rolled back.
-    AskIfRemoved,
+pub enum Finding {
+    /// The database is damaged or missing.
+    #[serde(rename = "repair")]
+    Damage,
+    /// The log is damaged or missing, or lacks what the member has promised.
+    #[serde(rename = "rejoin")]
+    LostLog,
+    /// The member was removed.
+    #[serde(rename = "ask_if_removed")]
+    Removal,
 }
 
 /// Tells every loop and task of a member to stop, and tells the member's owner when the loops have ended.
@@ -46,8 +48,8 @@ pub struct StopSignal {
     damage: watch::Sender<Option<String>>,
     /// The damage that a read has met last; empty if none has.
     failed_read: watch::Sender<String>,
-    /// What would mend the cause of the stop, and that cause.
-    due: OnceLock<(Due, String)>,
+    /// What has caused the stop, if a start can cure it, with its description.
+    finding: OnceLock<(Finding, String)>,
     starts_again: AtomicBool,
 }
 
@@ -70,9 +72,9 @@ impl StopSignal {
     }
 
     /// Stops the member like [`StopSignal::fail`], with something that its next start can mend.
-    pub fn fail_for(&self, due: Due, reason: String) {
+    pub fn fail_for(&self, finding: Finding, reason: String) {
         if !self.is_asked() {
-            self.due.get_or_init(|| (due, reason.clone()));
+            self.finding.get_or_init(|| (finding, reason.clone()));
         }
         self.fail(reason);
     }
@@ -84,7 +86,7 @@ impl StopSignal {
         if !error.is_damage() || self.is_asked() {
             return self.fail(reason);
         }
-        self.due.get_or_init(|| (Due::Repair, reason));
+        self.finding.get_or_init(|| (Finding::Damage, reason));
         self.note_damage(error);
         self.set_leaving();
     }
@@ -132,10 +134,10 @@ impl StopSignal {
         self.damage().unwrap_or_default()
     }
 
-    /// What would mend the cause of the stop, and that cause.
-    pub fn due(&self) -> Option<(Due, String)> {
+    /// What has caused the stop, if a start can cure it, with its description.
+    pub fn finding(&self) -> Option<(Finding, String)> {
         let is_removed = *self.reason.borrow() == Some(StopReason::Removed);
-        self.due.get().cloned().or_else(|| is_removed.then(|| (Due::AskIfRemoved, "it was removed".to_owned())))
+        self.finding.get().cloned().or_else(|| is_removed.then(|| (Finding::Removal, "it was removed".to_owned())))
     }
 
     /// Notes that the next start knows what to mend.

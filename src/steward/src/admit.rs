@@ -3,6 +3,8 @@
 //! The learner's id follows from the number of its volume. So a request can be repeated, and no id ever belongs to two
 //! logs.
 
+use quorate_member::ids;
+use quorate_member::inner::Seat;
 use quorate_runtime::{bug, mark};
 use quorate_store::Member as StoredMember;
 use quorate_types::Url;
@@ -10,8 +12,6 @@ use quorate_types::Url;
 use super::trust;
 use super::wire::{self, Admission, JoinRequest, Refusal, Standing};
 use crate::parts::Parts;
-use quorate_member::ids;
-use quorate_member::inner::Seat;
 
 /// Answers the request in `body`.
 pub async fn answer(parts: &Parts, body: &[u8]) -> Result<Admission, Refusal> {

@@ -4,14 +4,13 @@
 use std::io;
 use std::path::Path;
 
-use quorate_runtime::Rt;
-use quorate_runtime::disk::remove_all;
-use quorate_store::second_name;
-
 use quorate_member::MemberConfig;
 use quorate_member::inner::history_file;
 use quorate_member::inner::is_transfer;
 use quorate_member::inner::kept::{self, kept_database, places_for};
+use quorate_runtime::Rt;
+use quorate_runtime::disk::remove_all;
+use quorate_store::second_name;
 
 /// Leaves the database with one name, its own.
 fn drop_second_name(rt: &Rt, config: &MemberConfig) -> io::Result<()> {

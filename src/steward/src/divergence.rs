@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
+use quorate_member::AutoRepair;
+use quorate_member::inner::ask;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::{clock, select};
@@ -19,8 +21,6 @@ use super::monitor::{ASK_PAUSE, leave};
 use super::repair::Answer;
 use super::wire::{Refusal, RepairRequest};
 use crate::parts::Parts;
-use quorate_member::AutoRepair;
-use quorate_member::inner::ask;
 
 /// The number of the barrier that asks `member` to compare.
 fn doubt_of(member: u64) -> u64 {

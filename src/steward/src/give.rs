@@ -11,6 +11,8 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use quorate_member::inner::ask::{self, HashError, HashSource};
+use quorate_member::inner::save::{self, SavedSnapshot, SnapshotPiece};
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::sync::{mpsc, oneshot};
@@ -22,8 +24,6 @@ use super::repair::Answer;
 use super::trust;
 use super::wire::{self, Confirmation, Refusal, RepairRequest, Standing};
 use crate::parts::Parts;
-use quorate_member::inner::ask::{self, HashError, HashSource};
-use quorate_member::inner::save::{self, SavedSnapshot, SnapshotPiece};
 
 /// An empty line at this interval tells the peer that this member still works for it.
 const SIGN_OF_LIFE: Duration = Duration::from_secs(1);

@@ -7,9 +7,9 @@ use quorate_member::inner::history_file::HistoryFile;
 use quorate_member::inner::{Core, ask};
 use quorate_runtime::clock;
 use quorate_runtime::spawn::{self, Worker};
+use quorate_types::history::History;
 
 use crate::wire;
-use quorate_types::history::History;
 
 /// The pause between two questions to the peers. It doubles while they cannot help, as members of etcd never can.
 const PAUSE: Duration = Duration::from_millis(250);

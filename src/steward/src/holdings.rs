@@ -1,5 +1,7 @@
 //! What the files of a stopped member hold, and whether a cluster is proven to hold that too.
 
+use quorate_member::MemberConfig;
+use quorate_member::inner::{CHOOSE, LogOutline, history_file};
 use quorate_raft::wal::WalError;
 use quorate_runtime::{Rt, bug};
 use quorate_store::applied_of_database;
@@ -7,8 +9,6 @@ use quorate_types::history::History;
 
 use super::record::Record;
 use super::wire::Refusal;
-use quorate_member::MemberConfig;
-use quorate_member::inner::{CHOOSE, LogOutline, history_file};
 
 /// The history that the readable parts of the files show. Changes nothing. Blocking.
 pub fn read(rt: &Rt, config: &MemberConfig) -> Result<History, Refusal> {

@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use quorate_member::MemberConfig;
-use quorate_member::inner::{Due, JoinPlan, is_compatible};
+use quorate_member::inner::{Finding, JoinPlan, is_compatible};
 use quorate_runtime::{Rt, witness};
 use quorate_types::history::History;
 use quorate_types::{ClusterId, MemberId};
@@ -48,8 +48,8 @@ pub async fn ask(
     if is_unwanted {
         // The successor that shows it is about to be removed.
         let found =
-            Some((Due::Rejoin, "its volume has gone back to the files of a member that was replaced".to_owned()));
-        mender.change(|record| record.due = found).await.map_err(Refusal::Never)?;
+            Some((Finding::LostLog, "its volume has gone back to the files of a member that was replaced".to_owned()));
+        mender.change(|record| record.finding = found).await.map_err(Refusal::Never)?;
     }
     let asked: Vec<_> =
         offer.members.into_iter().filter(|member| member.peer_urls.iter().any(|of| of == url)).collect();

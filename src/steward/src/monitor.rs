@@ -5,6 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use quorate_member::inner::Finding;
+use quorate_member::inner::ask;
+use quorate_member::inner::until_ready;
+use quorate_member::peer_http;
 use quorate_runtime::{clock, mark};
 
 use super::give::hashing_time;
@@ -12,10 +16,6 @@ use super::repair::{self, Answer};
 use super::trust;
 use super::wire::{self, Confirmation, OWN_PROMOTION, Refusal, RepairRequest, Running, Standing};
 use crate::parts::Parts;
-use quorate_member::inner::Due;
-use quorate_member::inner::ask;
-use quorate_member::inner::until_ready;
-use quorate_member::peer_http;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -57,7 +57,7 @@ pub async fn repair_damage(parts: &Parts) {
     loop {
         if !can_be_repaired(parts) {
             match clock::timeout(&*core.rt, ASK_PAUSE, core.stopping.until_read_failed()).await {
-                Ok(reason) => return core.stopping.fail_for(Due::Repair, reason),
+                Ok(reason) => return core.stopping.fail_for(Finding::Damage, reason),
                 Err(clock::Elapsed) => continue,
             }
         }
@@ -71,7 +71,7 @@ pub async fn repair_damage(parts: &Parts) {
 fn can_be_repaired(parts: &Parts) -> bool {
     let core = &parts.core;
     let voters = core.reader.view().conf_state().voters.clone();
-    core.config.allows(Due::Repair)
+    core.config.allows(Finding::Damage)
         && !trust::lacks_credential(parts)
         && (voters.len() > 2 || !voters.contains(&core.own.0))
 }
@@ -81,7 +81,7 @@ fn can_be_repaired(parts: &Parts) -> bool {
 pub async fn vote_while_needed(parts: &Parts) {
     let core = &parts.core;
     core.stopping.leaving().await;
-    let Some((Due::Repair, reason)) = core.stopping.due() else { return };
+    let Some((Finding::Damage, reason)) = core.stopping.finding() else { return };
     let (voters, mut peers) =
         (core.reader.view().conf_state().voters.clone(), ask::peers_of(&core.reader.view(), core.own));
     peers.retain(|peer| voters.contains(&peer.id.0));
@@ -132,7 +132,7 @@ pub(super) async fn leave(parts: &Parts, reason: String) {
     parts.leadership.transfer_leadership().await;
     core.stopping.set_leaving();
     core.rt.sleep(DRAIN).await;
-    core.stopping.fail_for(Due::Repair, reason);
+    core.stopping.fail_for(Finding::Damage, reason);
 }
 
 /// Asks the leader to make this learner a voter, once it has applied its own name and so has the data.

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 
+use quorate_member::DesiredState;
+use quorate_member::MemberConfig;
+use quorate_member::inner::Finding;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{OpenMode, read_file, remove_all};
 use serde::{Deserialize, Serialize};
-
-use quorate_member::DesiredState;
-use quorate_member::MemberConfig;
-use quorate_member::inner::Due;
 
 /// A member that was mended this often within [`COUNTED_SECS`] is not mended again: its disk is failing.
 const REPAIRS_MAX: usize = 3;
@@ -29,7 +28,8 @@ pub struct Record {
     /// The numbers of the volumes with which this cluster was founded.
     pub founders: Vec<u64>,
     /// What a running member or a peer has found out about the files, with its description.
-    pub due: Option<(Due, String)>,
+    #[serde(rename = "due")]
+    pub finding: Option<(Finding, String)>,
     /// The peer URLs of the other members at that time.
     pub peers: Vec<String>,
     /// The peer URLs to which this member has given way, each with the history that was served there.
@@ -85,9 +85,9 @@ fn path(config: &MemberConfig) -> PathBuf {
 pub fn ask_for_repair(rt: &Rt, config: &MemberConfig, reason: String) -> io::Result<bool> {
     // A forced start would open the database again.
     let is_allowed =
-        config.allows(Due::Repair) && (!config.force_new_cluster || Record::read(rt, config)?.has_used_flag);
+        config.allows(Finding::Damage) && (!config.force_new_cluster || Record::read(rt, config)?.has_used_flag);
     if is_allowed {
-        Record::change(rt, config, |record| _ = record.due.get_or_insert((Due::Repair, reason)))?;
+        Record::change(rt, config, |record| _ = record.finding.get_or_insert((Finding::Damage, reason)))?;
     }
     Ok(is_allowed)
 }
@@ -125,7 +125,7 @@ impl Record {
 
     /// Notes that the member runs Raft from now on. `has_flag` is `--force-new-cluster`.
     pub fn begin_to_run(&mut self, has_flag: bool, has_forced: bool) {
-        (self.volume, self.volume_at, self.has_vanished, self.due) = (None, Vec::new(), false, None);
+        (self.volume, self.volume_at, self.has_vanished, self.finding) = (None, Vec::new(), false, None);
         self.yielded_to.clear();
         self.has_used_flag = has_flag && (self.has_used_flag || has_forced);
         if let Some(token) = self.forces.take().filter(|_| has_forced) {
@@ -136,7 +136,7 @@ impl Record {
 
     /// Notes that the work is done.
     pub fn finish(&mut self, now_secs: u64) {
-        (self.due, self.peers) = (None, Vec::new());
+        (self.finding, self.peers) = (None, Vec::new());
         self.mended_at.push(now_secs);
         self.mended_at.drain(..self.mended_at.len().saturating_sub(REPAIRS_MAX));
     }

@@ -10,6 +10,9 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes, BytesMut};
 use http::StatusCode;
 use prost::Message as _;
+use quorate_member::MemberConfig;
+use quorate_member::inner::wal_options;
+use quorate_member::peer_http::PeerConnection;
 use quorate_proto::raftpb::{self, ConfChangeType, EntryType};
 use quorate_proto::walpb;
 use quorate_raft::wal::{self, Batch, LoggedRecord, SnapshotPosition, Wal, WalError};
@@ -23,9 +26,6 @@ use sha2::{Digest as _, Sha256};
 use super::waiting::{Mender, PATIENCE, Rounds};
 use super::wire::{self, Confirmation, REPAIR_PATH, Refusal, RepairRequest, Standing};
 use super::{aside, holdings, trust};
-use quorate_member::MemberConfig;
-use quorate_member::inner::wal_options;
-use quorate_member::peer_http::PeerConnection;
 
 /// The state is written in pieces of this size.
 const PIECE_BYTES: usize = 1 << 20;

@@ -5,15 +5,15 @@
 use std::io;
 
 use quorate_archive::{Archive, ArchiveError, Owner};
-use quorate_runtime::Rt;
-use quorate_runtime::disk::remove_all;
-
-use super::waiting::Mender;
 use quorate_member::MemberConfig;
 use quorate_member::inner::data_dir;
 use quorate_member::inner::keeps_revisions_marker;
 use quorate_member::inner::{archiving, history_file};
 use quorate_member::{DesiredState, Restore};
+use quorate_runtime::Rt;
+use quorate_runtime::disk::remove_all;
+
+use super::waiting::Mender;
 
 /// Where the tool writes.
 fn staged(config: &MemberConfig) -> MemberConfig {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use quorate_member::inner::{Due, Started, ask, data_dir};
+use quorate_member::inner::{Finding, Started, ask, data_dir};
 use quorate_member::{Member, MemberConfig};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, clock, join, select};
@@ -190,16 +190,18 @@ pub async fn leave_word(parts: &Parts) {
     let voters = Vec::from_iter(view.members().iter().filter(|member| !member.is_learner).map(|voter| voter.id));
     // A member that still replays its log may know only the first of its founders.
     let may_know_more = view.applied().0 < core.status.raft().committed;
-    let can_be_helped = |due| {
-        due == Due::AskIfRemoved
+    let can_be_helped = |finding| {
+        finding == Finding::Removal
             || !voters.contains(&core.own)
             || voters.len() > 2
-            || (due == Due::Rejoin && may_know_more)
+            || (finding == Finding::LostLog && may_know_more)
     };
     let peers = Vec::from_iter(ask::peers_of(&view, core.own).into_iter().flat_map(|peer| peer.urls));
     drop(view);
-    if let Some(found) = core.stopping.due().filter(|(due, _)| core.config.allows(*due) && can_be_helped(*due)) {
-        match parts.note(|record| (record.due, record.peers) = (Some(found), peers)).await {
+    if let Some(found) =
+        core.stopping.finding().filter(|(finding, _)| core.config.allows(*finding) && can_be_helped(*finding))
+    {
+        match parts.note(|record| (record.finding, record.peers) = (Some(found), peers)).await {
             Ok(_) => core.stopping.set_starts_again(),
             Err(error) => {
                 tracing::warn!(%error, "cannot note what the next start is to mend");

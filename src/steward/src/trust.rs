@@ -3,12 +3,12 @@
 //! The process needs a certificate that the peer port has verified, or a proof that it knows the members' secret. That
 //! secret is the content of `--peer-secret-file`, or else root's password in the desired state.
 
+use quorate_member::DesiredState;
+use quorate_member::MemberConfig;
 use sha2::{Digest as _, Sha256};
 
 use super::wire::Refusal;
 use crate::parts::Parts;
-use quorate_member::DesiredState;
-use quorate_member::MemberConfig;
 
 /// What a process without a credential is told.
 pub const NO_CREDENTIAL: &str = "permission denied: authentication is on, so self-healing needs a peer credential. Use \

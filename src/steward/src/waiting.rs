@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_member::DesiredState;
+use quorate_member::MemberConfig;
 use quorate_member::StartError;
 use quorate_runtime::Rt;
 use quorate_runtime::clock::MonoTime;
@@ -13,8 +15,6 @@ use quorate_runtime::spawn::{self, Worker};
 use super::lobby::Lobby;
 use super::record::Record;
 use super::wire::{self, Refusal, Standing};
-use quorate_member::DesiredState;
-use quorate_member::MemberConfig;
 
 /// A member with old files waits this long for a majority. Then it ends as it would without mending.
 pub const PATIENCE: Duration = Duration::from_secs(30);

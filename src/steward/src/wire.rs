@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Method, StatusCode};
 use quorate_member::MemberConfig;
+use quorate_member::peer_http;
 use quorate_runtime::Rt;
 use quorate_store::Member as StoredMember;
 use quorate_types::Error;
@@ -13,7 +14,6 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::record::Continued;
-use quorate_member::peer_http;
 
 /// `GET`: answers a `Standing`.
 pub const STANDING_PATH: &str = "/members/standing";

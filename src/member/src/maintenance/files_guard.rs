@@ -14,7 +14,7 @@ use quorate_runtime::{Rt, bug, select};
 use crate::config::MemberConfig;
 use crate::files::data_dir;
 use crate::maintenance::disk_room::DiskRoom;
-use crate::stopping::{Due, StopSignal};
+use crate::stopping::{Finding, StopSignal};
 
 /// Time between two looks at the files.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
@@ -51,8 +51,8 @@ pub async fn guard(room: DiskRoom, pinned: Weak<PinnedDirs>, stopping: Arc<StopS
             let has_log = room.on_worker(|rt, config| Ok(data_dir::has_log(rt, &config.wal_path()))).await;
             let may_go_on = room.config.initial_cluster.len() > 2 || matches!(has_log, Ok(Ok(true)));
             if path == room.config.database_path() {
-                stopping.fail_for(Due::Repair, reason);
-            } else if room.config.allows(Due::Rejoin) && may_go_on {
+                stopping.fail_for(Finding::Damage, reason);
+            } else if room.config.allows(Finding::LostLog) && may_go_on {
                 stopping.fail_and_start_again(reason);
             } else {
                 stopping.fail(reason);

@@ -22,7 +22,7 @@ use quorate_types::{LogIndex, MemberId};
 use super::RaftLoop;
 use crate::history::{CHOOSE, request_id};
 use crate::raft_loop::held::HeldChange;
-use crate::stopping::{Due, StopReason};
+use crate::stopping::{Finding, StopReason};
 
 /// Time between two log lines about a peer that takes this member for removed. The peer says so ten times a second.
 const REMOVAL_DOUBT_INTERVAL: Duration = Duration::from_secs(10);
@@ -78,7 +78,7 @@ impl RaftLoop {
                  majority rolled back? {CHOOSE}",
                 MemberId(message.from())
             );
-            self.context.stopping.fail_for(Due::Rejoin, reason);
+            self.context.stopping.fail_for(Finding::LostLog, reason);
             return true;
         }
         let Some(why) = self.fork_in(message).filter(|_| !bug!("peers-known-by-their-ids-alone")) else { return false };
@@ -131,7 +131,7 @@ impl RaftLoop {
              Remove it from the cluster and add it anew with an empty directory, or run all members with --auto-join. \
              tocommit({commit}) is out of range [lastIndex({last})]"
         );
-        self.context.stopping.fail_for(Due::Rejoin, reason);
+        self.context.stopping.fail_for(Finding::LostLog, reason);
     }
 
     /// Applies a committed membership change, which the apply loop has reached. This member's own removal may have to

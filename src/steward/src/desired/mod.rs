@@ -12,6 +12,7 @@ mod users;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_member::DesiredState;
 use quorate_runtime::sync::watch;
 use quorate_runtime::{bug, join, spawn};
 
@@ -19,7 +20,6 @@ use self::passwords::Passwords;
 use self::poll::{Poll, digests};
 use crate::parts::Parts;
 use crate::wire::Presence;
-use quorate_member::DesiredState;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -9,13 +9,13 @@
 
 use std::collections::BTreeMap;
 
+use quorate_member::DesiredState;
 use quorate_proto::authpb::Permission;
 use quorate_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use quorate_store::Auth;
 use sha2::{Digest as _, Sha256};
 
 use crate::parts::Parts;
-use quorate_member::DesiredState;
 
 /// A role that no user has. Each of its keys is `USER/AUTH-REVISION/HASH`. etcd and release 0.4.0 replicate a role too.
 const REPLACED: &str = "replaced-passwords";

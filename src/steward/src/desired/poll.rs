@@ -1,6 +1,8 @@
 //! Asks the other members what they want, and says whether that is enough for a change.
 
 use futures_util::future::join_all;
+use quorate_member::DesiredState;
+use quorate_member::inner::ask;
 use quorate_runtime::bug;
 use sha2::{Digest as _, Sha256};
 
@@ -8,8 +10,6 @@ use super::passwords::Change;
 use super::presence::ANSWER_LIMIT;
 use crate::parts::Parts;
 use crate::wire::{self, Intent, Presence, Refusal, Standing};
-use quorate_member::DesiredState;
-use quorate_member::inner::ask;
 
 /// Stand for the members and users, and for the users with a password. Passwords are left out, so that the digests cannot
 /// help to guess them.

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use quorate_member::inner::ask;
 use quorate_runtime::{bug, clock};
 
 use crate::parts::Parts;
 use crate::wire::{self, Presence, Running};
-use quorate_member::inner::ask;
 
 /// The time that a peer has to answer.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);

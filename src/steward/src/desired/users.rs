@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use quorate_member::inner::root_header;
+use quorate_member::{Access, DesiredState};
 use quorate_proto::authpb::{Permission, permission};
 use quorate_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use quorate_store::Auth;
@@ -9,8 +11,6 @@ use quorate_store::Auth;
 use super::passwords::{self, Change, Passwords};
 use super::poll::Poll;
 use crate::parts::Parts;
-use quorate_member::inner::root_header;
-use quorate_member::{Access, DesiredState};
 
 const ROOT: &str = "root";
 const OWN_ROLES: &str = "applied/";

@@ -1,6 +1,6 @@
 //! Finds out what the volume of a starting member holds. All functions block on the disk.
 
-use quorate_member::inner::{self, Due, Examined, FoundingPlan, data_dir, history_file};
+use quorate_member::inner::{self, Examined, Finding, FoundingPlan, data_dir, history_file};
 use quorate_member::{AutoRepair, DataDirError, DesiredState, MemberConfig, StartError};
 use quorate_raft::wal::WalError;
 use quorate_runtime::Rt;
@@ -66,31 +66,31 @@ pub fn read(
     let (has_log, forces) = (mark.0, is_told_to_force(config, desired, &record));
     let id = mark.1.as_ref().map(|((id, _), _)| *id).filter(|_| has_log);
     let id = id.or_else(|| FoundingPlan::of(config).ok().map(|plan| plan.own)).unwrap_or_default().0;
-    let mut found = record.due.clone().map(|(due, reason)| (due, reason, None));
+    let mut found = record.finding.clone().map(|(finding, reason)| (finding, reason, None));
     // redb may abort the process over damage, so a member does not look again unless its operator insists.
     let opens = match &found {
-        Some((Due::Repair, ..)) => config.force_new_cluster && !record.has_used_flag,
+        Some((Finding::Damage, ..)) => config.force_new_cluster && !record.has_used_flag,
         Some(_) => forces,
         None => true,
     };
     let mut volume = Volume { id, mark, record, ..Volume::default() };
     let opening = || volume.open(rt, config, forces).err();
     if let Some(error) = failed.or((has_log && opens).then(opening).flatten()) {
-        match due_after(config, &error) {
-            Some(due) => found = found.or(Some((due, error.to_string(), Some(error)))),
+        match finding_of(config, &error) {
+            Some(finding) => found = found.or(Some((finding, error.to_string(), Some(error)))),
             None if found.is_none() => return Err(error),
             None => {}
         }
     }
     if volume.opened.take_if(|_| forces).is_some_and(|examined| examined.removed.contains(&examined.stopped.id)) {
-        found = found.or(Some((Due::AskIfRemoved, "it was removed".to_owned(), None)));
+        found = found.or(Some((Finding::Removal, "it was removed".to_owned(), None)));
     }
     if !has_log && found.is_none() && config.auto_join && has_used_database(rt, config, &volume.record).map_err(io)? {
-        found = Some((Due::Rejoin, format!("the log in {} is missing", config.wal_path().display()), None));
+        found = Some((Finding::LostLog, format!("the log in {} is missing", config.wal_path().display()), None));
     }
-    if let Some((due, reason, error)) = found {
+    if let Some((finding, reason, error)) = found {
         volume.opened = None;
-        let fault = volume.look_closer(rt, config, due)?;
+        let fault = volume.look_closer(rt, config, finding)?;
         volume.files.get_or_insert_default().fault = Some(fault);
         // Only the first sentence: the advice after it is for a member that does not mend itself.
         volume.trouble = Some((reason.split(". ").next().unwrap_or_default().to_owned(), error));
@@ -116,23 +116,23 @@ impl Volume {
         Ok(())
     }
 
-    /// The fault of files about which `due` was found. Also reads how far their data reach.
-    fn look_closer(&mut self, rt: &Rt, config: &MemberConfig, due: Due) -> Result<Fault, StartError> {
-        if self.members.is_none() && config.allows(due) {
+    /// The fault of files about which `finding` was found. Also reads how far their data reach.
+    fn look_closer(&mut self, rt: &Rt, config: &MemberConfig, finding: Finding) -> Result<Fault, StartError> {
+        if self.members.is_none() && config.allows(finding) {
             match holdings::read(rt, config) {
                 Ok(held) => self.history = held,
                 Err(why) => self.unreadable = Some(why),
             }
         }
-        Ok(match due {
-            Due::Repair if config.allows(due) => match WholeLog::examine(rt, config) {
+        Ok(match finding {
+            Finding::Damage if config.allows(finding) => match WholeLog::examine(rt, config) {
                 Ok(log) => Fault::Database { has_company: self.whole_log.insert(log).has_company },
                 Err(error) if is_damage(&error) => Fault::Log,
                 Err(error) => return Err(error.into()),
             },
-            Due::Repair => Fault::Database { has_company: true },
-            Due::Rejoin => Fault::Log,
-            Due::AskIfRemoved => Fault::Removed,
+            Finding::Damage => Fault::Database { has_company: true },
+            Finding::LostLog => Fault::Log,
+            Finding::Removal => Fault::Removed,
         })
     }
 }
@@ -155,19 +155,25 @@ fn is_damage(error: &WalError) -> bool {
 }
 
 /// What a start that has failed with `error` has found, if the settings allow a cure.
-pub fn due_after(config: &MemberConfig, error: &StartError) -> Option<Due> {
-    let due = match error {
-        StartError::Store(error) | StartError::Unhashed(ReadError::Damaged(error)) if error.is_damage() => Due::Repair,
-        StartError::DataDir(DataDirError::Incomplete { present, .. }) if *present == config.wal_path() => Due::Repair,
+pub fn finding_of(config: &MemberConfig, error: &StartError) -> Option<Finding> {
+    let finding = match error {
+        StartError::Store(error) | StartError::Unhashed(ReadError::Damaged(error)) if error.is_damage() => {
+            Finding::Damage
+        }
+        StartError::DataDir(DataDirError::Incomplete { present, .. }) if *present == config.wal_path() => {
+            Finding::Damage
+        }
         // The database is older than the log that was kept for it.
         StartError::Wal(WalError::StartsLater { .. } | WalError::MarkNotFound { .. } | WalError::IndexGap { .. }) => {
-            Due::Repair
+            Finding::Damage
         }
-        StartError::Inconsistent(_) if config.auto_repair == AutoRepair::Diverged => Due::Repair,
-        StartError::Wal(error) if is_damage(error) => Due::Rejoin,
-        StartError::DataDir(DataDirError::Incomplete { .. }) | StartError::AlreadyBootstrapped { .. } => Due::Rejoin,
-        StartError::Removed { .. } => Due::AskIfRemoved,
+        StartError::Inconsistent(_) if config.auto_repair == AutoRepair::Diverged => Finding::Damage,
+        StartError::Wal(error) if is_damage(error) => Finding::LostLog,
+        StartError::DataDir(DataDirError::Incomplete { .. }) | StartError::AlreadyBootstrapped { .. } => {
+            Finding::LostLog
+        }
+        StartError::Removed { .. } => Finding::Removal,
         _ => return None,
     };
-    config.allows(due).then_some(due)
+    config.allows(finding).then_some(finding)
 }

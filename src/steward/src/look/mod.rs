@@ -4,7 +4,7 @@ pub mod disk;
 pub mod hashes;
 pub mod peers;
 
-use quorate_member::inner::Due;
+use quorate_member::inner::Finding;
 use quorate_member::{ClusterState, DesiredState, MemberConfig};
 use quorate_store::Member as StoredMember;
 use quorate_types::MemberId;
@@ -33,7 +33,7 @@ pub fn asked(config: &MemberConfig, desired: Option<&DesiredState>, record: &Rec
     let wish = wish.filter(|wish| !record.continued.has_used(&wish.token));
     Asked {
         auto_join: config.auto_join,
-        auto_repair: config.allows(Due::Repair),
+        auto_repair: config.allows(Finding::Damage),
         may_bootstrap: config.initial_cluster_state == ClusterState::New,
         has_desired: config.desired.is_some(),
         forces: config.force_new_cluster && !record.has_used_flag,

@@ -1,28 +1,30 @@
 //! Starts a member: looks, asks `decide`, and does what it says, until the member may run Raft.
 
+mod acting;
+mod asking;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_member::Restore;
-use quorate_member::inner::{self, Due, FoundingPlan, Plan, archiving, data_dir};
-use quorate_member::{DataDirError, DesiredState, MemberConfig, StartError};
+use quorate_member::inner::{self, Finding, Plan, archiving, data_dir};
+use quorate_member::{DataDirError, DesiredState, MemberConfig, Restore, StartError};
 use quorate_raft::transport::Carrier;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::disk::FileLock;
-use quorate_runtime::{Rt, bug, mark, spawn, witness};
+use quorate_runtime::{Rt, mark, witness};
 use quorate_store::HashKv;
-use quorate_types::{ClusterId, MemberId, Revision};
+use quorate_types::{ClusterId, MemberId};
 
 use crate::decide::{Action, Archive, Disk, Facts, Fault, Files, Phase, Reason, Resident, decide, way_out};
 use crate::lobby::Lobby;
 use crate::look::disk::{self, Volume};
-use crate::look::peers::{self, Around};
-use crate::look::{self, Own, hashes};
+use crate::look::peers::Around;
+use crate::look::{self, Own};
 use crate::parts::Parts;
-use crate::record::{Continued, Record};
+use crate::record::Record;
 use crate::waiting::{Mender, PATIENCE, Rounds};
-use crate::wire::{self, Intent, Refusal, Running, Standing, Waits};
-use crate::{join, repair, restore, running, words};
+use crate::wire::{Refusal, Standing};
+use crate::{restore, running, words};
 
 /// A member of a cluster dials its peers several times within this many election timeouts.
 const LISTENS_FOR: u32 = 2;
@@ -48,7 +50,7 @@ pub async fn start(
         lobby.show(None);
         let Some(ready) = prepared? else { continue };
         match Box::pin(launch(&mender, ready, carrier.clone())).await {
-            Err(error) if !is_second && disk::due_after(&mender.config, &error).is_some() => failed = Some(error),
+            Err(error) if !is_second && disk::finding_of(&mender.config, &error).is_some() => failed = Some(error),
             started => return started,
         }
     }
@@ -271,194 +273,6 @@ impl Starting<'_> {
         Ok(())
     }
 
-    /// Gives the volume a number, unless it has got one at this address. A copy of the volume would have that number too.
-    async fn draw_number(&mut self, is_used_up: bool) -> Result<(), Failure> {
-        self.hold_directory().await?;
-        let (drawn, urls) = (self.mender.rt.random_u64(), self.mender.config.advertise_peer_urls.clone());
-        if is_used_up || self.volume.record.volume.is_none() || self.volume.record.volume_at != urls {
-            self.note(move |record| (record.volume, record.volume_at) = (Some(drawn), urls)).await?;
-        }
-        Ok(())
-    }
-
-    /// The cluster that this member would bootstrap.
-    fn founds(&self) -> Option<u64> {
-        let (own, desired) = (self.own(), self.desired.clone().unwrap_or_default());
-        let would = self.facts().asked.may_bootstrap && (!own.record.has_vanished || desired.restore.is_some());
-        // A member that is to restore does not count for one with an outdated desired state, which would begin empty.
-        let plan = FoundingPlan::of(own.config).ok().filter(|_| would && self.volume.files.is_none())?;
-        Some(plan.cluster_id.0 ^ u64::from(restore::names_a_backup(&desired)))
-    }
-
-    /// Answers on the member's ports from now on.
-    fn show(&self) {
-        let (own, fault) = (self.own(), self.volume.files.map(|files| files.fault));
-        let waits = fault.map(|fault| Waits {
-            process: self.process,
-            would_vote: fault.is_none() && self.waits_for.is_none_or(Reason::would_vote),
-            forces: self.facts().asked.forces,
-            with: Running {
-                intent: Intent { continued: own.record.continued.clone(), ..Intent::default() },
-                ..Running::of(own.config, own.id, own.history, own.members)
-            },
-        });
-        let (volume, waits) = (own.record.volume.unwrap_or_default(), waits.map(Box::new));
-        self.mender.lobby.show(Some(Standing::Joining { volume, founds: self.founds(), waits }));
-    }
-
-    async fn ask_peers(&mut self) -> Result<(), Failure> {
-        let (mender, rt, config) = (self.mender, self.mender.rt, &self.mender.config);
-        if self.volume.files.is_none() && config.auto_join {
-            if self.lock.is_none() && self.desired.is_some() {
-                self.hold_directory().await?;
-                mender.on_disk(restore::clear).await.map_err(|error| Refusal::Never(error.to_string()))?;
-                self.volume.mark = mender.on_disk(disk::mark).await.map_err(|error| Failure::Ended(error.into()))?;
-            }
-            self.draw_number(false).await?;
-        }
-        let is_in_doubt = self.facts().asked.forces || self.own().cluster(Resident::Unknown).is_listed_elsewhere;
-        if is_in_doubt || self.lock.is_some() {
-            self.show();
-        }
-        // Members that restart together do not answer each other yet, so their wait is short.
-        let is_in_a_hurry = self.volume.opened.is_some() && self.desired.is_none();
-        let limit = if is_in_a_hurry { config.election_timeout() / 2 } else { config.peer_dial_timeout() };
-        let callers = Vec::from_iter(mender.lobby.callers().into_keys());
-        let mut around = peers::ask(rt, self.own(), &callers, self.founds(), limit).await;
-        if let Some(listing) = self.own().listing().filter(|_| is_in_doubt) {
-            self.at_own_address = match wire::standing_at(rt, &listing.peer_urls, limit).await.1 {
-                Ok(Standing::Joining { waits: Some(its), .. }) if its.process == self.process => Resident::This,
-                Ok(Standing::Running(its)) if its.id == self.volume.id => Resident::Original,
-                Err(Refusal::NotHere(_)) => Resident::Original,
-                _ if mender.lobby.was_called_as(self.volume.id) || bug!("clone-taken-for-its-original") => {
-                    Resident::This
-                }
-                _ => Resident::Unknown,
-            };
-        }
-        if self.volume.files.is_some_and(|files| files.lacks_history) {
-            self.compare_data(&mut around).await;
-        }
-        let log_end = self.volume.log_end.filter(|_| config.auto_join && self.volume.trouble.is_none());
-        if let Some((is_certain, reason)) = log_end.and_then(|end| around.broken_promise(self.own(), end)) {
-            mark!("rollback_noticed_at_the_start");
-            let peers = Vec::from_iter(around.answers.iter().map(|(url, _)| url.clone()));
-            let found = Some((Due::Rejoin, reason.clone()));
-            if is_certain {
-                self.note(|record| (record.due, record.peers) = (found, peers)).await?;
-            }
-            self.volume.files.get_or_insert_default().fault = Some(Fault::Log);
-            self.volume.trouble = Some((reason, None));
-            self.rounds = Rounds::new(rt, Some(PATIENCE).filter(|_| self.desired.is_none()));
-        }
-        self.around = Some(around);
-        Ok(())
-    }
-
-    async fn compare_data(&mut self, around: &mut Around) {
-        if let Some(opened) = self.volume.opened.as_ref().filter(|_| !hashes::in_doubt(self.own(), around).is_empty()) {
-            let view = opened.stopped.store.reader().view();
-            // Damage is left to the repair.
-            let hash = spawn::run_on(&*self.mender.worker, move || view.hash_kv(Revision(0)).ok()).await.ok().flatten();
-            self.hash = hash.map(|hash| (opened.stopped.cluster_id, hash));
-        }
-        if let Some(hash) = self.hash {
-            hashes::compare(self.mender.rt, self.own(), hash, around).await;
-        }
-    }
-
-    /// The numbers of the volumes with which the cluster is bootstrapped.
-    fn founders(&self) -> Vec<u64> {
-        let (own, around) =
-            (self.volume.record.volume.expect("it was drawn"), self.around.as_ref().expect("they were asked"));
-        let mut empty = vec![own];
-        for (peer, (_, standing)) in around.peers.iter().zip(&around.answers) {
-            match standing {
-                Ok(Standing::Running(its)) if its.founders.contains(&own) => return its.founders.clone(),
-                Ok(Standing::Joining { volume, .. }) if peer.is_in_flags => empty.push(*volume),
-                _ => {}
-            }
-        }
-        empty.sort_unstable();
-        empty
-    }
-
-    async fn begin_cluster(&mut self, founders: Vec<u64>) -> Result<(), Refusal> {
-        // A new cluster has no earlier loss of a quorum to continue from.
-        let tokens = self.desired.iter().flat_map(|state| &state.continue_from).map(|wish| wish.token.clone());
-        let continued = Continued { tokens: tokens.collect(), forced: Vec::new() };
-        self.note(|record| (record.founders, record.continued) = (founders, continued)).await
-    }
-
-    /// Checks that the files may be replaced at all.
-    async fn begin_mending(&mut self) -> Result<(), Failure> {
-        self.hold_directory().await?;
-        let now_secs = self.mender.rt.wall_now().unix_secs();
-        self.volume.record.check_count(&self.mender.config, now_secs).map_err(Refusal::Never)?;
-        self.volume.unreadable.clone().map_or(Ok(()), |why| Err(why.into()))
-    }
-
-    async fn repair(&mut self) -> Result<Step, Failure> {
-        self.begin_mending().await?;
-        let (reason, log) = (self.trouble(), self.volume.whole_log.expect("the log is whole"));
-        tracing::warn!(reason, "the database is damaged or missing; this member repairs it from a majority");
-        match repair::repair(self.mender, log, &self.volume.record.peers).await {
-            Err(Refusal::Removed) => {
-                self.volume.files.get_or_insert_default().fault = Some(Fault::Removed);
-                self.around = None;
-                Ok(Step::Decide)
-            }
-            Err(why) => Err(why.into()),
-            Ok(()) => {
-                let now_secs = self.mender.rt.wall_now().unix_secs();
-                self.note(move |record| record.finish(now_secs)).await?;
-                Ok(Step::Run(Ready { plan: Plan::ByFlags, forces: false }))
-            }
-        }
-    }
-
-    async fn join(&mut self, via: &[usize]) -> Result<Step, Failure> {
-        let (config, record) = (&self.mender.config, &self.volume.record);
-        let is_wanted = match &self.desired {
-            Some(state) => state.members.contains(&config.name),
-            None => ![&record.instance, ""].contains(&&*config.auto_join_instance),
-        };
-        let is_unwanted = !is_wanted && self.volume.files.is_some_and(|files| files.fault == Some(Fault::Removed));
-        if self.volume.files.is_some() {
-            if !is_unwanted {
-                self.begin_mending().await?;
-            }
-            if self.waits_for != Some(Reason::NoCluster) && !is_unwanted {
-                tracing::warn!(
-                    reason = self.trouble(),
-                    "the log is lost or has gone back; this member asks to be replaced"
-                );
-            }
-            self.draw_number(false).await?;
-            self.waits_for = Some(Reason::NoCluster);
-            self.show();
-        }
-        let mut refusals = Vec::new();
-        for index in via {
-            let url = self.around.as_ref().expect("they were asked").answers[*index].0.clone();
-            match Box::pin(join::ask(self.mender, self.own(), &url, self.volume.files.is_some(), is_unwanted)).await {
-                Ok(Some(_)) if self.has_changed().await => return Ok(Step::LookAgain),
-                Ok(Some(admission)) => {
-                    let plan =
-                        join::enter(self.mender, admission, self.volume.files.map(|_| &self.volume.history)).await?;
-                    return Ok(Step::Run(Ready { plan: Plan::Join(plan), forces: false }));
-                }
-                Ok(None) => return Err(Refusal::Removed.into()),
-                Err(Refusal::Removed) => {
-                    self.draw_number(true).await?;
-                    break;
-                }
-                Err(why) => refusals.push((url, why)),
-            }
-        }
-        self.wait(Reason::NoCluster, refusals).await
-    }
-
     /// Pauses before the next round. `refusals` are the answers to requests to join.
     async fn wait(&mut self, reason: Reason, mut refusals: Vec<(String, Refusal)>) -> Result<Step, Failure> {
         self.hold_directory().await?;
@@ -515,7 +329,7 @@ impl Starting<'_> {
             return error;
         }
         // The next start may use a damaged database again, but never a log that has lost promises.
-        let _ = self.note(|record| drop(record.due.take_if(|(due, _)| *due != Due::Rejoin))).await;
+        let _ = self.note(|record| drop(record.finding.take_if(|(finding, _)| *finding != Finding::LostLog))).await;
         self.mender.mismatch(match why {
             Refusal::Removed => return StartError::Removed { id: MemberId(self.volume.id) },
             why if self.volume.files.is_none() => {

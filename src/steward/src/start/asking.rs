@@ -1,0 +1,111 @@
+//! What a starting member shows to its peers, and what it asks them.
+
+use quorate_member::inner::{Finding, FoundingPlan};
+use quorate_runtime::{bug, mark, spawn};
+use quorate_types::Revision;
+
+use super::{Failure, Starting};
+use crate::decide::{Fault, Reason, Resident};
+use crate::look::peers::{self, Around};
+use crate::look::{disk, hashes};
+use crate::restore;
+use crate::waiting::{PATIENCE, Rounds};
+use crate::wire::{self, Intent, Refusal, Running, Standing, Waits};
+
+impl Starting<'_> {
+    /// Gives the volume a number, unless it has got one at this address. A copy of the volume would have that number too.
+    pub(super) async fn draw_number(&mut self, is_used_up: bool) -> Result<(), Failure> {
+        self.hold_directory().await?;
+        let (drawn, urls) = (self.mender.rt.random_u64(), self.mender.config.advertise_peer_urls.clone());
+        if is_used_up || self.volume.record.volume.is_none() || self.volume.record.volume_at != urls {
+            self.note(move |record| (record.volume, record.volume_at) = (Some(drawn), urls)).await?;
+        }
+        Ok(())
+    }
+
+    /// The cluster that this member would bootstrap.
+    fn founds(&self) -> Option<u64> {
+        let (own, desired) = (self.own(), self.desired.clone().unwrap_or_default());
+        let would = self.facts().asked.may_bootstrap && (!own.record.has_vanished || desired.restore.is_some());
+        // A member that is to restore does not count for one with an outdated desired state, which would begin empty.
+        let plan = FoundingPlan::of(own.config).ok().filter(|_| would && self.volume.files.is_none())?;
+        Some(plan.cluster_id.0 ^ u64::from(restore::names_a_backup(&desired)))
+    }
+
+    /// Answers on the member's ports from now on.
+    pub(super) fn show(&self) {
+        let (own, fault) = (self.own(), self.volume.files.map(|files| files.fault));
+        let waits = fault.map(|fault| Waits {
+            process: self.process,
+            would_vote: fault.is_none() && self.waits_for.is_none_or(Reason::would_vote),
+            forces: self.facts().asked.forces,
+            with: Running {
+                intent: Intent { continued: own.record.continued.clone(), ..Intent::default() },
+                ..Running::of(own.config, own.id, own.history, own.members)
+            },
+        });
+        let (volume, waits) = (own.record.volume.unwrap_or_default(), waits.map(Box::new));
+        self.mender.lobby.show(Some(Standing::Joining { volume, founds: self.founds(), waits }));
+    }
+
+    pub(super) async fn ask_peers(&mut self) -> Result<(), Failure> {
+        let (mender, rt, config) = (self.mender, self.mender.rt, &self.mender.config);
+        if self.volume.files.is_none() && config.auto_join {
+            if self.lock.is_none() && self.desired.is_some() {
+                self.hold_directory().await?;
+                mender.on_disk(restore::clear).await.map_err(|error| Refusal::Never(error.to_string()))?;
+                self.volume.mark = mender.on_disk(disk::mark).await.map_err(|error| Failure::Ended(error.into()))?;
+            }
+            self.draw_number(false).await?;
+        }
+        let is_in_doubt = self.facts().asked.forces || self.own().cluster(Resident::Unknown).is_listed_elsewhere;
+        if is_in_doubt || self.lock.is_some() {
+            self.show();
+        }
+        // Members that restart together do not answer each other yet, so their wait is short.
+        let is_in_a_hurry = self.volume.opened.is_some() && self.desired.is_none();
+        let limit = if is_in_a_hurry { config.election_timeout() / 2 } else { config.peer_dial_timeout() };
+        let callers = Vec::from_iter(mender.lobby.callers().into_keys());
+        let mut around = peers::ask(rt, self.own(), &callers, self.founds(), limit).await;
+        if let Some(listing) = self.own().listing().filter(|_| is_in_doubt) {
+            self.at_own_address = match wire::standing_at(rt, &listing.peer_urls, limit).await.1 {
+                Ok(Standing::Joining { waits: Some(its), .. }) if its.process == self.process => Resident::This,
+                Ok(Standing::Running(its)) if its.id == self.volume.id => Resident::Original,
+                Err(Refusal::NotHere(_)) => Resident::Original,
+                _ if mender.lobby.was_called_as(self.volume.id) || bug!("clone-taken-for-its-original") => {
+                    Resident::This
+                }
+                _ => Resident::Unknown,
+            };
+        }
+        if self.volume.files.is_some_and(|files| files.lacks_history) {
+            self.compare_data(&mut around).await;
+        }
+        let log_end = self.volume.log_end.filter(|_| config.auto_join && self.volume.trouble.is_none());
+        if let Some((is_certain, reason)) = log_end.and_then(|end| around.broken_promise(self.own(), end)) {
+            mark!("rollback_noticed_at_the_start");
+            let peers = Vec::from_iter(around.answers.iter().map(|(url, _)| url.clone()));
+            let found = Some((Finding::LostLog, reason.clone()));
+            if is_certain {
+                self.note(|record| (record.finding, record.peers) = (found, peers)).await?;
+            }
+            self.volume.files.get_or_insert_default().fault = Some(Fault::Log);
+            self.volume.trouble = Some((reason, None));
+            self.rounds = Rounds::new(rt, Some(PATIENCE).filter(|_| self.desired.is_none()));
+        }
+        self.around = Some(around);
+        Ok(())
+    }
+
+    async fn compare_data(&mut self, around: &mut Around) {
+        if let Some(opened) = self.volume.opened.as_ref().filter(|_| !hashes::in_doubt(self.own(), around).is_empty()) {
+            let view = opened.stopped.store.reader().view();
+            // Damage is left to the repair.
+            let hash = spawn::run_on(&*self.mender.worker, move || view.hash_kv(Revision(0)).ok()).await.ok().flatten();
+            self.hash = hash.map(|hash| (opened.stopped.cluster_id, hash));
+        }
+        if let Some(hash) = self.hash {
+            hashes::compare(self.mender.rt, self.own(), hash, around).await;
+        }
+    }
+}
