@@ -106,7 +106,7 @@ impl Steward {
 
     /// The answer to [`STANDING_PATH`].
     pub fn standing(&self) -> Bytes {
-        wire::encode(&wire::Standing::Running(monitor::standing(&self.parts)))
+        wire::encode(&wire::Standing::Running(Box::new(monitor::standing(&self.parts))))
     }
 
     /// The answer to [`JOIN_PATH`].

@@ -40,7 +40,7 @@ pub enum Standing {
     /// It has the log of this member, and waits for a database.
     Repairing { id: u64 },
     /// It runs as a member.
-    Running(Running),
+    Running(Box<Running>),
 }
 
 impl Standing {
@@ -263,7 +263,8 @@ pub async fn standing_at(rt: &Rt, urls: &[String], limit: Duration) -> (String, 
 /// Asks the processes at `urls` what they are. Returns those that run as members.
 pub async fn running<'a>(rt: &Rt, urls: &'a [String], limit: Duration) -> Vec<(&'a String, Running)> {
     let answers = futures_util::future::join_all(urls.iter().map(|url| standing(rt, url, limit))).await;
-    let running = |(url, answer)| if let Ok(Standing::Running(running)) = answer { Some((url, running)) } else { None };
+    let running =
+        |(url, answer)| if let Ok(Standing::Running(running)) = answer { Some((url, *running)) } else { None };
     urls.iter().zip(answers).filter_map(running).collect()
 }
 
