@@ -602,7 +602,7 @@ const UNSAFE: &[Flag] = &[
         "force-new-cluster",
         Bool,
         "false",
-        "Force a new cluster with this member alone, for disaster recovery after quorum loss. All other members are removed, and uncommitted entries are discarded.",
+        "Force a new cluster with this member alone, for disaster recovery after quorum loss. All other members are removed, and uncommitted entries are discarded. No effect while a quorum answers, or if the last start had this flag too.",
     ),
     flag("unsafe-no-fsync", Bool, "false", "Disable fsync. A power failure then loses acknowledged writes."),
 ];
