@@ -136,8 +136,8 @@ fn the_archive_is_judged_by_the_members_that_have_a_leader() {
 fn a_cluster_that_does_not_own_its_archive_is_told_the_command() {
     let refused = "quorate_archive_lag_seconds 200\nquorate_archive_needs_takeover{peer_url=\"http://a:2380\"} 1";
     let mut facts = cluster(refused);
-    let [finding] = &judge(&facts)[..] else { panic!("{:?}", troubles(&facts)) };
-    assert_eq!((finding.level, finding.kind), (Level::Critical, "archive-not-owned"));
+    let finding = judge(&facts).swap_remove(0);
+    assert_eq!((finding.level, troubles(&facts)), (Level::Critical, vec!["archive-not-owned m1,m2,m3".into()]));
     assert!(format!("{:?}", finding.next).contains(r#""--peer-url", "http://a:2380""#), "{:?}", finding.next);
     tell(&mut facts, 0, "quorate_archive_lag_seconds 0\nquorate_archive_needs_takeover 0");
     assert_eq!((judge(&facts)[0].level, troubles(&facts)), (Level::Warning, vec!["archive-not-owned m2,m3".into()]));
