@@ -217,7 +217,7 @@ def check_points(report: Report, tools: Tools) -> None:
     shutil.rmtree(archive / "owner")
     ended = restore(archive)
     is_told = ended.refuses("two clusters", "--series") and tools.utl("archive", "verify", archive).status == 1
-    report.check("an archive of two clusters without an owner needs --series", is_told and restore(archive, "--series=1", "-w=json").json()["revision"] == 6, ended)
+    report.check("two clusters and no owner need --series", is_told and restore(archive, "--series=1", "-w=json").json()["revision"] == 6, ended)
 
     for flag, words in [("--archive=gs://x", "a directory, or s3://"), ("--archive=s3:/b/x", "or s3://"), ("--archive-retention=0s", "at least 10ms")]:
         ended = tools.run([tools.server, "--data-dir", "refused", "--archive=x", flag])
