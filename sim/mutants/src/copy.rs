@@ -15,7 +15,8 @@ use crate::plant::{Planted, Probe, plant};
 use crate::probe::PROBES_MAX;
 
 /// The crates that get probes.
-pub const CRATES: [&str; 9] = ["archive", "store", "raft", "member", "serve", "api", "undelete", "server", "utl"];
+pub const CRATES: [&str; 10] =
+    ["archive", "store", "raft", "member", "steward", "serve", "api", "undelete", "server", "utl"];
 
 /// What a build reads.
 const COPIED: [&str; 6] = ["Cargo.toml", "Cargo.lock", ".cargo", "src", "sim", "fuzz"];

@@ -76,6 +76,8 @@ pub struct Owner {
     pub identity: Option<Identity>,
     /// The peer URLs of the owner's members, sorted.
     pub peer_urls: Vec<String>,
+    /// The owner has come by a restore or a forced start, and not by the command.
+    is_unasked: bool,
     /// The earlier owners, the oldest first.
     pub(crate) former: Vec<Identity>,
     /// Stands for each `restore` of a desired state with which an owner has served.
@@ -140,6 +142,12 @@ impl Owner {
         }
     }
 
+    /// True if the cluster of `member` has lost the archive to a recovery of itself. If it has served all the while, that
+    /// recovery was a drill or a mistake.
+    pub(crate) fn has_displaced(&self, member: &Claimant) -> bool {
+        self.is_unasked && self.identity.is_some() && self.former.last() == Some(&member.identity())
+    }
+
     pub(crate) fn lists(&self, url: &str) -> bool {
         self.peer_urls.iter().any(|listed| address(listed) == address(url))
     }
@@ -156,7 +164,10 @@ impl Owner {
         let (mut next, mut identity) = (self.clone(), member.identity());
         match self.identity.filter(|own| own.may_be(identity)) {
             Some(own) => identity.history = identity.history.max(own.history),
-            None => next.former.extend(self.identity),
+            None => {
+                next.is_unasked = self.identity.is_some() && !self.former.contains(&identity);
+                next.former.extend(self.identity);
+            }
         }
         next.former.retain(|former| *former != identity);
         next.identity = Some(identity);
@@ -174,7 +185,8 @@ impl Owner {
         let urls = self.peer_urls.iter().map(|url| format!("peer-url {url}\n"));
         let former = self.former.iter().map(|former| ids("former", former));
         let restores = self.restores.iter().map(|restore| format!("restore {restore:x}\n"));
-        owner.chain(urls).chain(former).chain(restores).collect()
+        let unasked = self.is_unasked.then(|| "came-by recovery\n".to_owned());
+        owner.chain(unasked).chain(urls).chain(former).chain(restores).collect()
     }
 
     fn decode(text: &str) -> Option<Self> {
@@ -187,6 +199,7 @@ impl Owner {
         for line in text.lines() {
             match line.split_once(' ')? {
                 ("owner", rest) => owner.identity = Some(ids(rest)?),
+                ("came-by", "recovery") => owner.is_unasked = true,
                 ("peer-url", url) => owner.peer_urls.push(url.to_owned()),
                 ("former", rest) => owner.former.push(ids(rest)?),
                 ("restore", number) => owner.restores.push(u32::from_str_radix(number, 16).ok()?),
@@ -266,6 +279,17 @@ mod tests {
         assert_eq!([at("http://x:2380"), at("https://a:2380")].map(|it| standing(&owner, &it)), ["stays out", "owns"]);
         let updated = owner.held_by(&Claimant { voter_urls: vec!["http://x:2380".into()], ..original.clone() }, 0);
         assert_eq!(standing(&updated, &member(&["x"], 1, 0, 7)), "owns");
+    }
+
+    #[test]
+    fn only_a_recovery_without_the_command_displaces_an_owner() {
+        let (production, drill) = (member(&["a"], 1, 0, 7), member(&["a"], 50, 7, 8));
+        let owner = Owner::default().held_by(&production, 0);
+        let taken = owner.held_by(&drill, 0);
+        assert_eq!((standing(&taken, &drill), taken.has_displaced(&production)), ("owns", true));
+        let back = taken.held_by(&production, 0);
+        assert_eq!((standing(&back, &drill), back.has_displaced(&drill)), ("stays out", false));
+        assert!(!owner.offered_to("http://a:2380".into()).held_by(&drill, 0).has_displaced(&production));
     }
 
     #[test]

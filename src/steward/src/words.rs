@@ -18,9 +18,6 @@ pub fn way_out(own: Own<'_>, way: WayOut) -> String {
         WayOut::ContinueFrom => {
             format!("set continueFrom in the desired state to the member {} and a new token", own.config.name)
         }
-        WayOut::Force if own.config.force_new_cluster && own.record.has_used_flag => {
-            "start this member once without --force-new-cluster, which counts only once, and then with it".to_owned()
-        }
         WayOut::Force => "start this member, and no other, with --force-new-cluster".to_owned(),
         WayOut::Restore => {
             "go on from a member that has its data (--force-new-cluster, or continueFrom in the desired \
@@ -28,7 +25,14 @@ pub fn way_out(own: Own<'_>, way: WayOut) -> String {
                 .to_owned()
         }
     };
-    format!("If the other members are lost for good, {command} (docs/data-safety.md)")
+    format!("If the other members are lost for good, {command} (docs/data-safety.md){}", used_flag(own))
+}
+
+fn used_flag(own: Own<'_>) -> &'static str {
+    match own.config.force_new_cluster && own.record.has_used_flag {
+        true => ". --force-new-cluster was used up by an earlier start: start once without it, and then with it",
+        false => "",
+    }
 }
 
 /// The sentences for `reason`. `archive` is what the archive has answered.
@@ -46,7 +50,7 @@ pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way:
             "Nothing was replaced. Empty the volumes of the side that you give up. If that side is gone, \
             name this member in continueFrom, with a new token"
         }
-        WayOut::Force | WayOut::Restore => CHOOSE,
+        WayOut::Force | WayOut::Restore => &format!("{CHOOSE}{}", used_flag(own)),
     };
     match reason {
         Reason::NoCluster => format!("A bootstrap waits until all members in --initial-cluster run. {way_out}"),
@@ -67,10 +71,11 @@ pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way:
         Reason::Clone => format!(
             "these files belong to the member at {}, and this process is not reached there; it advertises {}. Attach the right \
              volume. To make a separate cluster from a clone, start it once with --force-new-cluster, and run `quoratectl \
-             member update` against it. If the member {:x} has really moved, update its peer URLs in its cluster",
+             member update` against it. If the member {:x} has really moved, update its peer URLs in its cluster{}",
             own.listing().map(|own| own.peer_urls.join(",")).unwrap_or_default(),
             own.config.advertise_peer_urls.join(","),
-            own.id
+            own.id,
+            used_flag(own)
         ),
         Reason::InTheWay(index) | Reason::Outvoted(index) => {
             format!("the cluster at {} serves another history: {}. {choose}", url(index), compared(index))

@@ -97,7 +97,7 @@ mod view;
 pub mod watch;
 
 pub use apply::{ApplyOutcome, ApplyProgress, Command};
-pub use auth::{Auth, AuthAnswer, AuthInfo, KeyAccess, old_password_hash};
+pub use auth::{Auth, AuthAnswer, AuthInfo, KeyAccess, REPLACED_PASSWORDS, old_password_hash};
 pub use error::{ReadError, StoreError};
 pub use hash_kv::{CompactionHash, HashKv, RowHasher};
 pub use job::{Job, JobOutcome};

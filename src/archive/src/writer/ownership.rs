@@ -30,13 +30,15 @@ pub(super) struct Ownership<'a> {
     /// True once the member has noted that there is an archive at this place.
     is_noted: bool,
     was_refused: bool,
+    /// True once this process has seen its cluster as the owner.
+    has_owned: bool,
     /// The stored URLs of the voters when this process first had a quorum.
     first_urls: Option<Vec<String>>,
 }
 
 impl<'a> Ownership<'a> {
     pub fn new(of: &'a Archiver) -> Self {
-        Self { of, restore: 0, is_noted: false, was_refused: false, first_urls: None }
+        Self { of, restore: 0, is_noted: false, was_refused: false, has_owned: false, first_urls: None }
     }
 
     pub async fn run(&mut self) {
@@ -76,7 +78,11 @@ impl<'a> Ownership<'a> {
         let (of, member) = (self.of, self.of.source.claimant());
         let owner = of.knowledge().owner.clone()?;
         let writes = of.source.leader() == Some(of.own) || of.is_writing.load(Ordering::Relaxed);
-        let may = if owner.is(&member) { writes } else { owner.yields_to(&member) };
+        let may = if owner.is(&member) {
+            writes
+        } else {
+            owner.yields_to(&member) || (self.has_owned && owner.has_displaced(&member))
+        };
         Some(self.next(&owner, member)).filter(|next| may && *next != owner)
     }
 
@@ -110,7 +116,7 @@ impl<'a> Ownership<'a> {
             }
         }
         if owns(of) {
-            self.was_refused = false;
+            (self.was_refused, self.has_owned) = (false, true);
             if of.needs_takeover.swap(false, Ordering::Relaxed) {
                 tracing::info!("this cluster owns the archive now");
             }

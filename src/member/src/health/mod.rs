@@ -101,7 +101,7 @@ pub struct Findings {
     pub with_majority: BTreeSet<MemberId>,
     /// The last moment at which a peer is known to have had all commits: so long before this time.
     current_peer: Option<(MonoTime, Duration)>,
-    /// The highest revision at which a peer is known to have compacted.
+    /// The revision at which the peer that has answered last had compacted.
     pub compacted_at_peers: Revision,
     /// For each reactor whose watch hub waits for a read: when the read began, and how long its watchers had waited by then.
     pub watch_reads: BTreeMap<usize, (MonoTime, Duration)>,

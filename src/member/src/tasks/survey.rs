@@ -65,7 +65,7 @@ async fn ask(core: &Core, voter: StoredMember, port: Port) -> (MemberId, Port, b
     // A client URL may lead to any server, for example if it names `localhost`.
     if let Some(told) = report.as_ref().and_then(|it| it.age).filter(|told| told.cluster == core.cluster_id) {
         findings.note_current_peer(asked_at, told.age);
-        findings.compacted_at_peers = findings.compacted_at_peers.max(told.compacted);
+        findings.compacted_at_peers = told.compacted;
     }
     if port == Port::Peers {
         match report.as_ref().is_some_and(|report| report.reply == Reply::Majority) {

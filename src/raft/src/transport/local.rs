@@ -107,7 +107,13 @@ impl LocalMember {
 
     /// Checks the cluster, the release and the history of a request's sender. The error is the text of the refusal.
     pub(super) fn check_sender(&self, sent: &http::HeaderMap) -> Result<(), &'static str> {
-        headers::check_compatible(sent, &self.config)?;
+        headers::check_compatible(sent, &self.config).inspect_err(|why| {
+            // Another cluster counts this very member as one of its own.
+            let to = headers::text(sent, &headers::TO).and_then(headers::parse_member_id);
+            if *why == headers::CLUSTER_ID_MISMATCH && to == Some(self.config.id) {
+                self.inbox.other_history(headers::text(sent, &headers::PEER_URLS).unwrap_or(""));
+            }
+        })?;
         let Some(theirs) = headers::text(sent, &headers::HISTORY).and_then(History::decode) else { return Ok(()) };
         let (own, from) =
             (self.inbox.history(), headers::text(sent, &headers::FROM).and_then(headers::parse_member_id));

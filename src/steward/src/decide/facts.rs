@@ -130,6 +130,8 @@ pub struct Peer {
     pub is_survivor: bool,
     /// When this member last gave way to it, it had a history that is not the present one of these files.
     pub was_in_the_way: bool,
+    /// That history and this member's began with one bootstrap or restore.
+    pub was_related: bool,
     /// Its answer.
     pub answer: Answer,
 }

@@ -111,7 +111,7 @@ pub fn decide(facts: &Facts<'_>) -> Action {
 fn empty_like_etcd(facts: &Facts<'_>) -> Action {
     // Then this member is only late.
     let has_served = |peer: &Peer| {
-        matches!(peer.answer, Answer::Etcd) || told(peer).is_some_and(|told| told.has_leader() && told.lists_id)
+        matches!(peer.answer, Answer::Etcd) || told(peer).is_some_and(|told| told.runs() && told.lists_id)
     };
     match (facts.archive, facts.peers) {
         _ if !facts.asked.may_bootstrap => Action::Serve,
@@ -237,21 +237,30 @@ impl Case<'_> {
         };
         // A side without a leader does not rise beside the successor that an operator has made.
         let has_succeeded = |peer: &Peer, told: &Told| {
-            let is_successor =
-                (told.is_related && peer.seat != Seat::Outside) || (peer.is_in_flags && told.has_this_in_flags);
+            let is_successor = (told.is_related && peer.seat != Seat::Outside)
+                || (asked.has_desired && peer.is_in_flags && told.has_this_in_flags);
             is_successor && !told.lists_id && !is_served
         };
         let is_in_the_way = |peer: &Peer| match told(peer) {
             Some(told) if told.is_other() && told.is_serving() => was_left(peer, told) || has_succeeded(peer, told),
             // A second forced start would part from the first.
-            Some(told) if self.forces() && told.activity == Activity::Serves => has_succeeded(peer, told),
-            // It may only be restarting.
-            Some(Told { conflicts: true, .. }) => peer.was_in_the_way && !is_served && !self.forces(),
-            Some(_) => false,
-            None => matches!(peer.answer, Answer::Silent) && peer.was_in_the_way && !is_served && !self.forces(),
+            Some(told) => self.forces() && told.activity == Activity::Serves && has_succeeded(peer, told),
+            None => false,
+        };
+        // A side that was in the way may only be restarting. An operator who removes it has no way to say so, but by a forced
+        // start. That costs nothing to a member that has left the other side, or to a desired state, so only those wait for it.
+        let has_waited = !matches!(self.facts.phase, Phase::Starting { has_waited: false, .. });
+        let may_return = |peer: &Peer| {
+            let is_final = asked.has_desired || (peer.seat != Seat::Voter && peer.was_related);
+            let is_away =
+                told(peer).map_or(matches!(peer.answer, Answer::Silent), |told| told.conflicts && !told.is_serving());
+            peer.was_in_the_way && is_away && (is_final || !has_waited) && !is_served && !self.forces()
         };
         if let Some(reason) = peers.iter().position(is_in_the_way).map(Reason::InTheWay) {
             return Some(if asked.has_desired { Action::Wait(reason) } else { Action::Stop(reason) });
+        }
+        if let Some(index) = peers.iter().position(may_return) {
+            return Some(Action::Wait(Reason::InTheWay(index)));
         }
         let reason = match self.facts.phase {
             // It starts again, answers no client, and can still find the other members of its own history.

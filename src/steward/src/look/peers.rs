@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::join_all;
+use http::{HeaderMap, Method};
+use quorate_member::peer_http;
 use quorate_runtime::{Rt, bug};
+use quorate_store::Member as StoredMember;
 use quorate_types::history::History;
 
 use super::{Own, overlap, seat_of, voters};
@@ -60,7 +64,7 @@ pub async fn ask(rt: &Rt, own: Own<'_>, callers: &[String], founds: Option<u64>,
             addresses.push(urls);
         }
     }
-    let answers = join_all(addresses.iter().map(|urls| wire::standing_at(rt, urls, limit))).await;
+    let answers = join_all(addresses.iter().map(|urls| standing_at(rt, own, urls, limit))).await;
     let mut volumes = Vec::from_iter(own.record.volume);
     let peers = addresses.iter().zip(&answers).map(|(urls, (_, standing))| {
         let member = own.members.iter().find(|member| member.id.0 != own.id && overlap(&member.peer_urls, urls));
@@ -99,18 +103,32 @@ pub async fn ask(rt: &Rt, own: Own<'_>, callers: &[String], founds: Option<u64>,
             Err(Refusal::NotHere(_)) => Answer::Etcd,
             Err(_) => Answer::Silent,
         };
+        let served = before.and_then(|text| History::decode(text));
         let survivor = own.desired.and_then(|state| state.continue_from.as_ref()).map(|wish| &wish.member);
         Peer {
             is_in_flags: name.is_some(),
             seat: seat_of(member),
             is_survivor: survivor.is_some() && (name == survivor || member.map(|member| &member.name) == survivor),
-            was_in_the_way: before
-                .and_then(|text| History::decode(text))
-                .is_some_and(|its| !own.history.contains(&its)),
+            was_in_the_way: served.as_ref().is_some_and(|its| !own.history.contains(its)),
+            was_related: served.is_some_and(|its| !own.history.is_unrelated_to(&its)),
             answer,
         }
     });
     Around { peers: peers.collect(), answers }
+}
+
+/// An etcd of another cluster counts as no answer.
+async fn standing_at(rt: &Rt, own: Own<'_>, urls: &[String], limit: Duration) -> (String, Result<Standing, Refusal>) {
+    let (url, standing) = wire::standing_at(rt, urls, limit).await;
+    if matches!(standing, Err(Refusal::NotHere(_))) && own.listing().is_some() {
+        let listed = peer_http::call(rt, &url, Method::GET, "/members", HeaderMap::new(), Bytes::new(), limit).await;
+        if !listed.is_ok_and(|(.., body)| {
+            wire::decode::<Vec<StoredMember>>(&body).is_ok_and(|all| all.iter().any(|it| it.id.0 == own.id))
+        }) {
+            return (url, Err(Refusal::NotNow("it is an etcd that does not list this member".to_owned())));
+        }
+    }
+    (url, standing)
 }
 
 fn others_in_flags<'a>(own: Own<'a>) -> impl Iterator<Item = &'a (String, Vec<String>)> {
@@ -132,6 +150,8 @@ fn told(own: Own<'_>, place: &Place<'_>, its: &Running, activity: Activity) -> T
     let lists =
         |name: &String, urls: &[String]| its.members.iter().any(|it| it.name == *name && overlap(&it.peer_urls, urls));
     let here = its.members.iter().find(|member| own.advertises(&member.peer_urls));
+    // Without files, this member's ID is the one in the flags of a peer that its own flags name.
+    let is_founder = is_older && own.members.is_empty() && place.name.is_some();
     let has_id = its.serves_with.contains(&own.id) || its.members.iter().any(|member| member.id.0 == own.id);
     let is_called = place.has_called || (is_older && place.seat.is_some());
     // The cluster that this one was forced from goes on, and will differ with its next entry.
@@ -147,7 +167,7 @@ fn told(own: Own<'_>, place: &Place<'_>, its: &Running, activity: Activity) -> T
         is_smaller: voters(&its.members) < voters(own.members),
         contains: theirs.contains(own.history) || bug!("replaced-without-a-proof"),
         lacks_data: false,
-        lists_id: its.id != own.id && here.map_or(has_id && is_called, |member| member.id.0 == own.id),
+        lists_id: its.id != own.id && here.map_or(is_founder || (has_id && is_called), |member| member.id.0 == own.id),
         lists_address: here.is_some(),
         is_meant: place.name.is_some_and(|name| is_older || *name == its.name)
             || others_in_flags(own).any(|(name, urls)| lists(name, urls))

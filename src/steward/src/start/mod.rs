@@ -29,7 +29,7 @@ use crate::{restore, running, words};
 /// A member of a cluster dials its peers several times within this many election timeouts.
 const LISTENS_FOR: u32 = 2;
 
-/// `continueFrom` waits this many request timeouts for pods that start together with the survivor.
+/// A member waits this many request timeouts for peers that start together with it.
 const SURVIVOR_WAITS_FOR: u32 = 2;
 
 /// The pause after the archive has prevented a bootstrap. Its requests may be billed.
@@ -66,7 +66,12 @@ struct Ready {
 async fn prepare(mender: &Mender<'_>, failed: Option<StartError>) -> Result<Option<Ready>, StartError> {
     let desired = mender.desired().await.map_err(|what| mender.mismatch(what))?;
     let read = desired.clone();
-    let volume = mender.on_disk(move |rt, config| disk::read(rt, config, read.as_ref(), failed)).await?;
+    let mut volume = mender.on_disk(move |rt, config| disk::read(rt, config, read.as_ref(), failed)).await?;
+    if volume.record.has_used_flag && !mender.config.force_new_cluster {
+        // Also if this start fails, because the operator may be about to give the flag again.
+        volume.record =
+            mender.change(|record| record.has_used_flag = false).await.map_err(|what| mender.mismatch(what))?;
+    }
     // The peers may get a desired state with this member much later.
     let patience = Some(PATIENCE).filter(|_| volume.trouble.is_some() && desired.is_none());
     let mut starting = Starting {

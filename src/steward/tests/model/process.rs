@@ -117,6 +117,7 @@ fn peer(world: &World, host: usize, address: usize) -> Peer {
         seat,
         is_survivor: wish_of(world, host).is_some_and(|(named, _)| named == address),
         was_in_the_way: yielded_to.is_some_and(|(_, log)| log != own.log),
+        was_related: yielded_to.is_some_and(|(_, log)| log.is_related(own.log)),
         answer,
     }
 }
@@ -151,7 +152,9 @@ pub fn step(world: &mut World, host: usize, decider: Decider) -> Result<(), Stri
     let peers: [Peer; HOSTS] = std::array::from_fn(|address| peer(world, host, address));
     let (mut facts, before) = (facts(world, host), world.copies());
     let is_running = matches!(facts.phase, Phase::Running { .. });
-    // A running member has its peers' answers whenever they could matter.
+    if is_running && !has_cause_to_look(world, host, &facts) {
+        return Ok(());
+    }
     facts.peers = is_running.then_some(&peers);
     let archive = world.archive.filter(|_| world.hosts[host].flags == OWN_FLAGS);
     let action = loop {
@@ -187,6 +190,16 @@ pub fn step(world: &mut World, host: usize, decider: Decider) -> Result<(), Stri
         0 => Ok(()),
         _ => Err("a member has replaced the last copy of a write".to_owned()),
     }
+}
+
+/// A running member asks its peers only in these cases.
+fn has_cause_to_look(world: &World, host: usize, facts: &Facts<'_>) -> bool {
+    let (asked, own) = (facts.asked, world.running(host).expect("it runs"));
+    let is_refused = |its: &Data| its.members[host] == own.id && its.log.conflicts(own.log);
+    let was_forced = own.has_used_flag || own.forced != 0;
+    (0..HOSTS).any(|caller| calls(world, caller, host) && world.running(caller).is_some_and(is_refused))
+        || world.serves_with(host) == 0
+        || (was_forced || asked.has_desired || asked.forces)
 }
 
 fn act(world: &mut World, host: usize, action: Action, facts: &Facts<'_>) -> Result<(), String> {

@@ -306,7 +306,7 @@ impl Auth {
         tracing::info!(
             user_name = grant.name,
             permission_name = granted.perm_type().as_str_name(),
-            key = %granted.key.escape_ascii(),
+            key = %shown_key(&grant.name, &granted.key).escape_ascii(),
             range_end = %granted.range_end.escape_ascii(),
             "granted/updated a permission to a user"
         );
@@ -333,7 +333,7 @@ impl Auth {
         }
         tracing::info!(
             role_name = revoke.role,
-            key = %revoke.key.escape_ascii(),
+            key = %shown_key(&revoke.role, &revoke.key).escape_ascii(),
             range_end = %revoke.range_end.escape_ascii(),
             "revoked a permission on range"
         );
@@ -372,3 +372,11 @@ pub fn old_password_hash(username: &str, password: &str, index: LogIndex) -> Res
 
 /// The bcrypt cost for passwords from old entries. It is etcd's default.
 const OLD_PASSWORD_COST: u32 = 10;
+
+/// The role whose keys hold the hashes of replaced passwords.
+pub const REPLACED_PASSWORDS: &str = "replaced-passwords";
+
+/// The key of a permission of `role`, as the log output may have it.
+fn shown_key<'a>(role: &str, key: &'a [u8]) -> &'a [u8] {
+    if role == REPLACED_PASSWORDS { b"(a password's hash)" } else { key }
+}

@@ -30,7 +30,7 @@ use quorate_runtime::bug;
 use quorate_types::Error;
 
 pub(crate) use self::changes::apply;
-pub use self::changes::{AuthAnswer, old_password_hash};
+pub use self::changes::{AuthAnswer, REPLACED_PASSWORDS, old_password_hash};
 pub use self::rights::KeyAccess;
 use self::rights::UserRights;
 pub(crate) use self::rights::check_entry;

@@ -38,7 +38,7 @@ struct Header {
 
 impl HashAnswer {
     #[cfg(test)]
-    pub fn new(revision: i64, hash: u32, compact_revision: i64) -> Self {
+    pub(crate) fn new(revision: i64, hash: u32, compact_revision: i64) -> Self {
         Self { header: Header { revision }, hash, compact_revision }
     }
 
