@@ -81,7 +81,11 @@ impl Checker for ArchiveChecker {
         for Pruning { at, promised_after, gone, left } in prunings {
             let is_lost =
                 |revision: &i64| revision > promised_after && !left.iter().any(|range| range.contains(revision));
-            if let Some(lost) = gone.iter().cloned().flatten().find(is_lost) {
+            // A raise of the revision makes a range too long to walk. Its first lost revision is one of these.
+            let edges = gone.iter().map(|range| *range.start()).chain([promised_after + 1]);
+            let edges = edges.chain(left.iter().map(|range| range.end() + 1));
+            if let Some(lost) = edges.filter(|edge| gone.iter().any(|range| range.contains(edge))).filter(is_lost).min()
+            {
                 return Err(format!(
                     "at {at} revision {lost} was removed, although all after {promised_after} are within the retention"
                 ));

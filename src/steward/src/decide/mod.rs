@@ -166,8 +166,9 @@ fn join(peers: &[Peer], fits: impl Fn(&Told) -> bool, misfit: fn(usize) -> Reaso
 fn with_files(facts: &Facts<'_>, files: &Files) -> Action {
     let asked = facts.asked;
     let is_told_to_force = asked.forces || asked.survivor == Some(Survivor::This);
-    if files.is_half_forced && is_told_to_force {
-        return Action::Force;
+    if files.is_half_forced {
+        // Any other start fails, and says why.
+        return if is_told_to_force { Action::Force } else { Action::Serve };
     }
     let is_curable = |fault: &Fault| match fault {
         Fault::Database { has_company } => asked.auto_repair && *has_company,

@@ -105,7 +105,7 @@ impl Volume {
         let examined = inner::examine(rt, &config, &self.record.founders)?;
         let stopped = &examined.stopped;
         self.files = Some(Files {
-            is_half_forced: forces && (self.record.forces.is_some() || inner::check_finished(rt, &config).is_err()),
+            is_half_forced: (forces && self.record.forces.is_some()) || inner::check_finished(rt, &config).is_err(),
             lacks_history: examined.history.id() == 0 && stopped.store.revision() > Revision(1),
             ..Files::default()
         });
