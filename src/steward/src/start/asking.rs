@@ -81,7 +81,9 @@ impl Starting<'_> {
         if self.volume.files.is_some_and(|files| files.lacks_history) {
             self.compare_data(&mut around).await;
         }
-        let log_end = self.volume.log_end.filter(|_| config.auto_join && self.volume.trouble.is_none());
+        // The promises of its original are no fault of a clone.
+        let is_here = !is_in_doubt || self.at_own_address == Resident::This;
+        let log_end = self.volume.log_end.filter(|_| config.auto_join && is_here && self.volume.trouble.is_none());
         if let Some((is_certain, reason)) = log_end.and_then(|end| around.broken_promise(self.own(), end)) {
             mark!("rollback_noticed_at_the_start");
             let peers = Vec::from_iter(around.answers.iter().map(|(url, _)| url.clone()));

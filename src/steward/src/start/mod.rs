@@ -67,7 +67,10 @@ async fn prepare(mender: &Mender<'_>, failed: Option<StartError>) -> Result<Opti
     let desired = mender.desired().await.map_err(|what| mender.mismatch(what))?;
     let read = desired.clone();
     let mut volume = mender.on_disk(move |rt, config| disk::read(rt, config, read.as_ref(), failed)).await?;
-    if volume.record.has_used_flag && !mender.config.force_new_cluster {
+    // Members that were added and have never served hold nothing, so the flag may take their addition back.
+    let others = Vec::from_iter(volume.members.iter().flatten().filter(|member| member.id.0 != volume.id));
+    let costs_nothing = !others.is_empty() && others.iter().all(|member| member.client_urls.is_empty());
+    if volume.record.has_used_flag && (!mender.config.force_new_cluster || costs_nothing) {
         // Also if this start fails, because the operator may be about to give the flag again.
         volume.record =
             mender.change(|record| record.has_used_flag = false).await.map_err(|what| mender.mismatch(what))?;
