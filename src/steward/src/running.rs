@@ -9,7 +9,7 @@ use quorate_member::{Member, MemberConfig};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, clock, join, select};
 
-use crate::decide::{Action, Answer, Archive, Disk, Facts, Files, Phase, Reason, Resident, decide, way_out};
+use crate::decide::{Action, Answer, Archive, Disk, Facts, Files, Peer, Phase, Reason, Resident, decide, way_out};
 use crate::look::peers::{self, Around};
 use crate::look::{self, Own};
 use crate::parts::Parts;
@@ -20,6 +20,8 @@ use crate::{desired, divergence, history, monitor, scrub, words};
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// A refused peer dials again at once.
 const PAUSE: Duration = Duration::from_millis(250);
+/// How often a member with a desired state asks its peers for the tokens that they have used up.
+const TOKENS_INTERVAL: Duration = Duration::from_secs(10);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// An election, or a member's belief in a lost leader, lasts for up to this many election timeouts.
@@ -75,6 +77,7 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
     let (leaderless_for, now) = (LEADERLESS_FOR * config.election_timeout(), core.rt.mono_now());
     let (mut led_at, mut refused_at, mut logs_at, mut advised_for, mut callers) =
         (now, now, now, None, BTreeSet::new());
+    let mut learns_at = now;
     loop {
         let _ = clock::timeout(&*core.rt, LOOK_INTERVAL, core.history.has_refused.notified()).await;
         let (now, refused, is_ready) = (core.rt.mono_now(), core.history.take_refused(), *parts.ready.borrow());
@@ -91,9 +94,11 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
         let was_forced = core.config.force_new_cluster || !record.continued.forced.is_empty();
         let is_instructed = asked.forces || asked.survivor.is_some();
         let may_have_company = (was_forced || asked.has_desired) && has_absent_peers(parts);
-        if has_leader && callers.is_empty() && !is_instructed && !may_have_company {
+        let learns_tokens = asked.has_desired && now >= learns_at;
+        if has_leader && callers.is_empty() && !is_instructed && !may_have_company && !learns_tokens {
             continue;
         }
+        learns_at = now + TOKENS_INTERVAL;
         let (history, members) = (core.history.get(), core.reader.view().members().to_vec());
         let removed = core.reader.view().removed().to_vec();
         let own = Own {
@@ -143,7 +148,8 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
         if now - led_at >= config.request_timeout() && advised_for.replace(led_at) != Some(led_at) {
             tracing::info!(advice = words::way_out(own, way_out(&facts)), "this member finds no quorum");
         }
-        if is_instructed && let Some(used) = use_up(parts, own, &around, is_ready).await {
+        let used = if is_instructed { use_up(parts, own, &around, is_ready).await } else { None };
+        if let Some(used) = learn_tokens(parts, &record, &around).await.or(used) {
             parts.intent.send_modify(|intent| intent.continued = used.continued.clone());
             record = used;
         }
@@ -175,6 +181,19 @@ async fn use_up(parts: &Parts, own: Own<'_>, around: &Around, is_ready: bool) ->
     }
     tracing::info!(token, "the cluster has a quorum, so the token of continueFrom is used up");
     parts.note(|record| record.continued.tokens.push(token)).await.ok()
+}
+
+/// Notes the tokens that members of this cluster have used up, also those that never stood in this member's file. So an outdated
+/// file has no effect at any member. Returns the new record.
+async fn learn_tokens(parts: &Parts, record: &Record, around: &Around) -> Option<Record> {
+    let is_ours = |peer: &Peer| matches!(peer.answer, Answer::Member(told) if told.lists_id && !told.is_other() && !told.has_left);
+    let ours = around.peers.iter().enumerate().filter(|(_, peer)| is_ours(peer));
+    let tokens = ours.filter_map(|(index, _)| around.told(index)).flat_map(|told| &told.intent.continued.tokens);
+    let new = BTreeSet::from_iter(tokens.filter(|token| !record.continued.tokens.contains(token)).cloned());
+    if new.is_empty() {
+        return None;
+    }
+    parts.note(|record| record.continued.tokens.extend(new)).await.ok()
 }
 
 /// The URL and the history of the peer that `reason` names, if this member gives way to it.

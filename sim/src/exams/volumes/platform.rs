@@ -83,6 +83,9 @@ pub async fn play(site: &mut Site) -> Verdict {
             1 if platform.site.bench.world.dice("all return").percent(35) => {
                 Box::pin(platform.all_return(round)).await?
             }
+            1 if platform.site.bench.world.dice("outdated token").percent(35) => {
+                Box::pin(platform.outdated_token(round)).await?
+            }
             1 => Box::pin(platform.lose_two(round)).await?,
             2 => Box::pin(platform.change_of_mind(round)).await?,
             _ => Box::pin(platform.lose_all(round)).await?,
@@ -224,6 +227,25 @@ impl Platform<'_> {
             self.site.pass(5).await?;
         }
         self.settles(&HOSTS, "the return of all members").await
+    }
+
+    /// The others use a token up while its survivor is down. Later that member is cut off, and gets the old file.
+    async fn outdated_token(&mut self, round: u32) -> Verdict {
+        let wish = json!({"member": "m3", "token": round.to_string()});
+        self.site.stop(2);
+        self.change("continueFrom", wish.clone(), &[0, 1]);
+        self.site.pass_time(Duration::from_secs(25)).await?;
+        self.change("continueFrom", Value::Null, &[0, 1]);
+        self.start_pod(2);
+        self.settles(&HOSTS, "a used token").await?;
+        self.site.pass_time(Duration::from_secs(15)).await?;
+        self.site.isolate(2);
+        self.change("continueFrom", wish, &[2]);
+        self.site.pass_time(Duration::from_secs(45)).await?;
+        let is_alone = self.site.bench.hosts[2].machine.member().is_some_and(|it| it.view().members().len() == 1);
+        demand(!is_alone, "a token that was used up has forced a new cluster")?;
+        self.change("continueFrom", Value::Null, &[2]);
+        self.settles(&HOSTS, "an outdated token").await
     }
 
     /// The first member continues, but the others have the cluster after all: they were only cut off, or they return when it has
