@@ -271,10 +271,10 @@ bench-catch-up: measured-before
 profiled: ## build the simulator with profile-guided optimisation: it runs a third faster
 	scripts/profiled.sh $(TARGET) $(WORKSPACE)
 
-soak: soak-plain soak-membership ## simulate 2,000 new seeds, then as many with membership changes (SEEDS=n, FIRST=n)
+soak: soak-plain soak-membership ## simulate 10,000 new seeds, then as many with membership changes (SEEDS=n, FIRST=n)
 
 soak-plain soak-membership: profiled
-	$(TARGET)/profiled/quorate-sim soak --first $(or $(FIRST),$(shell date +%s)0000) --seeds $(or $(SEEDS),2000) $(if $(filter %-membership,$@),--membership)
+	$(TARGET)/profiled/quorate-sim soak --first $(or $(FIRST),$(shell date +%s)0000) --seeds $(or $(SEEDS),10000) $(if $(filter %-membership,$@),--membership)
 
 profiled-scenarios profiled-bugs: profiled
 	$(MAKE) $(@:profiled-%=%) SIMULATOR=$(TARGET)/profiled/quorate-sim

@@ -45,6 +45,8 @@ pub enum Action<M = MachineId> {
     MendAll,
     /// Gives all links these properties.
     Network(NetKnobs),
+    /// Adds a latency of its own to each direction of each link, up to this time. The seed decides which.
+    Distances(Duration),
     /// Breaks a connection of the machine.
     ResetConnection(M),
     /// Makes disk calls take this percentage of their usual time.
@@ -104,6 +106,7 @@ impl<M> Action<M> {
             Self::Cut { from, to } => Action::Cut { from: aim(from), to: aim(to) },
             Self::MendAll => Action::MendAll,
             Self::Network(knobs) => Action::Network(*knobs),
+            Self::Distances(most) => Action::Distances(*most),
             Self::ResetConnection(machine) => Action::ResetConnection(aim(machine)),
             Self::DiskSpeed(machine, percent) => Action::DiskSpeed(aim(machine), *percent),
             Self::DiskErrors(machine, rates) => Action::DiskErrors(aim(machine), *rates),
@@ -146,6 +149,7 @@ impl<M: fmt::Display> fmt::Display for Action<M> {
                     Share(*reset_per_million),
                 )
             }
+            Self::Distances(most) => write!(f, "distances up to {}", Span(most.as_nanos() as u64)),
             Self::ResetConnection(machine) => write!(f, "reset a connection of {machine}"),
             Self::DiskSpeed(machine, percent) => write!(f, "slow disk of {machine} to {percent}%"),
             Self::DiskErrors(machine, rates) if *rates == DiskErrorRates::default() => {
@@ -192,6 +196,7 @@ impl Action {
             Self::Cut { from, to } => world.net.cut(from, to),
             Self::MendAll => world.net.mend_all(),
             Self::Network(new) => world.net.tune(|knobs| *knobs = new),
+            Self::Distances(most) => world.net.set_distances(most, world.seed),
             Self::ResetConnection(machine) => {
                 if !world.net.reset_one(machine) {
                     return false;

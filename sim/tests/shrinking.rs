@@ -12,7 +12,7 @@ fn a_failing_run_is_cut_down_to_a_short_scenario() {
     let bug = "own-disk-counted-before-its-sync";
     // These runs are short, so that there is less to cut away.
     let small = Options { bug: Some(bug), depth: Some(Depth::Core), clients: Some(2), ..Options::new(0) };
-    let short = |seed| Options { seed, seconds: 20, operations: 300, ..small.clone() };
+    let short = |seed| Options { seed, seconds: Some(20), operations: Some(300), ..small.clone() };
     let failing = (0..200).map(short).filter_map(|options| {
         let report = run(&options);
         // No line of a scenario can delay a task at a mark.

@@ -36,7 +36,7 @@ fn read(directory: &Path, file: &str) -> String {
 #[test]
 fn an_observed_run_has_the_same_trace() {
     for (seed, depth) in [(0, Depth::Full), (1, Depth::Core), (2, Depth::Core)] {
-        let options = Options { seconds: 15, operations: 0, depth: Some(depth), ..Options::new(seed) };
+        let options = Options { seconds: Some(15), operations: Some(0), depth: Some(depth), ..Options::new(seed) };
         let (plain, (observed, _)) = (run(&options), run_observed(&options));
         assert_eq!((observed.hash, observed.events, observed.story), (plain.hash, plain.events, plain.story));
     }

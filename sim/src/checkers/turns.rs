@@ -1,6 +1,6 @@
 //! The checker `turns`: a member serves its connections in turn. In one turn it reads no more bytes from a connection
 //! than its threshold allows, however many have arrived. Then it lets other tasks run. So no client waits while another
-//! one is served again and again.
+//! one is served again and again. Nor does a leader let a call starve: see [`crate::world::line`].
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
@@ -17,7 +17,7 @@ impl Checker for TurnsChecker {
 
     fn check(&self, case: &Case) -> Result<(), String> {
         match case.evidence.conduct.long_turns.first() {
-            None => Ok(()),
+            None => case.evidence.conduct.starved.first().cloned().map_or(Ok(()), Err),
             Some(LongTurn { at, caller, server, read_bytes, turn_bytes }) => Err(format!(
                 "at {at} m{server} had read {read_bytes} bytes of the connection from {caller}, and read on before others had \
                  their turn; a turn has {turn_bytes} bytes"

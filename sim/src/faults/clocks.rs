@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_runtime::BoxFuture;
 
-use super::{Fault, Stage, draw_mean_secs, interval};
+use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
 use crate::world::dice::Dice;
 
@@ -33,7 +33,7 @@ impl Fault for Clocks {
 
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.pause(interval(&mut dice, self.every)).await {
+            while stage.next_strike(&mut dice, self.every).await {
                 let machine = dice.pick(&stage.cluster.members()).machine;
                 stage.strike("clocks");
                 let sign = if dice.percent(50) { 1 } else { -1 };

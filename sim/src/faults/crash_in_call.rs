@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use quorate_runtime::BoxFuture;
 
-use super::{Fault, Stage, draw_mean_secs, interval};
+use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
 use crate::world::clock;
 use crate::world::cluster::MemberMachine;
@@ -102,7 +102,7 @@ impl Fault for CrashInCall {
 
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.pause(interval(&mut dice, self.every)).await {
+            while stage.next_crash(&mut dice, self.every).await {
                 let machine = &dice.pick(&stage.cluster.members()).clone();
                 let calls = dice.below(self.calls_max);
                 if !machine.is_running() || !self.crash(stage, machine, calls).await {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use quorate_runtime::BoxFuture;
 
-use super::{Fault, Stage, draw_mean_secs, interval};
+use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
 use crate::world::dice::Dice;
 
@@ -43,7 +43,7 @@ impl Fault for FullDisk {
 
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.pause(interval(&mut dice, self.every)).await {
+            while stage.next_strike(&mut dice, self.every).await {
                 let machine = dice.pick(&stage.cluster.members()).machine;
                 let room_bytes = dice.magnitude(1, self.room_bytes_max);
                 stage.strike(NAME);

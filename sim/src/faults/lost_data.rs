@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use quorate_runtime::{BoxFuture, witness};
 
-use super::{Fault, Stage, draw_mean_secs, interval};
+use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
 use crate::checkers::judges;
 use crate::world::clock;
@@ -126,7 +126,7 @@ impl Fault for LostData {
             loop {
                 let again = last.take().filter(|_| dice.percent(self.again));
                 let pause = again.as_ref().map_or(self.every, |_| Duration::from_millis(dice.magnitude(10, 3000)));
-                if !stage.pause(interval(&mut dice, pause)).await {
+                if !stage.next_strike(&mut dice, pause).await {
                     return;
                 }
                 let machine = again.unwrap_or_else(|| Arc::clone(dice.pick(&cluster.members())));

@@ -21,7 +21,7 @@ use quorate_runtime::{BoxFuture, Rt, mark};
 use quorate_types::MemberId;
 use tonic::Status;
 
-use super::{Fault, Stage, draw_mean_secs, interval};
+use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
 use crate::history::access::ROOT;
 use crate::history::operator::{AddressedRequest, OperatorAnswer, OperatorRequest};
@@ -89,7 +89,7 @@ impl Fault for Membership {
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, dice: Dice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut operator = Operator { crashes: self.crashes, ..Operator::new(stage, OPERATOR, dice) };
-            while stage.pause(interval(&mut operator.dice, self.every)).await {
+            while stage.next_strike(&mut operator.dice, self.every).await {
                 let Some(_turn) = stage.budget.take_turn() else { continue };
                 if !operator.look().await {
                     continue;

@@ -61,8 +61,24 @@ pub struct Stage {
     /// Set on the stage of a preset: true once its clients may begin. A `watch` channel would wake them in an order
     /// that the seed does not decide.
     are_clients_in: OnceLock<(AtomicBool, Notify)>,
+    pace: OnceLock<Pace>,
     ends: Mutex<SimTime>,
     strikes: Mutex<Vec<(SimTime, &'static str)>>,
+}
+
+/// How many times as often as in a long run faults strike.
+#[derive(Clone, Copy, Debug)]
+pub struct Pace {
+    /// For `kill` and `crash_in_call`.
+    pub crashes: u32,
+    /// For all other faults.
+    pub others: u32,
+}
+
+impl Default for Pace {
+    fn default() -> Self {
+        Self { crashes: 1, others: 1 }
+    }
 }
 
 impl Stage {
@@ -84,6 +100,7 @@ impl Stage {
             budget,
             minority,
             are_clients_in,
+            pace: OnceLock::new(),
             ends,
             strikes,
         })
@@ -123,12 +140,27 @@ impl Stage {
     }
 
     /// Starts `faults`. The handles complete when the stage is over, and each fault has repaired what it broke.
-    pub(crate) fn let_strike(self: &Arc<Self>, faults: Vec<Box<dyn Fault>>) -> Vec<JoinHandle<()>> {
+    pub(crate) fn let_strike(self: &Arc<Self>, faults: Vec<Box<dyn Fault>>, pace: Pace) -> Vec<JoinHandle<()>> {
+        self.pace.get_or_init(|| pace);
         let start = |fault: Box<dyn Fault>| {
             let (stage, dice) = (Arc::clone(self), self.world.dice(&format!("fault {}", fault.name())));
             self.world.new_node(fault.name()).spawn(async move { fault.run(&stage, dice).await })
         };
         faults.into_iter().map(start).collect()
+    }
+
+    fn pace(&self) -> Pace {
+        self.pace.get().copied().unwrap_or_default()
+    }
+
+    /// Waits for the next strike of a fault that comes about once in `mean` in a long run. True if the stage goes on.
+    async fn next_strike(&self, dice: &mut Dice, mean: Duration) -> bool {
+        self.pause(interval(dice, mean / self.pace().others)).await
+    }
+
+    /// [`Stage::next_strike`] for crashes.
+    async fn next_crash(&self, dice: &mut Dice, mean: Duration) -> bool {
+        self.pause(interval(dice, mean / self.pace().crashes)).await
     }
 
     /// Ends the stage now. A [`pause`](Self::pause) under way notices it within half a second.
@@ -227,6 +259,9 @@ pub const ALL: &[(&str, Make)] = &[
     (lost_data::NAME, |dice| Box::new(lost_data::LostData::draw(dice))),
     (marks::NAME, |dice| Box::new(marks::Marks::draw(dice))),
 ];
+
+/// The faults that expect the log in the data directory.
+pub(crate) const MOVE_FILES: [&str; 3] = [quorum_lost::NAME, tools::NAME, lost_data::NAME];
 
 /// Returns the matching static name from [`ALL`], or `None` if there is no such fault.
 pub fn named(name: &str) -> Option<&'static str> {

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_runtime::BoxFuture;
 
-use super::{Fault, Stage, draw_mean_secs, interval};
+use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
 use crate::world::dice::{Dice, Latency};
 use crate::world::net::NetKnobs;
@@ -48,7 +48,7 @@ impl Fault for Network {
 
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.pause(interval(&mut dice, self.every)).await {
+            while stage.next_strike(&mut dice, self.every).await {
                 stage.strike("network");
                 stage.act(&Action::Network(self.knobs));
                 if dice.percent(50) {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_runtime::BoxFuture;
 
-use super::{Fault, Stage, draw_mean_secs, interval};
+use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
 use crate::world::dice::Dice;
 
@@ -42,7 +42,7 @@ impl Fault for Partition {
 
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.pause(interval(&mut dice, self.every)).await {
+            while stage.next_strike(&mut dice, self.every).await {
                 stage.strike("partition");
                 let members = stage.cluster.members();
                 let drawn = dice.pick(&members).machine;

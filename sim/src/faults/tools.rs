@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_runtime::BoxFuture;
 
 use super::crash_in_call::{FuseOutcome, burn_down};
-use super::{Fault, Stage, draw_mean_secs, interval};
+use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
 use crate::world::dice::Dice;
 use crate::world::tools::{Chore, Layout, Vintage};
@@ -41,7 +41,7 @@ impl Fault for Tools {
 
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.pause(interval(&mut dice, self.every)).await {
+            while stage.next_strike(&mut dice, self.every).await {
                 let machine = dice.pick(&stage.cluster.members()).clone();
                 let number = machine.machine;
                 // The tools refuse damaged files, and rot may stay in bytes that no member reads.

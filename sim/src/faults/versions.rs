@@ -128,7 +128,7 @@ impl ReleaseOperator<'_> {
     /// cluster half downgraded for long.
     fn pause(&mut self, every: Duration) -> Duration {
         let mean = if self.downgrade.is_some() { every / 3 } else { every };
-        interval(&mut self.operator.dice, mean)
+        interval(&mut self.operator.dice, mean / self.stage.pace().others)
     }
 
     async fn look(&mut self, odds: &Versions) {

@@ -106,7 +106,7 @@ impl Scene {
     pub async fn repeat<T>(&self, attempt: impl AsyncFn() -> Result<T, UndeleteError>) -> Verdict<T> {
         let (stage, mut dice, mut interruptions) = (&self.stage, self.world.dice("interruptions"), 0);
         let faults = faults::ALL.iter().filter(|(name, _)| FAULTS.contains(name));
-        let striking = stage.let_strike(faults.map(|(_, make)| make(&mut dice)).collect());
+        let striking = stage.let_strike(faults.map(|(_, make)| make(&mut dice)).collect(), Default::default());
         self.cluster.bucket.iter().for_each(|bucket| bucket.relapse());
         stage.let_clients_in();
         let outcome = loop {

@@ -54,7 +54,8 @@ pub fn missing(covered: &BTreeMap<FaultAndWorkload, u64>) -> Vec<FaultAndWorkloa
 /// For each feature and each fault: how many of the plans of `seeds` have it together with each fault of [`faults::ALL`].
 pub fn of_plans(seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, Vec<u64>> {
     let mut rows: BTreeMap<_, Vec<u64>> = BTreeMap::new();
-    for plan in seeds.map(|seed| super::Plan::draw(&super::Options::new(seed))) {
+    let random = seeds.map(super::Options::new).filter(|options| super::Kind::of(options).is_random());
+    for plan in random.map(|options| super::Plan::draw(&options)) {
         let drawn = faults::ALL.iter().map(|(name, _)| (*name, plan.faults.iter().any(|fault| fault.name() == *name)));
         for (name, is_on) in plan.features().into_iter().chain(drawn.clone()) {
             let row = rows.entry(name).or_insert_with(|| vec![0; faults::ALL.len()]);

@@ -6,6 +6,7 @@
 use prost::Message;
 use prost_types::FileDescriptorSet;
 
+use super::Kind;
 use super::soak::Tally;
 use crate::faults::versions;
 use crate::world::cluster::Depth;
@@ -137,12 +138,12 @@ pub const RUNS_FOR_CRASHES: u64 = 20;
 /// A sweep of at least this many runs is judged by the mean number of kinds of faults in a run.
 const RUNS_FOR_KINDS: u64 = 100;
 
-/// A sweep of at least this many runs must have answered every call of the API, applied every kind of entry, and
-/// completed a downgrade.
-const RUNS_FOR_CALLS: u64 = 300;
+/// A sweep of at least this many runs must have answered every call of the API, applied every kind of entry, varied
+/// every setting, and completed a downgrade.
+const RUNS_FOR_CALLS: u64 = 1500;
 
 /// A sweep of at least this many runs must have reached every mark, and combined every fault with every workload.
-pub const RUNS_FOR_ALL: u64 = 2000;
+pub const RUNS_FOR_ALL: u64 = 10_000;
 
 /// Exceptions may leave no less than this percentage of the cases of a condition to be judged.
 const JUDGED_PERCENT_MIN: u64 = 50;
@@ -248,6 +249,9 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
         unmet.extend(entries.map(|kind| format!("no entry {kind} was applied")));
         let fields = tally.missing_fields().filter(|_| tally.by_depth.contains_key(Depth::Full.name()));
         unmet.extend(fields.map(|field| format!("no request has set {field}")));
+        // Only a soak that leaves all choices to its seeds has every kind of run.
+        let unvaried = tally.unvaried_settings().filter(|_| tally.by_kind.contains_key(Kind::Recovery.name()));
+        unmet.extend(unvaried.map(|field| format!("the setting {field} never varied")));
         let rare = tally.shares().into_iter().filter(|(_, (judged, all))| 100 * judged < JUDGED_PERCENT_MIN * all);
         unmet.extend(rare.map(|(what, (judged, all))| format!("only {judged} of {all} were judged by {what}")));
         // A downgrade may begin and never finish, so the sweep must contain a finished one.

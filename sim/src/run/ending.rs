@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::checkers::MemberHash;
+use crate::checkers::{MemberHash, Violation};
 use crate::faults::membership::Operator;
 use crate::faults::{lost_data, versions};
 use crate::history::{KvAnswer, Outcome};
@@ -39,6 +39,31 @@ pub(super) fn heal_machines(world: &World, cluster: &Arc<Cluster>, machines: &[A
 pub(super) async fn mended(operator: &mut Operator, cluster: &Arc<Cluster>) {
     versions::settle(operator).await;
     lost_data::settle(cluster).await;
+}
+
+/// Waits, without a call, until each member that runs has applied as much as the leader. A write would hide that one of them
+/// has missed the last message.
+pub(super) async fn converges(cluster: &Cluster, deadline: SimTime) -> Option<Violation> {
+    loop {
+        let applied = |machine: &MemberMachine| Some(machine.member()?.view().applied());
+        let target = cluster.leader().and_then(|leader| applied(cluster.machine(leader)));
+        let is_behind = |machine: &Arc<MemberMachine>| applied(machine).is_some_and(|own| Some(own) < target);
+        let what = match cluster.members().into_iter().find(is_behind) {
+            Some(machine) => format!("{} has applied {:?} of the leader's {target:?}", machine.name, applied(&machine)),
+            None if target.is_none() => "there is no leader".to_owned(),
+            None => return None,
+        };
+        if !cluster.complaints().is_empty() {
+            return None;
+        }
+        if clock::now() >= deadline {
+            return Some(Violation {
+                checker: "liveness",
+                what: format!("the faults are over, no client calls, and {what}"),
+            });
+        }
+        clock::sleep(Duration::from_millis(100)).await;
+    }
 }
 
 /// The hash of each member once all of them have the same revision. Waits for that without limit.

@@ -1,55 +1,101 @@
-//! Lets a seed sit its exam before its plan is played.
+//! Each seed plays one run. This module chooses its kind, and plays it.
 
 use std::sync::Arc;
 
 use super::observer::Observer;
-use super::{Options, Report, play, recovery, service, thread};
-use crate::{checkers, exams};
+use super::{Options, Report, play, thread};
+use crate::world::dice::Dice;
+use crate::world::settings;
+use crate::{checkers, exams, recovery, service};
 
-pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Report {
-    let has_exam = options.scenario.is_none() && options.fault.is_none() && !options.loses_data;
-    let mut exam = if has_exam { examine(options) } else { Report::default() };
-    let is_plain = !options.membership && !options.unsafe_no_fsync;
-    // Of ten seeds, one also plays a failover run, one a recovery run, one a volumes run, and one a service run.
-    if has_exam && is_plain && exam.is_good() && [2, 4, 7, 9].contains(&(options.seed % 10)) {
-        let further = match options.seed % 10 {
-            2 => (super::outages::world(true, |_| {}).0)(options),
-            4 => recovery::run(options),
-            7 => super::volumes::run(options),
-            _ => service::run(options),
-        };
-        exam =
-            Report { took: exam.took + further.took, bug_reached: exam.bug_reached + further.bug_reached, ..further };
-    }
-    // With a seeded bug the run goes on, because the checker that must find the bug may come later.
-    if !exam.violations.is_empty() && options.bug.is_none() {
-        return exam;
-    }
-    let mut report = thread::run(options, async |options, world, log, deeds| {
-        Box::pin(play(options, None, world, log, deeds, observer)).await
-    });
-    report.took += exam.took;
-    report.bug_reached += exam.bug_reached;
-    for (mark, count) in exam.marks {
-        *report.marks.entry(mark).or_default() += count;
-    }
-    report.violations.extend(exam.violations);
-    report.panics.extend(exam.panics);
-    report
+/// What a seed plays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// A random run of a few calls, in which faults strike fast. It finds most for its time.
+    Short,
+    /// A random run with more calls, mostly through HTTP/2 and TLS.
+    Long,
+    /// See [`crate::exams`].
+    Exam,
+    /// See [`exams::failover`].
+    Outages,
+    /// See [`recovery`].
+    Recovery,
+    /// An operator's mishaps strike any number of members.
+    Volumes,
+    /// See [`service`].
+    Service,
 }
 
-/// Plays only the exam of a seed.
-pub fn examine(options: &Options) -> Report {
-    let played = thread::run(options, async |options, world: Arc<_>, log, deeds| {
-        let (name, exam) = exams::of_seed(options.seed);
-        if let Some(preset) = exams::preset(&world, name) {
-            let options = Options { operations: 0, membership: false, ..options.clone() };
-            return Box::pin(play(&options, Some(preset), world, log, deeds, None)).await;
+/// The percentage of seeds for each kind.
+const SHARES: [(Kind, u64); 7] = [
+    (Kind::Short, 79),
+    (Kind::Long, 7),
+    (Kind::Exam, 7),
+    (Kind::Outages, 2),
+    (Kind::Recovery, 1),
+    (Kind::Volumes, 2),
+    (Kind::Service, 2),
+];
+
+impl Kind {
+    /// The kind of the run with these options. It is a random run if they replace any choice of the seed.
+    pub fn of(options: &Options) -> Self {
+        let Options { seed, bug, keep_trace, .. } = *options;
+        let is_free = *options == Options { bug, keep_trace, ..Options::new(seed) };
+        let shares = SHARES.iter().filter(|(kind, _)| is_free || kind.is_random());
+        let lots = Vec::from_iter(shares.flat_map(|(kind, share)| std::iter::repeat_n(*kind, *share as usize)));
+        *Dice::new(seed, "kind").pick(&lots)
+    }
+
+    /// True if [`Plan::draw`](super::Plan::draw) makes the plan of such a run.
+    pub fn is_random(self) -> bool {
+        matches!(self, Self::Short | Self::Long)
+    }
+
+    /// The name in reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Short => "short",
+            Self::Long => "long",
+            Self::Exam => "exam",
+            Self::Outages => "outages",
+            Self::Recovery => "recovery",
+            Self::Volumes => "volumes",
+            Self::Service => "service",
         }
-        let wrong = exams::judge(name, exam(&world, &|| log.lines()).await, log);
-        // These checkers need no recorded calls, and no cluster that serves at the end.
-        Report::of(&world, [wrong, checkers::judge_reports()].concat()).await
+    }
+}
+
+pub(super) fn run(options: &Options, kind: Kind, observer: Option<Observer>) -> Report {
+    let mut report = thread::run(options, async move |options, world: Arc<_>, log, notes| {
+        let preset = match kind {
+            Kind::Short | Kind::Long => None,
+            Kind::Outages => Some(exams::failover::preset(&world, true, |_| {})),
+            Kind::Recovery => Some(recovery::preset(&world)),
+            Kind::Volumes => Some(exams::volumes::preset()),
+            Kind::Service => Some(service::preset(&world)),
+            Kind::Exam => {
+                let (name, exam) = exams::of_seed(options.seed);
+                let preset = exams::preset(&world, name);
+                if preset.is_none() {
+                    let wrong = exams::judge(name, exam(&world, &|| log.lines()).await, log);
+                    // These checkers need no recorded calls, and no cluster that serves at the end.
+                    return Report::of(&world, [wrong, checkers::judge_reports()].concat()).await;
+                }
+                preset
+            }
+        };
+        Box::pin(play(options, preset, world, log, notes, observer)).await
     });
-    // A soak demands its marks of random runs.
-    Report { marks: Default::default(), ..played }
+    if kind == Kind::Exam {
+        // An exam reaches its marks on purpose. A soak demands them of runs with faults.
+        report.marks.retain(|mark, _| mark.starts_with(settings::VARIED));
+    }
+    Report { kind: options.scenario.is_none().then_some(kind), ..report }
+}
+
+/// Plays the exam of a seed, whatever its kind is.
+pub fn examine(options: &Options) -> Report {
+    run(options, Kind::Exam, None)
 }

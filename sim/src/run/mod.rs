@@ -12,10 +12,12 @@ pub mod audit;
 pub mod coverage;
 pub mod demands;
 mod departures;
+mod drawn_settings;
 mod ending;
-mod exam;
 mod inspection;
+mod kind;
 mod observer;
+mod options;
 pub mod page;
 mod panics;
 mod plan;
@@ -33,12 +35,15 @@ pub mod what_if;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use quorate_runtime::{mark, witness};
 use quorate_types::LogIndex;
 
 use self::archive::ArchiveAuditor;
 use self::ending::{hashes, heal, watch_with_leader};
 use self::observer::Observer;
+use self::thread::Notes;
+use crate::actions::Action;
 use crate::checkers::{self, ArchiveEvidence, EXPECT, Evidence, Violation};
 use crate::faults::membership::Operator;
 use crate::faults::{Stage, membership, versions};
@@ -48,7 +53,6 @@ use crate::preset::{Script, Setup};
 use crate::scenario::TimelineCaller;
 use crate::scenario::play::Player;
 use crate::thresholds;
-use crate::timeline::DeedLog;
 use crate::workloads::users::{self, UserLogin};
 use crate::workloads::{Knowledge, SimClient, auth, quota};
 use crate::world::clock::{self, ClockErrors, SimTime, by};
@@ -57,9 +61,10 @@ use crate::world::disk::DiskCounters;
 use crate::world::{World, restored};
 
 pub use ending::{audit, farewell};
-pub use exam::examine;
+pub use kind::{Kind, examine};
 pub use observer::Observed;
-pub use plan::{Options, OtherWorld, Plan};
+pub use options::{Options, OtherWorld};
+pub use plan::{Length, Plan};
 pub use presets::{outages, recovery, service, volumes};
 pub use report::Report;
 
@@ -88,13 +93,13 @@ const OVERTIME: u64 = 10;
 
 /// Plays one seed. A panic inside the run becomes a violation in the report.
 pub fn run(options: &Options) -> Report {
-    options.world.as_ref().map_or_else(|| exam::and_then_play(options, None), |world| (world.0)(options))
+    options.world.as_ref().map_or_else(|| kind::run(options, Kind::of(options), None), |world| (world.0)(options))
 }
 
 /// Plays one seed as [`run`] does, with the same trace hash, and also returns what its [`page`] shows.
 pub fn run_observed(options: &Options) -> (Report, Observed) {
     let observer = Observer::default();
-    let report = exam::and_then_play(options, Some(observer.clone()));
+    let report = kind::run(options, Kind::of(options), Some(observer.clone()));
     (report, observer.finish())
 }
 
@@ -103,7 +108,7 @@ async fn play(
     preset: Option<(Setup, Script)>,
     world: Arc<World>,
     log: &LogCollector,
-    deeds: DeedLog,
+    notes: Notes,
     observer: Option<Observer>,
 ) -> Report {
     let has_other_writers = preset.as_ref().is_some_and(|(setup, _)| setup.has_other_writers);
@@ -112,6 +117,7 @@ async fn play(
         None => (Plan::draw(options), None),
     };
     let is_random = options.scenario.is_none() && script.is_none();
+    notes.plan.get_or_init(|| Arc::new(plan.as_scenario(options.seed)));
     let promises = audit::Promises::of(&plan);
     thresholds::switch_to(&plan.thresholds);
     if plan.has_client_certificates {
@@ -140,7 +146,10 @@ async fn play(
     if let Some(observer) = observer {
         observer.watch(&cluster, &recorder, log);
     }
-    let stage = Stage::new(Arc::clone(&world), Arc::clone(&cluster), machines, recorder.clone(), deeds);
+    let stage = Stage::new(Arc::clone(&world), Arc::clone(&cluster), machines, recorder.clone(), notes.deeds);
+    if !plan.distance_max.is_zero() {
+        stage.act(&Action::Distances(plan.distance_max));
+    }
     if script.is_some() {
         stage.hold_clients();
     }
@@ -174,7 +183,7 @@ async fn play(
     });
     let changes_members = plan.faults.iter().any(|fault| fault.name() == membership::NAME);
     let mends = is_random && plan.limits.settings.scrub_interval.is_some_and(|every| every < RECOVERY_LIMIT);
-    let striking = stage.let_strike(plan.faults);
+    let striking = stage.let_strike(plan.faults, plan.pace);
 
     let (mut unmet_line, mut impact, mut found_at_once) = (None, None, Vec::new());
     match (&options.scenario, script) {
@@ -192,7 +201,7 @@ async fn play(
                 () = complained(&cluster) => {}
             }
         }
-        (None, None) => play_long_enough(options, &stage, &recorder).await,
+        (None, None) => play_long_enough(options, plan.length, &stage, &recorder).await,
     }
     let acked = recorder.answered();
     let judges_a_quorum = is_random && cluster.complaints().is_empty();
@@ -216,7 +225,7 @@ async fn play(
 
     // If a member has failed for good, there is no need to wait for it.
     let patience = if cluster.complaints().is_empty() { RECOVERY_LIMIT } else { Duration::from_secs(1) };
-    let deadline = healed_at.plus(patience);
+    let mut deadline = healed_at.plus(patience);
     let unsettled = changes_members && by(deadline, operator.settle(options.membership)).await.is_none();
     if mends
         && by(deadline, Box::pin(ending::mended(&mut operator, &cluster))).await.is_none()
@@ -225,6 +234,9 @@ async fn play(
         let unsound = cluster.members().into_iter().filter(|machine| !cluster.is_sound(machine));
         let names = Vec::from_iter(unsound.map(|machine| machine.name.clone()));
         cluster.complain(format!("{RECOVERY_LIMIT:?} after the faults these members are not sound voters: {names:?}"));
+    }
+    if is_random && cluster.complaints().is_empty() {
+        found_at_once.extend(ending::converges(&cluster, deadline).await);
     }
     let (mut clients, mut unwatched) = (Vec::new(), Vec::new());
     let mut auditor = new_client(auditor_number);
@@ -243,6 +255,12 @@ async fn play(
                 unwatched.push(client.number);
             }
             clients.push(client);
+        }
+        // The checker `watch` gives a stream that was never opened again the whole recovery limit.
+        if clients.iter().any(SimClient::keeps_watching) {
+            by(deadline, farewell(&mut auditor)).await;
+            join_all(clients.iter_mut().map(|client| client.listen_on(patience))).await;
+            deadline = clock::now().plus(patience);
         }
         by(deadline, audit(&mut auditor)).await.unwrap_or(healed_at)
     });
@@ -389,14 +407,16 @@ async fn play(
     let mut violations = [found_at_once, checkers::judge(&evidence)].concat();
     // A scenario may damage files on purpose.
     if wants_audit && violations.is_empty() {
-        violations.extend(broken_promise.into_iter().chain(audit::files(&world, &cluster)));
+        violations.extend(broken_promise);
+        // The audit looks for the log in the data directory.
+        violations.extend(plan.limits.settings.wal_dir.is_none().then(|| audit::files(&world, &cluster)).flatten());
     }
     if let Some(what) = unmet_line {
         // A failed line of the scenario comes first, because the other violations may follow from it.
         violations.insert(0, Violation { checker: EXPECT, what });
     }
     // If a member has failed for good, that has ended the run early and is the real violation.
-    if acked < options.operations && evidence.complaints.is_empty() {
+    if acked < plan.length.operations && evidence.complaints.is_empty() {
         let what = format!("only {acked} operations were answered in {healed_at}");
         violations.push(Violation { checker: "vacuity", what });
     }
@@ -439,15 +459,15 @@ pub async fn complained(cluster: &Cluster) {
 
 /// Waits until the run has lasted long enough and has had enough answers and events, or until it is clear that it will
 /// not.
-async fn play_long_enough(options: &Options, stage: &Stage, recorder: &Recorder) {
-    let wanted = Duration::from_secs(options.seconds);
+async fn play_long_enough(options: &Options, length: Length, stage: &Stage, recorder: &Recorder) {
+    let wanted = Duration::from_secs(length.seconds);
     loop {
         clock::sleep(Duration::from_secs(1)).await;
         // The budget knows only of what it has seen.
         stage.budget.divide(&stage.cluster);
         let played = clock::now().since(SimTime::default());
         let eventful = is_eventful(options, stage) || played >= 2 * wanted;
-        let enough = played >= wanted && recorder.answered() >= options.operations && eventful;
+        let enough = played >= wanted && recorder.answered() >= length.operations && eventful;
         if enough || played >= wanted * OVERTIME as u32 || !stage.cluster.complaints().is_empty() {
             return;
         }

@@ -1,160 +1,41 @@
 //! The plan of a run: which faults and workloads there are, how strong they are, and how small the members' limits are.
 //! The seed decides all this before the run begins, so that each run tests another combination (swarm testing). A
-//! scenario brings its own plan. `run` draws the plan before it builds the cluster, and `shrink` draws it again to
-//! write the run as a scenario.
+//! scenario brings its own plan. `run` draws the plan before it builds the cluster.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_jwt::TokenKind;
-use quorate_member::{AutoCompaction, AutoRepair, MemberConfig};
-use quorate_store::watch::WatchLimits;
 
-use super::report::Report;
-use crate::faults::{self, Fault, lost_data, membership};
+use super::{Kind, Options, drawn_settings};
+use crate::faults::{self, Fault, Pace, lost_data, membership};
 use crate::preset::Setup;
-use crate::scenario::Scenario;
+use crate::scenario::{Load, Scenario};
 use crate::thresholds::{self, ThresholdOverride};
 use crate::workloads::{self, ClientOptions, Workload};
 use crate::world::cluster::{Depth, Limits};
 use crate::world::dice::Dice;
-use crate::world::settings;
+use crate::world::settings::{self, Setting};
 
-/// The options of a run. The seed decides everything that they do not set.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Options {
-    /// The seed, which decides everything that the other options leave open.
-    pub seed: u64,
-    /// The least simulated time, in seconds, during which clients work and faults strike.
+/// Clients and faults work until both numbers are reached.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Length {
+    /// Simulated seconds.
     pub seconds: u64,
-    /// The least number of acknowledged operations.
+    /// Acknowledged operations.
     pub operations: u64,
-    /// The number of founders. `None`: the seed decides.
-    pub members: Option<u64>,
-    /// The number of clients. `None`: the seed decides.
-    pub clients: Option<u64>,
-    /// The calls per second of all clients together, if nothing makes them wait. `None`: the seed decides.
-    pub calls_per_second: Option<u64>,
-    /// How much of the members' surroundings is as in production. `None`: the seed decides.
-    pub depth: Option<Depth>,
-    /// The only fault of the run. `None`: the seed decides which faults there are.
-    pub fault: Option<&'static str>,
-    /// True if members must be added and removed in this run, and at least one must install a snapshot.
-    pub membership: bool,
-    /// True if members must lose data in this run, and mend themselves.
-    pub loses_data: bool,
-    /// Runs members that never wait for the disk. This is a known bug, which the checkers must find.
-    pub unsafe_no_fsync: bool,
-    /// Flips one bit of the value with this number. The values of all clients are numbered together, from 1. The trace
-    /// hash must change.
-    pub flip_value: Option<u64>,
-    /// Keeps a line for each event of the trace in the report.
-    pub keep_trace: bool,
-    /// The seeded bug that is switched on: see [`crate::bugs`].
-    pub bug: Option<&'static str>,
-    /// The world that plays the scenario. `None`: the simulator.
-    pub world: Option<OtherWorld>,
-    /// The scenario to play. `None`: the seed draws the plan.
-    pub scenario: Option<Arc<Scenario>>,
 }
 
-/// A function that plays a run in the place of the simulator, such as on real processes.
-#[derive(Clone)]
-pub struct OtherWorld(pub Arc<dyn Fn(&Options) -> Report + Send + Sync>);
-
-impl std::fmt::Debug for OtherWorld {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("another world")
-    }
-}
-
-impl PartialEq for OtherWorld {
-    fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.0, &other.0)
-    }
-}
-
-impl Eq for OtherWorld {}
-
-impl Options {
-    /// The default options for a seed.
-    pub fn new(seed: u64) -> Self {
-        Self {
-            seed,
-            seconds: 60,
-            operations: 1000,
-            members: None,
-            clients: None,
-            calls_per_second: None,
-            depth: None,
-            fault: None,
-            membership: false,
-            loses_data: false,
-            unsafe_no_fsync: false,
-            flip_value: None,
-            keep_trace: false,
-            world: None,
-            bug: None,
-            scenario: None,
-        }
-    }
-
-    /// The options that play `scenario` with `seed`.
-    pub fn of_scenario(scenario: Arc<Scenario>, seed: u64) -> Self {
-        Self { seconds: 0, operations: 0, scenario: Some(scenario), ..Self::new(seed) }
-    }
-
-    /// The command line that repeats a run with these options.
-    pub fn replay_command(&self) -> String {
-        let program = super::report::program();
-        if let Some(scenario) = &self.scenario {
-            let bug = self.bug.map_or_else(String::new, |bug| format!(" --bug {bug}"));
-            return format!("{program} scenario {} --seed {}{bug}", shell_words::quote(&scenario.path), self.seed);
-        }
-        let defaults = Self::new(self.seed);
-        let mut command = format!("{program} run --seed {}", self.seed);
-        if self.seconds != defaults.seconds {
-            command += &format!(" --seconds {}", self.seconds);
-        }
-        if self.operations != defaults.operations {
-            command += &format!(" --operations {}", self.operations);
-        }
-        if let Some(members) = self.members {
-            command += &format!(" --members {members}");
-        }
-        if let Some(clients) = self.clients {
-            command += &format!(" --clients {clients}");
-        }
-        if let Some(calls_per_second) = self.calls_per_second {
-            command += &format!(" --rate {calls_per_second}");
-        }
-        if let Some(depth) = self.depth {
-            command += &format!(" --depth {depth}");
-        }
-        if let Some(fault) = self.fault {
-            command += &format!(" --fault {fault}");
-        }
-        if self.membership {
-            command += " --membership";
-        }
-        if self.loses_data {
-            command += " --lost-data";
-        }
-        if self.unsafe_no_fsync {
-            command += " --unsafe-no-fsync";
-        }
-        if let Some(flip_value) = self.flip_value {
-            command += &format!(" --flip-value {flip_value}");
-        }
-        if let Some(bug) = self.bug {
-            command += &format!(" --bug {bug}");
-        }
-        command
-    }
-}
+const SHORT: Length = Length { seconds: 15, operations: 150 };
+const LONG: Length = Length { seconds: 60, operations: 1000 };
 
 /// Everything about a run that is decided before it begins.
 pub struct Plan {
+    /// The length of a random run.
+    pub length: Length,
+    /// How fast the faults strike.
+    pub pace: Pace,
+    /// Each link has a latency of its own, up to this.
+    pub distance_max: Duration,
     /// The number of members that found the cluster.
     pub members: u64,
     /// The workload of each client, by the client's number. `None` if there is no such client.
@@ -222,8 +103,11 @@ const LOST_DATA_PERCENT: u64 = 30;
 /// The percentage of runs whose logs are so short that a member needs a snapshot after each absence.
 const SHORT_LOGS_PERCENT: u64 = 25;
 
-/// The percentage of runs that look like production: three or five members, TLS, logins and an archive.
-const PRODUCTION_PERCENT: u64 = 25;
+/// The percentage of long runs that look like production: three or five members, TLS, logins and an archive.
+const PRODUCTION_PERCENT: u64 = 50;
+
+/// The percentage of runs whose clients are rude, and also of runs whose links differ.
+const RUDE_PERCENT: u64 = 60;
 
 /// The number of machines beside those of founders, unless a scenario sets it.
 const SPARE_MACHINES: u64 = 2;
@@ -235,7 +119,18 @@ impl Plan {
         if let Some(scenario) = &options.scenario {
             return Self::of_scenario(scenario, options.seed);
         }
-        let is_production = Dice::new(options.seed, "production").percent(PRODUCTION_PERCENT);
+        let is_long = Kind::of(options) == Kind::Long;
+        let is_production = is_long && Dice::new(options.seed, "production").percent(PRODUCTION_PERCENT);
+        let usual = if is_long { LONG } else { SHORT };
+        let length = Length {
+            seconds: options.seconds.unwrap_or(usual.seconds),
+            operations: options.operations.unwrap_or(usual.operations),
+        };
+        let mut haste = Dice::new(options.seed, "pace");
+        let pace = match is_long {
+            true => Pace::default(),
+            false => Pace { crashes: *haste.pick(&[4, 8, 16]), others: *haste.pick(&[1, 2, 4]) },
+        };
         // The first client always plays `register`, so that every run has writes.
         let mut names = vec![workloads::ALL[0].0];
         let drawn = dice.between(2, 6);
@@ -264,7 +159,7 @@ impl Plan {
         let prefix_rules = workloads::tenants::Rules::of(names.iter().copied());
         let has_lasting_keys = prefix_rules.is_some() || names.contains(&workloads::v2::NAME);
         let clients = named_clients(options.seed, names.into_iter().map(Some));
-        let drawn = dice.between(25, 60);
+        let drawn = if is_long { dice.between(25, 60) } else { dice.between(12, 30) };
         let calls_per_second = options.calls_per_second.unwrap_or(drawn).max(1);
         let mut client_options = ClientOptions {
             think: Duration::from_micros(drawn_clients * 1_000_000 / calls_per_second),
@@ -272,6 +167,7 @@ impl Plan {
             keys: dice.magnitude(3, 100),
             padding_bytes_max: *dice.pick(&[100, 2000, 40_000]),
             writes_pods: Dice::new(options.seed, "pods").percent(PODS_PERCENT),
+            is_rude: Dice::new(options.seed, "rude").percent(RUDE_PERCENT),
         };
         let has_short_logs = Dice::new(options.seed, "short logs").percent(SHORT_LOGS_PERCENT);
         let mut faults: Vec<Box<dyn Fault>> = Vec::new();
@@ -294,17 +190,17 @@ impl Plan {
             faults.push(make(&mut dice));
         }
         // The depth has its own stream of random numbers, so that the rest of the plan is the same in both depths.
-        let drawn = *Dice::new(options.seed, "depth").pick(&[Depth::Full, Depth::Core, Depth::Core]);
-        let depth = options.depth.unwrap_or(if is_production { Depth::Full } else { drawn });
+        let is_full = is_production || Dice::new(options.seed, "depth").percent(if is_long { 50 } else { 5 });
+        let depth = options.depth.unwrap_or(if is_full { Depth::Full } else { Depth::Core });
         let mut limits = Limits {
             depth,
             reactors: dice.between(1, 3) as usize,
             busy_percent: *dice.pick(&[0, 0, 0, 0, 1, 10, 10, 30]),
             has_tls: depth == Depth::Full
                 && (is_production || Dice::new(options.seed, "tls plan").percent(TLS_PERCENT)),
-            settings: draw_settings(options, depth, &mut dice),
+            settings: drawn_settings::draw(options, depth, is_long, &mut dice),
         };
-        if limits.settings.watch_limits.step_rows_max as u64 <= SMALL_STEP_ROWS {
+        if limits.settings.watch_limits.step_rows_max as u64 <= drawn_settings::SMALL_STEP_ROWS {
             limits.busy_percent = limits.busy_percent.max(10);
         }
         // The next choices have separate streams of random numbers, too, so that they do not change the rest of the
@@ -356,8 +252,18 @@ impl Plan {
         if members == 1 && loses_data && options.depth.is_none() {
             limits.depth = Depth::Full;
         }
-        draw_mending(&mut limits.settings, loses_data, &mut Dice::new(options.seed, "mending"));
+        drawn_settings::draw_mending(&mut limits.settings, loses_data, &mut Dice::new(options.seed, "mending"));
+        let is_restored = Dice::new(options.seed, "restored").percent(20);
+        let moves_files = faults.iter().any(|fault| faults::MOVE_FILES.contains(&fault.name()));
+        let mut rare = Dice::new(options.seed, "rare settings");
+        drawn_settings::draw_rare(&mut limits.settings, has_users, !moves_files && !is_restored, &mut rare);
+        let mut links = Dice::new(options.seed, "distances");
+        // etcd's rule: a heartbeat interval is at least a round trip.
+        let distance_max = Duration::from_micros(links.magnitude(200, limits.settings.heartbeat_ms * 500));
         Self {
+            length,
+            pace,
+            distance_max: if links.percent(RUDE_PERCENT) { distance_max } else { Duration::ZERO },
             members,
             clients,
             client_options,
@@ -366,7 +272,7 @@ impl Plan {
             spares: SPARE_MACHINES,
             starts: true,
             has_users,
-            is_restored: Dice::new(options.seed, "restored").percent(20),
+            is_restored,
             thresholds: thresholds::draw(&mut Dice::new(options.seed, "thresholds")),
             has_client_certificates: has_users && users.percent(40),
         }
@@ -384,8 +290,12 @@ impl Plan {
             keys: load.keys,
             padding_bytes_max: load.padding_bytes_max,
             writes_pods: load.writes_pods,
+            is_rude: load.is_rude,
         };
         Self {
+            length: Length::default(),
+            pace: Pace::default(),
+            distance_max: Duration::ZERO,
             members: scenario.founders,
             clients: named_clients(seed, load.clients.iter().copied()),
             client_options,
@@ -410,9 +320,19 @@ impl Plan {
         let Setup { members, spares, limits, thresholds, has_users, starts, workloads, .. } = setup;
         let (think, timeout) = (Duration::from_millis(200), Duration::from_secs(8));
         Self {
+            length: Length::default(),
+            pace: Pace::default(),
+            distance_max: Duration::ZERO,
             members,
             clients: named_clients(seed, workloads.iter().copied().map(Some)),
-            client_options: ClientOptions { think, timeout, keys: 10, padding_bytes_max: 100, writes_pods: false },
+            client_options: ClientOptions {
+                think,
+                timeout,
+                keys: 10,
+                padding_bytes_max: 100,
+                writes_pods: false,
+                is_rude: false,
+            },
             faults: Vec::new(),
             limits,
             spares,
@@ -421,6 +341,40 @@ impl Plan {
             is_restored: false,
             thresholds,
             has_client_certificates: false,
+        }
+    }
+
+    /// The cluster and the clients of this plan, as a scenario without lines.
+    pub(super) fn as_scenario(&self, seed: u64) -> Scenario {
+        let client = &self.client_options;
+        Scenario {
+            budget: None,
+            path: format!("seed-{seed}.scenario"),
+            title: String::new(),
+            source: "found by the simulator".to_owned(),
+            then: String::new(),
+            founders: self.members,
+            spares: self.spares,
+            has_users: self.has_users,
+            has_tls: self.limits.has_tls,
+            starts: self.starts,
+            settings: Setting::of(&self.limits.settings),
+            thresholds: self.thresholds.clone(),
+            reactors: self.limits.reactors,
+            busy_percent: self.limits.busy_percent,
+            depth: self.limits.depth,
+            load: Load {
+                clients: self.clients.iter().map(|client| client.as_ref().map(|workload| workload.name())).collect(),
+                think: client.think,
+                keys: client.keys,
+                timeout: Some(client.timeout),
+                padding_bytes_max: client.padding_bytes_max,
+                writes_pods: client.writes_pods,
+                is_rude: client.is_rude,
+            },
+            seed,
+            bugs: Vec::new(),
+            lines: Vec::new(),
         }
     }
 
@@ -445,27 +399,16 @@ impl Plan {
             ("corruption checks", of.corrupt_check_time.is_some()),
             ("auto-compaction", of.auto_compaction.is_some()),
             ("lease checkpoints", of.lease_checkpoint_interval.is_some()),
+            ("memory limit", of.memory_limit_bytes.is_some()),
+            ("desired state", of.desired.is_some()),
+            ("rude clients", self.client_options.is_rude),
+            ("distances", !self.distance_max.is_zero()),
             ("v2", has(workloads::v2::NAME)),
             ("prefix limits", has(workloads::tenants::NAME)),
             ("large values", has_large_values),
             ("small quota", has(workloads::quota::NAME)),
             ("quota, large values", has(workloads::quota::NAME) && has_large_values),
         ]
-    }
-}
-
-/// Draws how members find damage, and how they mend it.
-fn draw_mending(settings: &mut MemberConfig, loses_data: bool, dice: &mut Dice) {
-    settings.auto_join = dice.percent(if loses_data { 60 } else { 15 });
-    settings.auto_promote = settings.auto_join;
-    if loses_data || settings.auto_join {
-        settings.scrub_interval = Some(Duration::from_secs(*dice.pick(&[2, 5])));
-    }
-    if dice.percent(25) {
-        settings.initial_corrupt_check = dice.percent(50);
-        settings.corrupt_check_time = Some(Duration::from_secs(dice.between(2, 15)));
-        settings.compact_hash_check_time = dice.percent(50).then(|| Duration::from_secs(dice.between(2, 15)));
-        settings.auto_repair = *dice.pick(&[settings.auto_repair, AutoRepair::Diverged]);
     }
 }
 
@@ -477,91 +420,4 @@ fn named_clients(seed: u64, names: impl Iterator<Item = Option<&'static str>>) -
         Some(make(&mut Dice::new(seed, &format!("workload {number}"))))
     };
     names.enumerate().map(make).collect()
-}
-
-/// Draws small limits for the members, so that events that are rare in production happen all the time. Each limit is
-/// drawn on its own.
-///
-/// Limits that make a member commit to its database with every write slow a run down most, so few plans have them.
-/// Plans in core depth have neither these nor limits that make a member write to its log when there is nothing to keep.
-fn draw_settings(options: &Options, depth: Depth, dice: &mut Dice) -> MemberConfig {
-    let defaults = crate::world::settings::defaults();
-    let often = depth == Depth::Full;
-    let heartbeat_ms = *dice.pick(if often { &[10, 50, 100, 100] } else { &[100] });
-    MemberConfig {
-        heartbeat_ms,
-        election_ms: heartbeat_ms * *dice.pick(&[5, 10]),
-        pre_vote: dice.percent(80),
-        announces_commits: dice.percent(if often { 80 } else { 0 }),
-        snapshot_count: *dice.pick(if options.membership { &[3, 3, 50] } else { &[3, 50, 1000, 10_000] }),
-        snapshot_catchup_entries: *dice.pick(if options.membership { &[0, 10] } else { &[0, 10, 5000] }),
-        flush_interval: Duration::from_millis(*dice.pick(if often {
-            &[1, 100, 100, 1000, 1000, 1000, 20_000, 20_000]
-        } else if options.membership {
-            // A member that joins needs a snapshot only if the others have shortened their logs, which a flush allows.
-            &[5000]
-        } else {
-            &[20_000]
-        })),
-        quiet_flush_interval: Duration::from_millis(*dice.pick(&[0, 0, 500, 5000])),
-        pending_bytes_max: *dice.pick(if often { &[8 << 10, 256 << 10, 64 << 20] } else { &[256 << 10, 64 << 20] }),
-        cache_bytes: *dice.pick(if often { &[64 << 10, 1 << 20, 64 << 20] } else { &[1 << 20, 64 << 20] }),
-        wal_segment_bytes: *dice.pick(if often {
-            &[4 << 10, 32 << 10, 1 << 20, 4_000_000]
-        } else {
-            &[32 << 10, 256 << 10]
-        }),
-        log_memory_bytes: *dice.pick(if often { &[256, 4 << 10, 64 << 20] } else { &[4 << 10, 64 << 20] }),
-        commit_written_after: Duration::from_millis(*dice.pick(if often { &[1, 5, 100] } else { &[100, 500] })),
-        compaction_batch_rows: *dice.pick(if often { &[1, 30, 100, 300, 1000, 1000] } else { &[300, 1000] }),
-        compaction_interval: Duration::from_millis(*dice.pick(if often { &[1, 10, 200, 200] } else { &[10, 200] })),
-        defragment_slice_bytes: *dice.pick(if often { &[300, 8 << 10, 8 << 20] } else { &[64 << 10, 8 << 20] }),
-        watch_limits: draw_watch_limits(depth, dice),
-        auto_compaction: draw_auto_compaction(dice),
-        lease_checkpoint_interval: dice.percent(50).then(|| Duration::from_millis(dice.between(500, 5000))),
-        inflight_bytes_max: *dice.pick(&[10 << 10, 1 << 20, defaults.inflight_bytes_max]),
-        batch_delay_max: Duration::from_millis(*dice.pick(&[0, 0, 8])),
-        unsafe_no_fsync: options.unsafe_no_fsync,
-        ..defaults
-    }
-}
-
-/// With at most this many rows in a step of a watch hub, and a busy processor, a compaction can overtake a watcher that
-/// reads the history.
-const SMALL_STEP_ROWS: u64 = 5;
-
-/// Draws the limits of watches. Small limits make a run much slower, so most plans, and all plans in core depth, use
-/// the limits of production.
-fn draw_watch_limits(depth: Depth, dice: &mut Dice) -> WatchLimits {
-    if dice.percent(65) || depth == Depth::Core {
-        return WatchLimits::default();
-    }
-    let step_rows_most = *dice.pick(&[SMALL_STEP_ROWS, SMALL_STEP_ROWS, SMALL_STEP_ROWS, 2000]);
-    let mut up_to = |max: u64| dice.magnitude(1, max) as usize;
-    let step_rows_max = up_to(step_rows_most);
-    WatchLimits {
-        stream_answers_max: up_to(1000),
-        stream_bytes_max: up_to(1 << 20),
-        held_bytes_max: up_to(1 << 20),
-        answer_revisions_max: up_to(1000),
-        answer_bytes_max: up_to(1 << 20),
-        cursor_watchers_max: up_to(500),
-        step_rows_max,
-        step_bytes_max: up_to(1 << 20),
-        step_told_max: up_to(10_000),
-    }
-}
-
-fn draw_auto_compaction(dice: &mut Dice) -> Option<AutoCompaction> {
-    let interval = Duration::from_millis(dice.between(200, 5000));
-    match dice.below(10) {
-        0 => Some(AutoCompaction::Periodic(Duration::from_millis(dice.between(1000, 15_000)))),
-        // The number of kept revisions is often so small that a client or watcher that is a moment late finds its
-        // revision compacted.
-        1 | 2 => {
-            let kept = if dice.percent(50) { 1 } else { dice.magnitude(1, 500) as i64 };
-            Some(AutoCompaction::Revision { kept, interval })
-        }
-        _ => None,
-    }
 }

@@ -1,20 +1,16 @@
 //! The worlds in which each seed plays only one kind of run.
 
-use std::sync::Arc;
+use super::{Kind, Options, Report, kind, report};
 
-use super::{Options, Report, play, report, thread};
-use crate::preset::{Script, Setup};
-use crate::world::World;
-
-/// Plays the preset that `draw` makes. `command` is the one that repeats it.
-fn run(options: &Options, command: &str, draw: impl FnOnce(&Arc<World>) -> (Setup, Script) + Send + 'static) -> Report {
-    let played = thread::run(&Options { operations: 0, ..options.clone() }, async |options, world, log, deeds| {
-        let preset = draw(&world);
-        Box::pin(play(options, Some(preset), world, log, deeds, None)).await
-    });
+/// Lets `report` name the `command` that repeats its run.
+fn repeated_by(command: &str, options: &Options, report: Report) -> Report {
     let bug = options.bug.map_or_else(String::new, |bug| format!(" --bug {bug}"));
     let replay_command = format!("{} {command} --from {} --seeds 1{bug}", report::program(), options.seed);
-    Report { replay_command, ..played }
+    Report { replay_command, ..report }
+}
+
+fn run(options: &Options, kind: Kind) -> Report {
+    repeated_by(kind.name(), options, kind::run(options, kind, None))
 }
 
 /// Service runs: see [`crate::service`].
@@ -23,7 +19,7 @@ pub mod service {
 
     /// Plays only the service run of a seed.
     pub fn run(options: &Options) -> Report {
-        super::run(options, "service", crate::service::preset)
+        super::run(options, super::Kind::Service)
     }
 
     /// A world in which each seed plays only its service run.
@@ -38,7 +34,7 @@ pub mod recovery {
 
     /// Plays only the recovery run of a seed.
     pub fn run(options: &Options) -> Report {
-        super::run(options, "recovery", crate::recovery::preset)
+        super::run(options, super::Kind::Recovery)
     }
 
     /// A world in which each seed plays only its recovery run.
@@ -50,7 +46,7 @@ pub mod recovery {
 /// Failover runs, which measure outages over many seeds.
 pub mod outages {
     use crate::exams::failover::{self, Outcome};
-    use crate::run::{Options, OtherWorld};
+    use crate::run::{Kind, Options, OtherWorld, Report, play, thread};
 
     /// The names under which these runs report violations.
     pub(crate) const CHECKS: [&str; 3] = [failover::OUTAGE, failover::ELECTIONS, failover::APPLIED_ONCE];
@@ -59,7 +55,11 @@ pub mod outages {
     pub fn world(fast_failover: bool, take: impl Fn(&Outcome) + Clone + Send + Sync + 'static) -> OtherWorld {
         OtherWorld(std::sync::Arc::new(move |options: &Options| {
             let take = take.clone();
-            super::run(options, "outages", move |world| failover::preset(world, fast_failover, take))
+            let played = thread::run(options, async move |options, world, log, notes| {
+                let preset = failover::preset(&world, fast_failover, take);
+                Box::pin(play(options, Some(preset), world, log, notes, None)).await
+            });
+            super::repeated_by(Kind::Outages.name(), options, Report { kind: Some(Kind::Outages), ..played })
         }))
     }
 }
@@ -69,7 +69,7 @@ pub mod volumes {
     use crate::run::{Options, OtherWorld, Report};
 
     pub(crate) fn run(options: &Options) -> Report {
-        super::run(options, "volumes", |_| crate::exams::volumes::preset())
+        super::run(options, super::Kind::Volumes)
     }
 
     /// A world in which each seed plays only its volumes run.

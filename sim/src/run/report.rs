@@ -2,12 +2,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::{bug, mark};
 
+use super::Kind;
 use super::coverage::FaultAndWorkload;
 use crate::checkers::Violation;
+use crate::scenario::Scenario;
 use crate::scenario::budget::Impact;
 use crate::timeline::Deed;
 use crate::world::World;
@@ -21,6 +24,10 @@ use crate::world::net::NetCounters;
 pub struct Report {
     /// The seed.
     pub seed: u64,
+    /// What the seed has played. `None` for a scenario.
+    pub kind: Option<Kind>,
+    /// The cluster and the clients of the run, as a scenario without lines. `None` for an exam that has no plan.
+    pub plan: Option<Arc<Scenario>>,
     /// The depth of the run: how much of the members' surroundings was as in production. `None` after a panic.
     pub depth: Option<Depth>,
     /// The simulated seconds with clients and faults.
@@ -103,8 +110,9 @@ impl Report {
     pub fn summary(&self) -> String {
         let strikes: Vec<_> = self.strikes.iter().map(|(fault, count)| format!("{fault}:{count}")).collect();
         format!(
-            "seed={} depth={} sim_s={:.1} acked={} unknown={} refused={} crashes={} lossy={} torn={} cut_tails={} faults=[{}] hash={:016x} {}",
+            "seed={}{} depth={} sim_s={:.1} acked={} unknown={} refused={} crashes={} lossy={} torn={} cut_tails={} faults=[{}] hash={:016x} {}",
             self.seed,
+            self.kind.map_or_else(String::new, |kind| format!(" kind={}", kind.name())),
             self.depth.map_or("?", Depth::name),
             self.seconds,
             self.acked,

@@ -13,12 +13,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Options, Plan, Report, page, run};
-use crate::scenario::{Load, Scenario};
+use super::{Options, Report, page, run};
+use crate::scenario::Scenario;
 use crate::timeline::{Deed, TimelineCall, TimelineLine, When};
 use crate::world::clock::SimTime;
 use crate::world::cluster::{FORCE_NEW_CLUSTER, machine_number};
-use crate::world::settings::Setting;
 
 /// The number of seeds with which a candidate is tried: its own and those after it.
 const SEEDS_TRIED: u64 = 2;
@@ -43,10 +42,11 @@ pub struct ShrunkRun {
 /// run, `on_run` is called with the number of lines that are left.
 pub fn shrink(options: &Options, failed: &Report, runs_max: u64, on_run: impl Fn(usize)) -> Option<ShrunkRun> {
     let mut shrinker = Shrinker { options, wanted: failed, runs_left: runs_max, best: None, on_run };
-    // No scenario can describe an exam, or the faults that last while a quorum is judged. Each run that stands still takes minutes, and leaves a busy thread behind.
+    // No scenario can ask an exam's questions, or keep faults while a quorum is judged. Each run that stands still takes
+    // minutes, and leaves a busy thread behind.
     if failed.violations.first().is_some_and(|first| {
         [crate::checkers::EXAM, crate::checkers::PROGRESS, crate::checkers::QUORUM_SERVES].contains(&first.checker)
-    }) || !shrinker.fails(told(options, failed), SEEDS_TRIED_FIRST)
+    }) || !shrinker.fails(told(failed)?, SEEDS_TRIED_FIRST)
     {
         return None;
     }
@@ -68,45 +68,16 @@ pub fn shrink(options: &Options, failed: &Report, runs_max: u64, on_run: impl Fn
     Some(ShrunkRun { scenario, report, tried })
 }
 
-/// Writes a run as a scenario.
-pub fn told(options: &Options, report: &Report) -> Scenario {
-    let plan = Plan::draw(options);
-    let client = &plan.client_options;
+/// Writes a run as a scenario. `None` if it had no plan.
+fn told(report: &Report) -> Option<Scenario> {
     let mut lines: Vec<_> = report.deeds.iter().map(|(at, deed)| line_at(*at, deed.clone())).collect();
     lines.push(line_at(SimTime::from_nanos((report.seconds * 1e9) as u64), Deed::Wait));
     lines.sort_by_key(|line| match line.when {
         When::At(at, _) | When::After(at, _) => at,
     });
-    let violation = report.violations.first();
-    let scenario = Scenario {
-        budget: None,
-        path: format!("seed-{}.scenario", options.seed),
-        title: format!("Seed {} finds {}", options.seed, violation.map_or("nothing", |violation| violation.checker)),
-        source: "found by the simulator".to_owned(),
-        then: violation.map_or_else(|| "nothing".to_owned(), |violation| page::headline(violation.checker).to_owned()),
-        founders: plan.members,
-        spares: plan.spares,
-        has_users: plan.has_users,
-        has_tls: plan.limits.has_tls,
-        starts: plan.starts,
-        settings: Setting::of(&plan.limits.settings),
-        thresholds: plan.thresholds,
-        reactors: plan.limits.reactors,
-        busy_percent: plan.limits.busy_percent,
-        depth: plan.limits.depth,
-        load: Load {
-            clients: plan.clients.iter().map(|client| client.as_ref().map(|workload| workload.name())).collect(),
-            think: client.think,
-            keys: client.keys,
-            timeout: Some(client.timeout),
-            padding_bytes_max: client.padding_bytes_max,
-            writes_pods: client.writes_pods,
-        },
-        seed: options.seed,
-        bugs: Vec::new(),
-        lines,
-    };
-    numbered(scenario)
+    let checker = report.violations.first()?.checker;
+    let (title, then) = (format!("Seed {} finds {checker}", report.seed), page::headline(checker).to_owned());
+    Some(numbered(Scenario { title, then, lines, ..Scenario::clone(report.plan.as_ref()?) }))
 }
 
 /// False if `candidate`, which is a part of `whole`, would fail with a correct product, too. Such a failure must not

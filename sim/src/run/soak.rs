@@ -11,7 +11,7 @@ use crate::faults;
 use crate::workloads::fields;
 use crate::world::cluster::Depth;
 use crate::world::disk::DiskCounters;
-use crate::world::lock;
+use crate::world::{lock, settings};
 
 /// The table names at most so many of the fields that no request has set.
 const FIELDS_SHOWN: usize = 5;
@@ -25,6 +25,8 @@ pub struct Tally {
     pub seconds: f64,
     /// For each depth: the simulated seconds, and the real seconds that they took on one thread.
     pub by_depth: BTreeMap<&'static str, (f64, f64)>,
+    /// For each kind of run: the runs, their crashes, and the real seconds that they took on one thread.
+    pub by_kind: BTreeMap<&'static str, (u64, u64, f64)>,
     /// Answered calls.
     pub acked: u64,
     /// Refused calls.
@@ -61,6 +63,10 @@ impl Tally {
         let (simulated, real) = self.by_depth.entry(report.depth.map_or("?", Depth::name)).or_default();
         *simulated += report.seconds;
         *real += report.took.as_secs_f64();
+        if let Some(kind) = report.kind {
+            let (runs, crashes, real) = self.by_kind.entry(kind.name()).or_default();
+            (*runs, *crashes, *real) = (*runs + 1, *crashes + report.disk.crashes, *real + report.took.as_secs_f64());
+        }
         self.acked += report.acked;
         self.refused += report.refused;
         self.unknown += report.unknown;
@@ -110,6 +116,13 @@ impl Tally {
         fields::ALL.iter().filter(|field| !self.marks.contains_key(field.as_str()))
     }
 
+    /// The fields of the members' configuration that had their default in every run. Members that never sync lose writes, so only
+    /// an option sets that field.
+    pub(super) fn unvaried_settings(&self) -> impl Iterator<Item = &'static str> {
+        let unmarked = settings::FIELDS.iter().filter(|(mark, _)| !self.marks.contains_key(mark.as_str()));
+        unmarked.map(|(mark, _)| &mark[1..]).filter(|field| *field != "unsafe_no_fsync")
+    }
+
     /// For each condition that has an exception: the cases that were judged, and all cases.
     pub(super) fn shares(&self) -> BTreeMap<&'static str, (u64, u64)> {
         let mut shares: BTreeMap<_, (u64, u64)> = BTreeMap::new();
@@ -153,17 +166,21 @@ impl Tally {
             ("crashes that lost a name".to_owned(), self.disk.crashes_with_lost_names.to_string()),
             ("recoveries that cut a tail".to_owned(), self.cut_tails.to_string()),
         ];
+        rows.extend(self.by_kind.iter().map(|(kind, (runs, ..))| (format!("{kind} runs"), runs.to_string())));
         rows.push(("kinds of faults in a run, mean".to_owned(), format!("{:.1}", self.kinds_mean())));
         rows.extend(self.strikes.iter().map(|(fault, count)| (format!("fault {fault}"), count.to_string())));
         rows.push(("pairs of a fault and a workload".to_owned(), self.pairs.len().to_string()));
         let pairs_all = self.pairs.len() + self.missing_pairs().count();
         rows.push(("pairs that could be".to_owned(), pairs_all.to_string()));
-        let marks =
-            self.marks.iter().filter(|(mark, _)| !mark.starts_with(['+', '-']) && !fields::ALL.contains(**mark));
+        let marks = self
+            .marks
+            .iter()
+            .filter(|(mark, _)| !mark.starts_with(['+', '-', settings::VARIED]) && !fields::ALL.contains(**mark));
         rows.extend(marks.map(|(mark, count)| (format!("{} {mark}", kind_of(mark)), count.to_string())));
         let set = fields::ALL.len() - self.missing_fields().count();
         rows.push(("fields of requests that were set".to_owned(), format!("{set} of {}", fields::ALL.len())));
         rows.extend(self.missing_fields().take(FIELDS_SHOWN).map(|field| (format!("field {field}"), "0".to_owned())));
+        rows.push(("settings that never varied".to_owned(), self.unvaried_settings().count().to_string()));
         for (what, (judged, all)) in self.shares() {
             rows.push((format!("judged by {what}"), format!("{} % of {all}", 100 * judged / all)));
         }

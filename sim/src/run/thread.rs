@@ -1,12 +1,13 @@
 //! Gives a run its own thread and runtime, and turns a panic or a standstill there into a violation.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use super::{Options, Report, panics};
 use crate::checkers::{NO_PANIC, PROGRESS, Violation};
 use crate::log::LogCollector;
+use crate::scenario::Scenario;
 use crate::timeline::DeedLog;
 use crate::world::clock::SimTime;
 use crate::world::{World, lock};
@@ -16,10 +17,17 @@ use crate::world::{World, lock};
 const LOOKS_MAX: u32 = 300;
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// What a run notes for its report as it goes, so that a panic does not lose it.
+#[derive(Clone, Default)]
+pub(super) struct Notes {
+    pub deeds: DeedLog,
+    pub plan: Arc<OnceLock<Arc<Scenario>>>,
+}
+
 /// Calls `play` in a new world.
 pub(super) fn run(
     options: &Options,
-    play: impl AsyncFnOnce(&Options, Arc<World>, &LogCollector, DeedLog) -> Report + Send + 'static,
+    play: impl AsyncFnOnce(&Options, Arc<World>, &LogCollector, Notes) -> Report + Send + 'static,
 ) -> Report {
     run_watched(options, LOOK_INTERVAL, play)
 }
@@ -27,15 +35,15 @@ pub(super) fn run(
 fn run_watched(
     options: &Options,
     look_interval: Duration,
-    play: impl AsyncFnOnce(&Options, Arc<World>, &LogCollector, DeedLog) -> Report + Send + 'static,
+    play: impl AsyncFnOnce(&Options, Arc<World>, &LogCollector, Notes) -> Report + Send + 'static,
 ) -> Report {
     #[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "outside the simulated world")]
     let begin = std::time::Instant::now();
     let log = LogCollector::default();
     let world_slot: Arc<Mutex<Option<Arc<World>>>> = Arc::default();
     let (thread_options, thread_log, thread_slot) = (options.clone(), log.clone(), Arc::clone(&world_slot));
-    let deeds = DeedLog::default();
-    let thread_deeds = deeds.clone();
+    let notes = Notes::default();
+    let thread_notes = notes.clone();
     let (running, ended) = mpsc::channel();
     #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
     let thread = std::thread::spawn(move || {
@@ -53,7 +61,7 @@ fn run_watched(
             if thread_options.keep_trace {
                 world.trace.keep_lines();
             }
-            let report = play(&thread_options, Arc::clone(&world), &log, thread_deeds).await;
+            let report = play(&thread_options, Arc::clone(&world), &log, thread_notes).await;
             Report { panics: panics::collected(), trace_lines: world.trace.lines(), ..report }
         })
     });
@@ -73,7 +81,8 @@ fn run_watched(
         None => thread.join().unwrap_or_else(|panic| failed(NO_PANIC, panics::text(&*panic))),
     };
     report.took = begin.elapsed();
-    report.deeds = deeds.all();
+    report.deeds = notes.deeds.all();
+    report.plan = notes.plan.get().cloned();
     report.seed = options.seed;
     report.replay_command = options.replay_command();
     report.log_counts = log.counts();

@@ -77,6 +77,7 @@ impl Phrase for Action<MachineSelector> {
             Self::MendAll => ["heal"],
             Self::Network(knobs) => ["network" knobs],
             Self::Network(NetKnobs::default()) => ["mend network"],
+            Self::Distances(time) => ["distances up to" (time: TIME)],
             Self::ResetConnection(who) => ["reset a connection of" who],
             Self::DiskSpeed(who, percent) => ["slow disk of" who "to" (percent: PERCENT)],
             Self::DiskReads(who, time) => ["slow reads of" who "to" (time: TIME)],

@@ -124,6 +124,8 @@ pub struct Load {
     pub padding_bytes_max: u64,
     /// True if many values are like Kubernetes' pods.
     pub writes_pods: bool,
+    /// True if clients call in bursts, fall silent, give up early and retry.
+    pub is_rude: bool,
 }
 
 impl Default for Load {
@@ -135,6 +137,7 @@ impl Default for Load {
             timeout: None,
             padding_bytes_max: 2000,
             writes_pods: false,
+            is_rude: false,
         }
     }
 }

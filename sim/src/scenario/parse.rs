@@ -172,8 +172,8 @@ fn load(load: &mut Load, words: &mut LineWords) -> Result<(), ScenarioError> {
     let mut think = None;
     while !words.is_empty() {
         match words.one_of(
-            "`at`, `every`, `keys`, `timeout`, `padding` or `pods`",
-            ["at", "every", "keys", "timeout", "padding", "pods"],
+            "`at`, `every`, `keys`, `timeout`, `padding`, `pods` or `rude`",
+            ["at", "every", "keys", "timeout", "padding", "pods", "rude"],
         )? {
             "at" => {
                 calls_per_second = words.number("a number of calls")?.max(1);
@@ -183,6 +183,7 @@ fn load(load: &mut Load, words: &mut LineWords) -> Result<(), ScenarioError> {
             "keys" => load.keys = words.number("a number of keys")?.max(1),
             "timeout" => load.timeout = Some((TIME.read)(words)?),
             "pods" => load.writes_pods = true,
+            "rude" => load.is_rude = true,
             _ => load.padding_bytes_max = words.number("a number of bytes")?.max(1),
         }
     }

@@ -86,7 +86,8 @@ impl Display for Load {
         if let Some(timeout) = self.timeout {
             write!(f, " timeout {}", span(timeout))?;
         }
-        write!(f, " padding {}{}", self.padding_bytes_max, if self.writes_pods { " pods" } else { "" })
+        write!(f, " padding {}{}", self.padding_bytes_max, if self.writes_pods { " pods" } else { "" })?;
+        f.write_str(if self.is_rude { " rude" } else { "" })
     }
 }
 

@@ -24,8 +24,10 @@ use crate::history::v2::{V2Answer, V2Request};
 use crate::history::{KvAnswer, KvRequest, Outcome, Recorder, Service, Ticket, revision_of};
 use crate::workloads::connection::{Connection, SharedToken};
 use crate::workloads::link::{self, MemberLink};
+use crate::workloads::manners::Manners;
 use crate::workloads::packed;
 use crate::workloads::users::UserLogin;
+use crate::workloads::watch::OpenStream;
 use crate::workloads::{fields, v2, values};
 use crate::world::clock;
 use crate::world::cluster::{Depth, MemberMachine, client_machine};
@@ -52,6 +54,8 @@ pub struct ClientOptions {
     pub padding_bytes_max: u64,
     /// True if many values are like Kubernetes' pods.
     pub writes_pods: bool,
+    /// True if clients call in bursts, fall silent, give up early, retry, and use what has ended.
+    pub is_rude: bool,
 }
 
 /// What all clients of a run have learned together. Workloads use it to choose interesting requests.
@@ -85,11 +89,14 @@ pub struct SimClient {
     pub options: ClientOptions,
     /// What all clients know together.
     pub knowledge: Arc<Mutex<Knowledge>>,
+    manners: Manners,
     stage: Arc<Stage>,
     rt: Rt,
     link: Option<MemberLink>,
     /// The connection of the newest watch stream. It is kept open here.
     watched: Option<Connection>,
+    /// A watch stream that outlasts the faults, with its connection.
+    kept: Option<(OpenStream, Option<Connection>)>,
     pinned: Option<Address>,
     /// True if the client chooses another member when the pinned member cannot be reached.
     is_free_to_go: bool,
@@ -126,12 +133,14 @@ impl SimClient {
             number,
             dice,
             recorder,
+            manners: Manners::draw(stage.world.dice(&format!("habits of client {number}")), options.is_rude),
             options,
             knowledge,
             stage,
             rt,
             link: None,
             watched: None,
+            kept: None,
             pinned: None,
             is_free_to_go: false,
             // etcd refuses compressed calls, and a real member may be one.
@@ -230,7 +239,7 @@ impl SimClient {
     pub(crate) async fn think(&mut self) {
         let mean_ns = self.options.think.as_nanos() as u64;
         let pause = Duration::from_nanos(self.dice.between(mean_ns / 4, mean_ns * 7 / 4));
-        self.stage.pause(pause).await;
+        self.stage.pause(self.manners.pause(pause)).await;
     }
 
     /// True if a running member has v2 keys.
@@ -321,15 +330,36 @@ impl SimClient {
 
     /// Calls the KV service, and records the request and its outcome.
     pub async fn call(&mut self, request: KvRequest) -> Outcome {
+        // A value must show which call wrote it, so a call that puts is not repeated.
+        while self.options.is_rude
+            && matches!(request, KvRequest::Range(_) | KvRequest::Delete(_) | KvRequest::Compact(_))
+        {
+            let outcome = Box::pin(self.call_once(request.clone())).await;
+            if !self.retries(&outcome) {
+                return outcome;
+            }
+        }
+        self.call_once(request).await
+    }
+
+    fn retries<A>(&mut self, outcome: &Outcome<A>) -> bool {
+        matches!(outcome, Outcome::Unknown) && self.goes_on() && self.manners.retries()
+    }
+
+    /// The deadline of the next call. After the faults every client is patient, because it must be served.
+    fn patience(&mut self) -> Duration {
+        if self.goes_on() { self.manners.patience(self.options.timeout) } else { self.options.timeout }
+    }
+
+    async fn call_once(&mut self, request: KvRequest) -> Outcome {
+        let patience = self.patience();
         let mut link = self.connect().await;
         let is_local = request.is_serializable() || matches!(request, KvRequest::Compact(_));
         let access = self.begin_access(request.needs(), is_local);
         let ticket = self.recorder.begin(self.number, request.clone());
         let result = match &mut link {
-            MemberLink::Grpc(connection, _) if self.packs => {
-                within(self.options.timeout, packed::kv(connection, request)).await
-            }
-            link => within(self.options.timeout, link.call(request)).await,
+            MemberLink::Grpc(connection, _) if self.packs => within(patience, packed::kv(connection, request)).await,
+            link => within(patience, link.call(request, self.options.is_rude.then_some(patience))).await,
         };
         let outcome = self.finish(ticket, result);
         self.end_access(access, &outcome, |answer| match answer {
@@ -383,6 +413,24 @@ impl SimClient {
         }
     }
 
+    /// Keeps the newest watch stream open for [`SimClient::listen_on`].
+    pub(super) fn keep_watching(&mut self, stream: OpenStream) {
+        self.kept = Some((stream, self.watched.take()));
+    }
+
+    pub(crate) fn keeps_watching(&self) -> bool {
+        self.kept.is_some()
+    }
+
+    /// Reads the kept stream for `time`, and closes it.
+    pub(crate) async fn listen_on(&mut self, time: Duration) {
+        if let Some((mut stream, _connection)) = self.kept.take() {
+            stream.ping();
+            stream.listen(self, time).await;
+            stream.close(self);
+        }
+    }
+
     /// Opens a watch stream that requires a leader, and creates a watch on it. True if the watch was created.
     pub(crate) async fn watches_with_leader(&mut self) -> bool {
         let Some(mut stream) = self.watch_stream(true).await else { return false };
@@ -396,10 +444,20 @@ impl SimClient {
 
     /// Calls the lease service, and records the request and its outcome.
     pub async fn lease(&mut self, request: LeaseRequest) -> Outcome<LeaseAnswer> {
+        loop {
+            let outcome = self.lease_once(request.clone()).await;
+            if !self.retries(&outcome) {
+                return outcome;
+            }
+        }
+    }
+
+    async fn lease_once(&mut self, request: LeaseRequest) -> Outcome<LeaseAnswer> {
+        let patience = self.patience();
         let mut link = self.connect().await;
         let mut access = self.begin_access(request.needs(), !matches!(request, LeaseRequest::Revoke(_)));
         let ticket = self.recorder.begin(self.number, request.clone());
-        let result = within(self.options.timeout, link.lease(request)).await;
+        let result = within(patience, link.lease(request)).await;
         let outcome = self.end_call(ticket, result);
         if let Outcome::Answered(answer) = &outcome {
             access.needs.extend(answer.shown_keys().map(|key| Need::Read(KeyRange::single(key))));

@@ -89,7 +89,7 @@ impl Leases {
         } else if chosen(self.revokes) {
             let id = some_lease(client, held);
             let revoked = client.lease(LeaseRequest::Revoke(pb::LeaseRevokeRequest { id })).await;
-            if !matches!(revoked, Outcome::Unknown) {
+            if !matches!(revoked, Outcome::Unknown) && !clings(client) {
                 held.retain(|other| *other != id);
             }
         } else if chosen(self.questions) {
@@ -159,7 +159,7 @@ async fn attach(client: &mut SimClient, held: &[i64]) {
 /// Renews a lease. Returns its new TTL in seconds, or `None` if the lease has ended or no answer came.
 async fn renew(client: &mut SimClient, held: &mut Vec<i64>, id: i64) -> Option<u64> {
     let renewed = client.lease(LeaseRequest::KeepAlive(pb::LeaseKeepAliveRequest { id })).await;
-    forget_dead(held, id, &renewed);
+    forget_dead(client, held, id, &renewed);
     match renewed {
         Outcome::Answered(LeaseAnswer::KeepAlive(answer)) => u64::try_from(answer.ttl).ok().filter(|ttl| *ttl > 0),
         _ => None,
@@ -182,7 +182,7 @@ async fn renew_all(client: &mut SimClient, held: &mut Vec<i64>) {
     let turns = client.dice.between(1, 4);
     for _ in 0..turns {
         for (id, renewed) in renew_on(client, &mut stream, &held.clone()).await {
-            forget_dead(held, id, &renewed);
+            forget_dead(client, held, id, &renewed);
             if renewed == Outcome::Unknown {
                 return;
             }
@@ -208,8 +208,13 @@ async fn renew_on(
 }
 
 /// Removes the lease from `held` if the answer says that it has ended.
-fn forget_dead(held: &mut Vec<i64>, id: i64, renewed: &Outcome<LeaseAnswer>) {
-    if matches!(renewed, Outcome::Answered(LeaseAnswer::KeepAlive(answer)) if answer.ttl == 0) {
+fn forget_dead(client: &mut SimClient, held: &mut Vec<i64>, id: i64, renewed: &Outcome<LeaseAnswer>) {
+    if matches!(renewed, Outcome::Answered(LeaseAnswer::KeepAlive(answer)) if answer.ttl == 0) && !clings(client) {
         held.retain(|other| *other != id);
     }
+}
+
+/// True if the client goes on using a lease that has ended.
+fn clings(client: &mut SimClient) -> bool {
+    client.options.is_rude && client.dice.percent(50)
 }

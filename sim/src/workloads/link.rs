@@ -28,9 +28,11 @@ use crate::history::lease::{LeaseAnswer, LeaseRequest};
 use crate::history::lock::{LockAnswer, LockRequest};
 use crate::history::operator::{OperatorAnswer, OperatorRequest};
 use crate::history::{KvAnswer, KvRequest};
+use crate::workloads::client::within;
 use crate::workloads::connection::{Connection, SharedToken};
 use crate::workloads::{operate, users};
 use crate::world::cluster::{Depth, MemberMachine, MemberServices};
+use crate::world::line::Place;
 use crate::world::net::{MachineId, SimNet};
 
 /// The error of a range stream that was refused as compacted after its first piece.
@@ -123,17 +125,21 @@ impl MemberLink {
     }
 
     /// Calls the KV service. If the call fails, its outcome is unknown, except for the errors which promise that
-    /// nothing was changed.
-    pub async fn call(&mut self, request: KvRequest) -> Result<KvAnswer, Status> {
+    /// nothing was changed. The member is told the time `limit`.
+    pub async fn call(&mut self, request: KvRequest, limit: Option<Duration>) -> Result<KvAnswer, Status> {
         match self {
             Self::Grpc(_, kv) => Ok(match request {
-                KvRequest::Range(range) => KvAnswer::Range(kv.range(range).await?.into_inner()),
-                KvRequest::Put(put) => KvAnswer::Put(kv.put(put).await?.into_inner()),
-                KvRequest::Delete(delete) => KvAnswer::Delete(kv.delete_range(delete).await?.into_inner()),
-                KvRequest::Txn(txn) => KvAnswer::Txn(kv.txn(txn).await?.into_inner()),
-                KvRequest::Compact(compact) => KvAnswer::Compact(kv.compact(compact).await?.into_inner()),
+                KvRequest::Range(range) => KvAnswer::Range(kv.range(limited(range, limit)).await?.into_inner()),
+                KvRequest::Put(put) => KvAnswer::Put(kv.put(limited(put, limit)).await?.into_inner()),
+                KvRequest::Delete(delete) => {
+                    KvAnswer::Delete(kv.delete_range(limited(delete, limit)).await?.into_inner())
+                }
+                KvRequest::Txn(txn) => KvAnswer::Txn(kv.txn(limited(txn, limit)).await?.into_inner()),
+                KvRequest::Compact(compact) => {
+                    KvAnswer::Compact(kv.compact(limited(compact, limit)).await?.into_inner())
+                }
             }),
-            Self::Direct(link) => link.call(|api| Box::pin(handle(api, request))).await,
+            Self::Direct(link) => link.kv(request, limit).await,
         }
     }
 
@@ -233,6 +239,12 @@ impl MemberLink {
     }
 }
 
+fn limited<Q>(message: Q, limit: Option<Duration>) -> tonic::Request<Q> {
+    let mut request = tonic::Request::new(message);
+    limit.into_iter().for_each(|limit| request.set_timeout(limit));
+    request
+}
+
 /// Joins the pieces of a RangeStream. `is_of_now` is true if the request names no revision.
 pub(crate) async fn join_pieces(
     mut chunks: tonic::Streaming<pb::RangeStreamResponse>,
@@ -260,6 +272,29 @@ impl DirectLink {
         self.to.server().filter(|server| server.process == self.process)
     }
 
+    /// Calls the KV service. As over gRPC, the member drops the call when its `limit` has passed.
+    async fn kv(&self, request: KvRequest, limit: Option<Duration>) -> Result<KvAnswer, Status> {
+        let (net, from, to) = (Arc::clone(&self.net), self.from, Arc::clone(&self.to));
+        let line = self.server().map(|server| server.line).unwrap_or_default();
+        let kind = match &request {
+            KvRequest::Put(put) if put.key.starts_with(b"k") => Some("put"),
+            KvRequest::Range(range) if !range.serializable => Some("linearizable read"),
+            _ => None,
+        };
+        let handling = move |api| -> BoxFuture<'static, _> {
+            Box::pin(async move {
+                let place = kind.map(|kind| line.enter(net, to, from, kind));
+                let answer = match limit {
+                    Some(limit) => within(limit, handle(api, request)).await,
+                    None => Some(handle(api, request).await),
+                };
+                place.filter(|_| matches!(answer, Some(Ok(_)))).into_iter().for_each(Place::served);
+                answer.unwrap_or_else(|| Err(Status::deadline_exceeded("context deadline exceeded")))
+            })
+        };
+        self.call(handling).await
+    }
+
     async fn call<A: Send + 'static>(
         &self,
         handle: impl FnOnce(Arc<Api>) -> BoxFuture<'static, Result<A, Status>>,
@@ -270,12 +305,9 @@ impl DirectLink {
         }
         let Some(server) = self.server() else { return Err(broken()) };
         let (mut reply, answer) = oneshot::channel();
-        let handling = handle(match self.token.get() {
-            Some(token) => {
-                server.api.with_credentials(Credentials { token: Some(token.to_string()), ..Default::default() })
-            }
-            None => server.api,
-        });
+        let credentials = Credentials { token: self.token.get().map(|token| token.to_string()), ..Default::default() };
+        let caller = Address::Unix(self.from.to_string().into());
+        let handling = handle(server.api.with_credentials(credentials).with_caller(caller));
         let (net, from, to) = (Arc::clone(&self.net), self.from, self.to.machine);
         let call = Box::pin(async move {
             // A client that gives up resets its stream, and the member then drops the handler.

@@ -19,6 +19,7 @@ pub(crate) mod link;
 mod lists;
 mod locks;
 mod maintenance;
+mod manners;
 pub mod operate;
 mod operators;
 mod packed;

@@ -34,6 +34,8 @@ pub struct Watch {
     stalls_percent: u64,
     /// Odds, in percent, that a stream requires a leader.
     leader_percent: u64,
+    /// True if a rude client has only one stream. It keeps it beyond the faults, and opens no other if it breaks.
+    has_one_stream: bool,
 }
 
 impl Watch {
@@ -43,6 +45,7 @@ impl Watch {
             actions_max: dice.magnitude(5, 200),
             stalls_percent: dice.below(20),
             leader_percent: dice.below(100),
+            has_one_stream: dice.percent(40),
         }
     }
 
@@ -89,8 +92,13 @@ impl Watch {
         for request in resumed {
             open.ask(client, request);
         }
-        for _ in 0..self.actions_max {
+        let stays = self.has_one_stream && client.options.is_rude;
+        for _ in 0..if stays { u64::MAX } else { self.actions_max } {
             if !client.goes_on() {
+                if stays {
+                    client.keep_watching(open);
+                    return Vec::new();
+                }
                 break;
             }
             match client.dice.below(100) {
@@ -136,6 +144,9 @@ impl Workload for Watch {
                 let number = client.number << 32 | streams;
                 resumed = self.one_stream(client, number, resumed).await;
                 client.think().await;
+                if self.has_one_stream && client.options.is_rude && !resumed.is_empty() {
+                    return;
+                }
             }
         })
     }
@@ -197,6 +208,11 @@ impl OpenStream {
         self.requested.iter_mut().for_each(|requested| requested.cancelled_ids.push(id));
         note_fields(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: id }));
         self.stream.cancel(id);
+    }
+
+    /// Sends a request without effect. Only a client that sends something learns that its member's machine has restarted.
+    pub(super) fn ping(&mut self) {
+        self.stream.cancel(i64::MAX);
     }
 
     /// Reads responses for `time`. False if the stream broke.

@@ -44,6 +44,7 @@ use crate::world::backup::KeptBackup;
 use crate::world::bucket::SimBucket;
 use crate::world::clock::{self, MachineClock, SimTime};
 use crate::world::disk::{Death, SimDisk, VolumeImage};
+use crate::world::line::Line;
 use crate::world::loss::DeclaredLoss;
 use crate::world::mishap::Mishap;
 use crate::world::net::MachineId;
@@ -92,6 +93,8 @@ pub struct MemberServices {
     pub api: Arc<Api>,
     /// The number of the process on its machine, counted from 1.
     pub process: u64,
+    /// The order in which the process answers calls in core depth.
+    pub line: Arc<Line>,
 }
 
 /// The settings that a run chooses for its member processes.

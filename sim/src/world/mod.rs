@@ -16,6 +16,8 @@ pub mod cluster;
 pub mod dice;
 pub mod discovery;
 pub mod disk;
+pub(crate) mod edits;
+pub mod line;
 mod locking;
 pub mod loss;
 pub mod mishap;

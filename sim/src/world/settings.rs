@@ -2,11 +2,13 @@
 //! names.
 
 use std::fmt;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use quorate_archive::{ArchiveSettings, Location};
 use quorate_jwt::TokenKind;
 use quorate_member::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, PeerSecret};
+use quorate_runtime::mark;
 
 use crate::world::release;
 use crate::world::units::Span;
@@ -61,8 +63,8 @@ fn set_interval(field: &mut Option<Duration>, value: &str) -> Option<()> {
 /// A setting that is one field of the configuration. With `time` it is a duration; all other types are parsed and
 /// printed.
 macro_rules! field {
-    (time $name:expr, $field:ident) => {
-        ($name, |c, v| set_span(&mut c.$field, v), |c| span(c.$field))
+    (time $name:expr, $($field:ident).+) => {
+        ($name, |c, v| set_span(&mut c.$($field).+, v), |c| span(c.$($field).+))
     };
     ($name:expr, $($field:ident).+) => {
         ($name, |c, v| set(&mut c.$($field).+, v), |c| c.$($field).+.to_string())
@@ -235,6 +237,20 @@ const ALL: &[(&str, SetField, GetField)] = &[
             TokenKind::Signed(_) | TokenKind::None => span(Duration::from_secs(300)),
         },
     ),
+    field!("fast-lease-keep-alive", renewals_count_at_once),
+    field!(time "raft-read-timeout", peer_limits.read),
+    field!(time "raft-write-timeout", peer_limits.write),
+    (
+        "bootstrap-defrag-threshold-bytes",
+        |c, v| set(c.bootstrap_defrag_threshold_bytes.get_or_insert_default(), v),
+        |c| c.bootstrap_defrag_threshold_bytes.unwrap_or_default().to_string(),
+    ),
+    // It comes last, because it lowers the limits above.
+    (
+        "memory-limit-bytes",
+        |c, v| v.parse().ok().filter(|bytes| *bytes > 0).map(|bytes| c.fit_into_memory(bytes)),
+        |c| c.memory_limit_bytes.unwrap_or_default().to_string(),
+    ),
 ];
 
 /// The names of all settings.
@@ -273,6 +289,33 @@ impl Setting {
         let differs = |(_, _, get): &&(&str, SetField, GetField)| get(config) != get(&defaults);
         ALL.iter().filter(differs).map(|&(name, _, get)| Self { name, value: get(config) }).collect()
     }
+}
+
+/// The beginning of the marks of [`mark_varied`].
+pub(crate) const VARIED: char = '=';
+
+/// For each field of the configuration: its mark, and its text in the defaults.
+pub(crate) static FIELDS: LazyLock<Vec<(String, String)>> = LazyLock::new(|| {
+    let mark = |text: &str| format!("{VARIED}{}", text.trim_start().split(':').next().unwrap_or_default());
+    fields_of(&defaults()).into_iter().map(|text| (mark(&text), text)).collect()
+});
+
+/// `Debug` is derived, so it knows a new field without anybody's help.
+fn fields_of(config: &MemberConfig) -> Vec<String> {
+    let mut fields = Vec::<String>::new();
+    for line in format!("{config:#?}").lines().filter_map(|line| line.strip_prefix("    ")) {
+        match fields.last_mut().filter(|_| !line.starts_with(char::is_alphabetic)) {
+            Some(field) => *field += line,
+            None => fields.push(line.to_owned()),
+        }
+    }
+    fields
+}
+
+/// Marks each field in which a member's configuration differs from the defaults.
+pub(super) fn mark_varied(config: &MemberConfig) {
+    let varied = FIELDS.iter().zip(fields_of(config)).filter(|((_, default), text)| default != text);
+    varied.for_each(|((name, _), _)| mark::fired(name));
 }
 
 /// The settings of an archive. Each process gets the simulated store as its location.

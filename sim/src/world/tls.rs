@@ -25,6 +25,7 @@ use rustls::{Error, NamedGroup, PeerMisbehaved};
 
 use super::cluster::member_ip;
 use super::dice::Dice;
+use super::edits;
 
 const CERT_FILE: &str = "/etc/quorate/member.crt";
 const ROOT_FILE: &str = "/etc/quorate/root.crt";
@@ -60,6 +61,22 @@ pub(super) fn of_member(rt: &Rt, client_cert_auth: bool) -> Result<TlsConfig, St
     let peers = TlsSettings { trusted_ca_file: CERT_FILE.to_owned(), client_cert_auth: true, ..clients.clone() };
     let [clients, peers] = [clients, peers].map(|settings| TlsSide { settings, is_automatic: false });
     Ok(TlsConfig { clients, peers, ..TlsConfig::default() })
+}
+
+/// Replaces the member's certificate file again and again, as a renewal does. Its length changes, and the certificate does not.
+pub(super) async fn keep_renewing(rt: Rt) {
+    let (path, new) = (Path::new(CERT_FILE), Path::new("/etc/quorate/member.new"));
+    loop {
+        rt.sleep(edits::EVERY).await;
+        let renew = || {
+            let file = rt.open(new, OpenMode::OpenOrCreate)?;
+            file.set_len(0)?;
+            file.write_all_at(&[&read_file(&*rt, path)?[..], b"\n"].concat(), 0)?;
+            rt.rename(new, path)
+        };
+        // A disk that fails keeps the old file.
+        _ = renew();
+    }
 }
 
 /// Lets a client's process verify members. With `is_root`, the client has a certificate, which names

@@ -31,7 +31,7 @@ use crate::errors;
 use crate::limits::elements;
 use crate::limits::intake::Intake;
 use crate::limits::memory_budget::MemoryBudget;
-use crate::limits::turns::Turns;
+use crate::limits::turns::{Asker, Turns};
 use crate::limits::windows::windows;
 use crate::metrics::Metrics;
 use crate::pages::recent_calls::RecentCalls;
@@ -120,6 +120,8 @@ pub struct Api {
     pub(crate) listener: Option<SocketAddr>,
     /// The caller's connection, unless it calls without HTTP.
     pub(crate) connection: Option<ClientConnection>,
+    /// The caller's place in the queues, if it calls without HTTP.
+    pub(crate) asker: Asker,
     /// The span of the call, if it is traced.
     pub(crate) span: Option<Span>,
 }
@@ -238,6 +240,7 @@ impl Api {
             user: OnceLock::new(),
             listener: None,
             connection: None,
+            asker: Asker::default(),
             span: None,
         })
     }
@@ -245,6 +248,11 @@ impl Api {
     /// Returns the handlers for calls with these credentials. They share the state of `self`.
     pub fn with_credentials(&self, credentials: Credentials) -> Arc<Self> {
         Arc::new(self.copy_for(credentials))
+    }
+
+    /// Returns the handlers for a client that calls without HTTP. Clients with different addresses take turns in the queues.
+    pub fn with_caller(&self, address: Address) -> Arc<Self> {
+        Arc::new(Self { asker: Asker { remote: Some(Arc::new(address)) }, ..self.copy_for(self.credentials.clone()) })
     }
 
     /// Returns the handlers for the clients of the listener at `address`.
@@ -271,6 +279,7 @@ impl Api {
             user: OnceLock::new(),
             listener: self.listener,
             connection: self.connection.clone(),
+            asker: self.asker.clone(),
             span,
         }
     }

@@ -61,8 +61,11 @@ pub fn with_choices(command: Command) -> Command {
     let faults = PossibleValuesParser::new(faults::ALL.iter().map(|(name, _)| *name));
     let fault = Arg::new("fault").long("fault").value_name("NAME").value_parser(faults).conflicts_with("membership");
     command.args([
-        number("seconds", "Run clients and faults for at least this many simulated seconds").default_value("60"),
-        number("operations", "Run until at least this many requests are acknowledged").default_value("1000"),
+        number(
+            "seconds",
+            "Run clients and faults for at least this many simulated seconds [default: chosen by the seed]",
+        ),
+        number("operations", "Run until at least this many requests are acknowledged [default: chosen by the seed]"),
         switch("unsafe-no-fsync", "Run the members without fsync. The checkers must then find lost writes"),
         switch("membership", "Add and remove members in each run, and send some of them a snapshot"),
         switch("lost-data", "Corrupt, empty and roll back the members' volumes in each run")
@@ -85,8 +88,8 @@ pub fn with_choices(command: Command) -> Command {
 pub fn options(matches: &ArgMatches, seed: u64) -> Options {
     Options {
         seed,
-        seconds: *matches.get_one("seconds").expect("it has a default"),
-        operations: *matches.get_one("operations").expect("it has a default"),
+        seconds: matches.get_one("seconds").copied(),
+        operations: matches.get_one("operations").copied(),
         membership: matches.get_flag("membership"),
         loses_data: matches.get_flag("lost-data"),
         unsafe_no_fsync: matches.get_flag("unsafe-no-fsync"),

@@ -66,7 +66,7 @@ pub fn execute(matches: &ArgMatches) -> Ending {
 /// Short and small runs take a tenth of a second, so hundreds of them fit into a demo.
 fn short_run(seed: u64, bug: &Bug) -> Options {
     let (members, clients, depth) = (Some(1), Some(3), Some(Depth::Core));
-    let options = Options { seconds: 30, operations: 0, members, clients, depth, ..Options::new(seed) };
+    let options = Options { seconds: Some(30), operations: Some(0), members, clients, depth, ..Options::new(seed) };
     Options { bug: Some(bug.name), fault: faults::named("kill"), ..options }
 }
 

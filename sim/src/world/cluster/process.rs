@@ -20,7 +20,7 @@ use crate::world::net::frames::FrameNet;
 use crate::world::net::meter::MeteredListener;
 use crate::world::release::{Installed, Minor};
 use crate::world::runtime::SimRuntime;
-use crate::world::settings::Setting;
+use crate::world::settings::{self, Setting};
 use crate::world::tools::NO_ROOM;
 use crate::world::{clock, lock, restored, tls};
 
@@ -64,7 +64,10 @@ pub(super) async fn live(
         own.unwrap_or_else(|| ServerConfig::new(settings, url(machine.peer_address), url(machine.address)));
     config.discovery = cluster.discovery_url.get().map(|url| Discovery::Url { url: url.clone(), proxy: String::new() });
     match machine.limits.has_tls.then(|| tls::of_member(&rt, cluster.world.has_client_certificates())) {
-        Some(Ok(tls)) => config.tls = tls,
+        Some(Ok(tls)) => {
+            config.tls = tls;
+            rt.spawn(Box::pin(tls::keep_renewing(Rt::clone(&rt))));
+        }
         Some(Err(error)) => return cluster.ended(&machine, number, &format!("cannot use TLS: {error}"), true).await,
         None => {}
     }
@@ -105,6 +108,7 @@ pub(super) async fn live(
         cluster.complain(format!("{} has repaired its database, although nothing has harmed its files", machine.name));
     }
     let (member, api) = (server.member().clone(), Arc::clone(server.handlers()));
+    settings::mark_varied(member.config());
     let ((signal, signalled), (tell_end, end)) = (oneshot::channel(), oneshot::channel());
     let installed =
         Installed { at: clock::now(), machine: machine.machine, release: Some(member.config().server_version) };
@@ -132,7 +136,7 @@ pub(super) async fn live(
             lock(&cluster.installed).push(installed);
         }
         if let Some(process) = lock(&machine.state).process.as_mut() {
-            process.server = Some(MemberServices { rt: Rt::clone(&rt), api, process: number });
+            process.server = Some(MemberServices { rt: Rt::clone(&rt), api, process: number, line: Arc::default() });
         }
     };
     let reason = server.serve(async { drop(signalled.await) }, on_ready).await;

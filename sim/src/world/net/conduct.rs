@@ -19,6 +19,8 @@ pub struct Conduct {
     pub hang_ups: Vec<HangUp>,
     /// Turns in which a server read more from one connection than it should.
     pub long_turns: Vec<LongTurn>,
+    /// Calls that waited while later ones were served: see [`crate::world::line`].
+    pub starved: Vec<String>,
     /// For each connection that a listening server has dropped: false if a fault excuses that.
     pub judged_ends: Vec<bool>,
 }
@@ -89,6 +91,11 @@ impl SimNet {
         if long_turns.len() < NOTED_MAX {
             long_turns.push(turn);
         }
+    }
+
+    /// Notes a call that has starved.
+    pub(crate) fn note_starved(&self, what: String) {
+        self.state().conduct.starved.push(what);
     }
 
     /// The cases so far in which servers mistreated connections.

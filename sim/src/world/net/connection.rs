@@ -281,7 +281,7 @@ impl NetState {
             return SimTime::NEVER;
         }
         let last = connection.pipes[end as usize].last_arrival;
-        let travel_ns = self.travel_ns();
+        let travel_ns = self.travel_ns(from, to);
         clock::now().plus_nanos(travel_ns).max(last)
     }
 

@@ -103,7 +103,7 @@ impl NetState {
             self.lose_under_way(from, to);
             return self.tell_lost(from, parcel);
         }
-        let at = clock::now().plus_nanos(self.travel_ns());
+        let at = clock::now().plus_nanos(self.travel_ns(from, to));
         self.arrive(link, at, parcel);
     }
 

@@ -105,6 +105,8 @@ struct NetState {
     counters: NetCounters,
     machines: BTreeMap<MachineId, NetHost>,
     names: BTreeMap<String, IpAddr>,
+    /// The longest latency that a link has beside that of the knobs, and the seed that gives each link its own.
+    distances: Option<(u64, u64)>,
     /// The links that are cut, and since when.
     cut: BTreeMap<(MachineId, MachineId), SimTime>,
     /// Between these machines a cut spares the connections to this port, as a firewall may.
@@ -170,6 +172,7 @@ impl SimNet {
                 machines: BTreeMap::new(),
                 names: BTreeMap::new(),
                 cut: BTreeMap::new(),
+                distances: None,
                 spared: None,
                 past_cuts: Vec::new(),
                 listeners: BTreeMap::new(),
@@ -374,6 +377,11 @@ impl SimNet {
         Ok(Box::new(SimListener { net: Arc::clone(self), machine, key, listener }))
     }
 
+    /// Gives each direction of each link a further latency, up to `most`. Healing does not change it.
+    pub(crate) fn set_distances(&self, most: Duration, seed: u64) {
+        self.state().distances = Some((most.as_nanos() as u64, seed));
+    }
+
     /// Connects a process on `machine` to `address`.
     pub async fn connect(self: Arc<Self>, machine: MachineId, address: Address) -> io::Result<BoxStream> {
         let key = match address {
@@ -428,7 +436,7 @@ impl SimNet {
         let (latency, breaks) = {
             let mut state = self.state();
             let state = &mut *state;
-            let latency = Duration::from_nanos(state.travel_ns());
+            let latency = Duration::from_nanos(state.travel_ns(from, to));
             let breaks = state.dice.per_million(state.knobs.reset_per_million);
             state.counters.resets += u64::from(breaks);
             (latency, breaks)
@@ -475,8 +483,12 @@ impl NetState {
     }
 
     /// Draws how long a segment travels on a link that works, including retransmissions.
-    fn travel_ns(&mut self) -> u64 {
-        let mut travel_ns = self.knobs.latency.draw(&mut self.dice);
+    fn travel_ns(&mut self, from: MachineId, to: MachineId) -> u64 {
+        let distance_ns = self.distances.filter(|_| from != to).map_or(0, |(most_ns, seed)| {
+            // From the whole time down to a sixteenth of it.
+            most_ns >> (crc32c::crc32c([seed, from, to].map(u64::to_le_bytes).as_flattened()) % 5)
+        });
+        let mut travel_ns = distance_ns + self.knobs.latency.draw(&mut self.dice);
         let mut again_ns = RETRANSMIT_NS;
         while self.dice.per_million(self.knobs.loss_per_million) && again_ns < 20 * RETRANSMIT_NS {
             self.counters.retransmissions += 1;

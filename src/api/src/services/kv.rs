@@ -54,7 +54,8 @@ const VIEW_HELD_MAX: Duration = Duration::from_secs(1);
 impl Api {
     /// KV.Range.
     pub async fn range(self: Arc<Self>, request: RangeRequest) -> Result<RangeResponse, Status> {
-        self.range_for(Asker::default(), request).await?.whole().await
+        let asker = self.asker.clone();
+        self.range_for(asker, request).await?.whole().await
     }
 
     /// KV.Range, for a client to which the response is sent.
@@ -76,7 +77,8 @@ impl Api {
 
     /// KV.RangeStream. Sends the response of a range in pieces.
     pub fn range_stream(self: Arc<Self>, request: RangeRequest) -> Result<Messages, Status> {
-        self.range_stream_for(Asker::default(), request)
+        let asker = self.asker.clone();
+        self.range_stream_for(asker, request)
     }
 
     pub(crate) fn range_stream_for(self: Arc<Self>, asker: Asker, request: RangeRequest) -> Result<Messages, Status> {
@@ -109,7 +111,8 @@ impl Api {
 
     /// KV.Put.
     pub async fn put(self: Arc<Self>, request: PutRequest) -> Result<PutResponse, Status> {
-        self.put_for(Asker::default(), request).await?.whole().await
+        let asker = self.asker.clone();
+        self.put_for(asker, request).await?.whole().await
     }
 
     pub(crate) async fn put_for(
@@ -126,7 +129,8 @@ impl Api {
 
     /// KV.DeleteRange.
     pub async fn delete_range(self: Arc<Self>, request: DeleteRangeRequest) -> Result<DeleteRangeResponse, Status> {
-        self.delete_range_for(Asker::default(), request).await?.whole().await
+        let asker = self.asker.clone();
+        self.delete_range_for(asker, request).await?.whole().await
     }
 
     pub(crate) async fn delete_range_for(
@@ -141,7 +145,8 @@ impl Api {
 
     /// KV.Txn.
     pub async fn txn(self: Arc<Self>, request: TxnRequest) -> Result<TxnResponse, Status> {
-        self.txn_for(Asker::default(), request).await?.whole().await
+        let asker = self.asker.clone();
+        self.txn_for(asker, request).await?.whole().await
     }
 
     pub(crate) async fn txn_for(

@@ -1,0 +1,139 @@
+//! What the caller of a run decides in the place of its seed.
+
+use std::sync::Arc;
+
+use super::report::Report;
+use crate::scenario::Scenario;
+use crate::world::cluster::Depth;
+
+/// The options of a run. The seed decides everything that they do not set.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Options {
+    /// The seed, which decides everything that the other options leave open.
+    pub seed: u64,
+    /// The least simulated time, in seconds, during which clients work and faults strike. `None`: the seed decides.
+    pub seconds: Option<u64>,
+    /// The least number of acknowledged operations. `None`: the seed decides.
+    pub operations: Option<u64>,
+    /// The number of founders. `None`: the seed decides.
+    pub members: Option<u64>,
+    /// The number of clients. `None`: the seed decides.
+    pub clients: Option<u64>,
+    /// The calls per second of all clients together, if nothing makes them wait. `None`: the seed decides.
+    pub calls_per_second: Option<u64>,
+    /// How much of the members' surroundings is as in production. `None`: the seed decides.
+    pub depth: Option<Depth>,
+    /// The only fault of the run. `None`: the seed decides which faults there are.
+    pub fault: Option<&'static str>,
+    /// True if members must be added and removed in this run, and at least one must install a snapshot.
+    pub membership: bool,
+    /// True if members must lose data in this run, and mend themselves.
+    pub loses_data: bool,
+    /// Runs members that never wait for the disk. This is a known bug, which the checkers must find.
+    pub unsafe_no_fsync: bool,
+    /// Flips one bit of the value with this number. The values of all clients are numbered together, from 1. The trace
+    /// hash must change.
+    pub flip_value: Option<u64>,
+    /// Keeps a line for each event of the trace in the report.
+    pub keep_trace: bool,
+    /// The seeded bug that is switched on: see [`crate::bugs`].
+    pub bug: Option<&'static str>,
+    /// The world that plays the scenario. `None`: the simulator.
+    pub world: Option<OtherWorld>,
+    /// The scenario to play. `None`: the seed draws the plan.
+    pub scenario: Option<Arc<Scenario>>,
+}
+
+/// A function that plays a run in the place of the simulator, such as on real processes.
+#[derive(Clone)]
+pub struct OtherWorld(pub Arc<dyn Fn(&Options) -> Report + Send + Sync>);
+
+impl std::fmt::Debug for OtherWorld {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("another world")
+    }
+}
+
+impl PartialEq for OtherWorld {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+impl Eq for OtherWorld {}
+
+impl Options {
+    /// The default options for a seed.
+    pub fn new(seed: u64) -> Self {
+        Self {
+            seed,
+            seconds: None,
+            operations: None,
+            members: None,
+            clients: None,
+            calls_per_second: None,
+            depth: None,
+            fault: None,
+            membership: false,
+            loses_data: false,
+            unsafe_no_fsync: false,
+            flip_value: None,
+            keep_trace: false,
+            world: None,
+            bug: None,
+            scenario: None,
+        }
+    }
+
+    /// The options that play `scenario` with `seed`.
+    pub fn of_scenario(scenario: Arc<Scenario>, seed: u64) -> Self {
+        Self { scenario: Some(scenario), ..Self::new(seed) }
+    }
+
+    /// The command line that repeats a run with these options.
+    pub fn replay_command(&self) -> String {
+        let program = super::report::program();
+        if let Some(scenario) = &self.scenario {
+            let bug = self.bug.map_or_else(String::new, |bug| format!(" --bug {bug}"));
+            return format!("{program} scenario {} --seed {}{bug}", shell_words::quote(&scenario.path), self.seed);
+        }
+        let mut command = format!("{program} run --seed {}", self.seed);
+        if let Some(seconds) = self.seconds {
+            command += &format!(" --seconds {seconds}");
+        }
+        if let Some(operations) = self.operations {
+            command += &format!(" --operations {operations}");
+        }
+        if let Some(members) = self.members {
+            command += &format!(" --members {members}");
+        }
+        if let Some(clients) = self.clients {
+            command += &format!(" --clients {clients}");
+        }
+        if let Some(calls_per_second) = self.calls_per_second {
+            command += &format!(" --rate {calls_per_second}");
+        }
+        if let Some(depth) = self.depth {
+            command += &format!(" --depth {depth}");
+        }
+        if let Some(fault) = self.fault {
+            command += &format!(" --fault {fault}");
+        }
+        if self.membership {
+            command += " --membership";
+        }
+        if self.loses_data {
+            command += " --lost-data";
+        }
+        if self.unsafe_no_fsync {
+            command += " --unsafe-no-fsync";
+        }
+        if let Some(flip_value) = self.flip_value {
+            command += &format!(" --flip-value {flip_value}");
+        }
+        if let Some(bug) = self.bug {
+            command += &format!(" --bug {bug}");
+        }
+        command
+    }
+}

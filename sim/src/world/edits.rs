@@ -1,0 +1,31 @@
+//! Files that an operator edits every few seconds while members run, at times with a mistake. No client may notice.
+
+use std::time::Duration;
+
+use quorate_member::{DesiredSource, DesiredState};
+use quorate_runtime::{BoxFuture, Rt};
+
+use crate::world::clock;
+
+/// The time between two edits.
+pub(super) const EVERY: Duration = Duration::from_secs(4);
+
+/// A desired state that always allows each machine of a random run.
+#[derive(Debug)]
+pub struct EditedState;
+
+impl DesiredSource for EditedState {
+    fn read(&self) -> Result<DesiredState, String> {
+        let edits = clock::now().as_nanos() / EVERY.as_nanos() as u64;
+        let last = ["", r#", "unborn""#, ", mistake"][edits as usize % 3];
+        DesiredState::parse(format!(r#"{{"members": ["m1", "m2", "m3", "m4", "m5", "m6", "m7"{last}]}}"#))
+    }
+
+    fn archive(&self) -> String {
+        String::new()
+    }
+
+    fn run_tool(&self, _: &Rt, words: Vec<String>) -> BoxFuture<'static, Result<String, String>> {
+        Box::pin(async move { Err(format!("this desired state restores nothing, so it does not run {words:?}")) })
+    }
+}
