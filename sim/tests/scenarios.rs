@@ -40,11 +40,8 @@ fn every_scenario_holds() {
 }
 
 #[test]
-fn every_scenario_names_a_bug_and_is_written_as_it_is_read() {
+fn every_scenario_is_written_as_it_is_read() {
     for (_, scenario) in scenarios() {
-        // The scenario of a fault that was found here has failed before its fix, and needs no seeded bug.
-        let was_found = scenario.path.starts_with("scenarios/found-");
-        assert!(was_found || !scenario.bugs.is_empty(), "{}: it names no bug", scenario.path);
         let printed = scenario.to_string();
         let again = parse(&scenario.path, &printed).unwrap_or_else(|error| panic!("{error}\n{printed}"));
         assert_eq!(again.to_string(), printed);

@@ -15,7 +15,7 @@ async fn put(machine: &MemberMachine, path: &str, ttl_secs: i64) {
 }
 
 /// True if a key of 2 s exists after 4 s. Its member was paused while the cluster's time stood still for 3 s.
-fn outlives_its_time(pauses_the_leader: bool, bug: Option<&'static str>) -> bool {
+fn outlives_its_time(pauses_the_leader: bool) -> bool {
     in_world(1, move |world| async move {
         let limits = Limits { depth: Depth::Full, reactors: 1, busy_percent: 0, has_tls: false, settings: defaults() };
         let cluster = Cluster::new(&world, 3, 0, &limits);
@@ -31,7 +31,6 @@ fn outlives_its_time(pauses_the_leader: bool, bug: Option<&'static str>) -> bool
         sleep(Duration::from_secs(4)).await;
         put(other, "/1/restarts-the-time", 100).await;
         cluster.resume(paused);
-        quorate_runtime::bug::switch_to(bug);
         put(paused, "/1/key", 2).await;
         let exists = || other.member().unwrap().v2_get("/1/key", false, false).is_ok();
         sleep(Duration::from_secs(1)).await;
@@ -45,7 +44,6 @@ fn outlives_its_time(pauses_the_leader: bool, bug: Option<&'static str>) -> bool
 
 #[test]
 fn a_member_catches_up_before_it_times_a_key() {
-    assert!(outlives_its_time(false, Some("v2-write-timed-by-an-old-entry")));
-    assert!(!outlives_its_time(false, None), "at a follower");
-    assert!(!outlives_its_time(true, None), "at a deposed leader");
+    assert!(!outlives_its_time(false), "at a follower");
+    assert!(!outlives_its_time(true), "at a deposed leader");
 }

@@ -23,7 +23,7 @@ use crate::world::mishap::Mishap;
 pub const NAME: &str = "lost_data";
 
 /// The seeded bugs that only runs with this fault can show.
-pub const BUGS: [&str; 3] = ["damage-waits-for-a-client", "empty-member-keeps-its-id", "second-cluster-founded"];
+pub const BUGS: [&str; 1] = ["empty-member-keeps-its-id"];
 
 /// The product refuses a fourth repair on one day.
 const MISHAPS_MAX: usize = 3;

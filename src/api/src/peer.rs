@@ -119,11 +119,7 @@ impl PeerPort {
             let voters = view.members().iter().filter(|member| !member.is_learner);
             voters.clone().filter(|voter| !voter.name.is_empty()).count() > voters.count() / 2
         };
-        let caught_up = if has_quorum || quorate_runtime::bug!("joiner-waits-for-itself") {
-            self.member.linearize().await
-        } else {
-            Ok(())
-        };
+        let caught_up = if has_quorum { self.member.linearize().await } else { Ok(()) };
         let mut response = match caught_up {
             Ok(()) => {
                 let answer = self.member.view().downgrade_target().is_some().to_string();

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_runtime::{BoxFuture, Rt, bug, clock};
+use quorate_runtime::{BoxFuture, Rt, clock};
 use quorate_types::history::History;
 
 use crate::encryption::Identities;
@@ -88,10 +88,7 @@ impl Archive {
         loop {
             let ask = || self.store.page(folder.to_owned(), after.clone(), token.clone());
             let Page { names, next } = self.call("list", folder, CALL_LIMIT, ask).await?;
-            let ends = match names.last() {
-                Some(last) => is_enough(last),
-                None => bug!("archive-listing-ends-at-an-empty-page"),
-            };
+            let ends = names.last().is_some_and(|last| is_enough(last));
             all.extend(names);
             match (next, all.last()) {
                 _ if ends => return Ok(all),

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{bug, mark};
+use quorate_runtime::mark;
 
 use crate::format::{Fingerprint, Record, RecordKind};
 
@@ -115,9 +115,7 @@ impl Backlog {
     pub fn skip_to(&self, index: u64, now: MonoTime) {
         let mut state = self.state();
         state.skipped = Some((index, state.skipped.map_or(now, |(_, since)| since)));
-        if !bug!("archive-awaits-overtaken-entries") {
-            state.forget_entries();
-        }
+        state.forget_entries();
     }
 
     /// The entry of such a snapshot and the time since which it waits, until a record follows it.

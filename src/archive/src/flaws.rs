@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use quorate_runtime::bug;
 use quorate_types::ClusterId;
 
 use crate::archive::Archive;
@@ -185,7 +184,7 @@ pub(crate) fn of_cluster<'a>(all: impl Iterator<Item = &'a Series> + Clone) -> V
     let cluster = last.cluster;
     for ((after, end), series) in stretches {
         // Entries without a revision may have changed v2 keys, users or leases.
-        if after.index > before.index && !bug!("archive-gaps-unnamed") {
+        if after.index > before.index {
             flaws.push(Flaw::Gap { cluster, before, after });
         }
         if (end.index, series.id) > (before.index, last.id) {

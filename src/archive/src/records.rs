@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
-use quorate_runtime::bug;
 
 use crate::archive::Archive;
 use crate::catalog::Series;
@@ -104,7 +103,7 @@ impl Records {
                 _ => self.merged.get(ahead as usize - 1).map(|(_, known)| *known),
             };
             match known {
-                Some(known) if known != fingerprint && !bug!("archive-joined-by-index-alone") => {
+                Some(known) if known != fingerprint => {
                     self.fork = self.fork.into_iter().chain([(index, name)]).min();
                     return;
                 }

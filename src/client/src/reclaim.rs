@@ -15,7 +15,7 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmType, DefragmentRequest, DefragmentResponse, Member, StatusResponse,
 };
-use quorate_runtime::{Rt, bug};
+use quorate_runtime::Rt;
 use quorate_types::Error;
 
 const ERASE: &str = "quorate-erase";
@@ -176,7 +176,7 @@ pub async fn reclaim(
         }
         report(room);
     }
-    let is_full = plan.members.iter().any(MemberRoom::is_full) && !bug!("disarmed-without-room");
+    let is_full = plan.members.iter().any(MemberRoom::is_full);
     let mut outcome = disarm(rt, calls, is_full).await;
     for _ in 1..ATTEMPTS {
         if outcome.is_err() {

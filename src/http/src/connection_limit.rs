@@ -7,10 +7,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use quorate_runtime::BoxFuture;
 use quorate_runtime::io::{AsyncRead, AsyncWrite, ReadBuf};
 use quorate_runtime::net::{Address, BoxStream, ClientCertificate, Incoming, Listener};
 use quorate_runtime::sync::{OwnedSemaphorePermit, Semaphore};
-use quorate_runtime::{BoxFuture, bug};
 
 use crate::write_through::write_through;
 
@@ -35,9 +35,6 @@ impl ConnectionLimit {
 
     /// Makes the connections of `listener` count for this limit.
     pub fn apply(&self, listener: Box<dyn Listener>) -> Box<dyn Listener> {
-        if bug!("connections-take-all-descriptors") {
-            return listener;
-        }
         Box::new(LimitedListener { inner: listener, limit: self.clone(), has_warned: false })
     }
 }

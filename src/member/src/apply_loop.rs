@@ -295,7 +295,7 @@ impl ApplyLoop {
         let (successor, old_file) = opened?;
         tracing::info!("applySnapshot: opened snapshot backend");
         let auth_changed = successor.reader().auth().revision() != self.store.reader().auth().revision();
-        if auth_changed && !bug!("token-outlives-a-snapshot") {
+        if auth_changed {
             // The snapshot skips entries, and one of them may have invalidated a token.
             self.context.tokens.revoke_all();
         }
@@ -304,10 +304,8 @@ impl ApplyLoop {
         if !(bug!("defragmentation-ignores-the-snapshot") && self.store.is_defragmenting()) {
             self.replaced.push(self.store.succeed_with(successor), old_file);
         }
-        if !bug!("compaction-waits-beyond-a-snapshot") {
-            // The sender may have finished a compaction for which a caller waits here.
-            self.publish_compacted(self.store.reader().view().finished_compact_revision());
-        }
+        // The sender may have finished a compaction for which a caller waits here.
+        self.publish_compacted(self.store.reader().view().finished_compact_revision());
         testify::of_state(self.context.own, self.store.applied().0, || self.store.replicated());
         self.defragment_queue.overtaken();
         // The snapshot skips grants and revocations, so a count from a time as the leader is wrong now.
@@ -321,11 +319,9 @@ impl ApplyLoop {
             feed.skipped_to(index);
         }
         mark!("snapshot_installed");
-        if !bug!("no-snapshot-to-give-after-a-snapshot") {
-            // As a leader, this member may have to send a snapshot before it can commit, and so flush, anything.
-            let conf_state = raftpb::ConfState::clone(&self.store.conf_state());
-            let _ = self.context.to_raft.send(ApplyToRaft::Durable { index, conf_state });
-        }
+        // As a leader, this member may have to send a snapshot before it can commit, and so flush, anything.
+        let conf_state = raftpb::ConfState::clone(&self.store.conf_state());
+        let _ = self.context.to_raft.send(ApplyToRaft::Durable { index, conf_state });
         let (applied, term) = self.store.applied();
         self.context.history.change(|history| history.reach(applied.0, term.0));
         tracing::info!(
@@ -371,9 +367,6 @@ impl ApplyLoop {
         self.context.metrics.keys.count(self.store.take_operations());
         self.context.watches.ring();
         self.follow_leases();
-        if bug!("v2-clock-misses-a-standstill") {
-            self.follow_v2_time();
-        }
         if std::mem::take(&mut self.membership_changed) {
             self.follow_membership();
         }
@@ -496,7 +489,7 @@ impl ApplyLoop {
             self.context.v2_clock.note_entry(term, tells_time);
         }
         // After each entry: a member that catches up must see that the time has stood still in between.
-        if is_v2 && !bug!("v2-clock-misses-a-standstill") {
+        if is_v2 {
             self.follow_v2_time();
         }
         if tells_time {
@@ -593,7 +586,7 @@ impl ApplyLoop {
     fn adopt_v2_time(&mut self, term: Term) {
         // The entry of a former leader is as old as the outage after it.
         let is_new = std::mem::replace(&mut self.v2_time_term, term) != term && self.context.status.raft().term == term;
-        if is_new && self.context.status.leads_in() != Some(term) && !bug!("v2-clock-ignores-a-new-leader") {
+        if is_new && self.context.status.leads_in() != Some(term) {
             self.context.v2_clock.restart(self.store.reader().v2_time(), self.context.rt.mono_now());
         }
     }

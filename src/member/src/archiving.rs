@@ -18,7 +18,7 @@ use quorate_raft::node::{Committed, Payload};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::disk::{OpenMode, read_file};
 use quorate_runtime::sync::{oneshot, watch};
-use quorate_runtime::{BoxFuture, Rt, bug, select};
+use quorate_runtime::{BoxFuture, Rt, select};
 use quorate_types::{LogIndex, MemberId, Revision};
 use sha2::{Digest as _, Sha256};
 
@@ -59,9 +59,7 @@ impl ArchiveFeed {
     /// Tells that a snapshot of the leader has brought the state to the entry `index`.
     pub(crate) fn skipped_to(&self, index: LogIndex) {
         self.backlog.skip_to(index.0, self.rt.mono_now());
-        if !(bug!("archive-awaits-a-client") || bug!("archive-awaits-overtaken-entries")) {
-            self.snapshots.send_replace(());
-        }
+        self.snapshots.send_replace(());
     }
 }
 
@@ -158,8 +156,7 @@ pub const HAS_DATA: &str = "the archive has data, and this data directory is emp
 
 /// True if the member has an archive with data, of whichever cluster.
 pub async fn has_data(rt: &Rt, config: &MemberConfig) -> Result<bool, String> {
-    let Some(settings) = config.archive.as_ref().filter(|_| !quorate_runtime::bug!("bootstrap-beside-an-archive"))
-    else {
+    let Some(settings) = config.archive.as_ref() else {
         return Ok(false);
     };
     Archive::open(rt, &settings.location)?.has_data().await.map_err(|error| error.to_string())

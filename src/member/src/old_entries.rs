@@ -14,7 +14,6 @@ use prost::{DecodeError, Message as _};
 use quorate_proto::etcdserverpb::{InternalRaftRequest, Request, RequestHeader};
 use quorate_proto::lenient;
 use quorate_proto::membershippb::{Attributes, ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
-use quorate_runtime::bug;
 use serde::Deserialize;
 
 const CLUSTER_VERSION_PATH: &str = "/0/version";
@@ -55,8 +54,7 @@ impl LoggedRequest {
             Ok(request) => return Ok(Self::V3(Box::new(request))),
             Err(error) => error,
         };
-        let as_etcd_reads = |data| lenient::request(data).filter(|_| !bug!("entries-read-more-strictly-than-etcd"));
-        read(data.clone()).or_else(|| Some(Self::V3(Box::new(as_etcd_reads(data)?)))).ok_or(error)
+        read(data.clone()).or_else(|| Some(Self::V3(Box::new(lenient::request(data)?)))).ok_or(error)
     }
 }
 

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use quorate_raft::transport::Transport;
-use quorate_runtime::bug;
 use quorate_runtime::sync::{mpsc, oneshot, watch};
 use quorate_store::Comparison;
 use quorate_types::{MemberId, Revision};
@@ -93,10 +92,7 @@ impl MemberParts {
         let proposer = Arc::new(Proposer {
             rt: rt.clone(),
             config: Arc::clone(config),
-            request_ids: match bug!("request-ids-without-the-member") {
-                true => RequestIds::new(MemberId(0), rt.wall_now().unix_millis() << 8),
-                false => RequestIds::new(own, rt.random_u64()),
-            },
+            request_ids: RequestIds::new(own, rt.random_u64()),
             proposals,
             bound: crate::admission::writes::WriteBound::new(),
             reader: reader.clone(),

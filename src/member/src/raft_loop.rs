@@ -406,7 +406,7 @@ impl RaftLoop {
 
     /// Hands a snapshot to Raft, once its database is built. Raft may refuse it because the log has reached beyond it.
     fn on_snapshot(&mut self, message: raftpb::Message) {
-        if self.node.awaits_change() && !bug!("snapshot-overtakes-a-membership-change") {
+        if self.node.awaits_change() {
             self.held_snapshot = Some(Box::new(message));
             return;
         }
@@ -539,8 +539,7 @@ impl RaftLoop {
             }
         }
         self.refresh_status();
-        let applied = if bug!("read-before-applied") { LogIndex(u64::MAX) } else { self.applied.0 };
-        for reader in self.reads.take_ready(applied) {
+        for reader in self.reads.take_ready(self.applied.0) {
             // The caller may have gone away.
             let _ = reader.applied.send(Ok(()));
         }
@@ -626,11 +625,7 @@ impl RaftLoop {
         next.must_sync |= work.must_sync;
         invariant!(work.number > next.number, "the numbers of writes rise");
         next.number = work.number;
-        if bug!("follower-answers-before-its-disk") {
-            self.outbox.send(work.messages_when_durable);
-        } else {
-            self.log.next.messages.extend(work.messages_when_durable);
-        }
+        self.log.next.messages.extend(work.messages_when_durable);
         // Work that writes nothing is durable at once, unless earlier work is still being written: Raft must be told of
         // durable work in order.
         if writes_nothing && !self.log.next.is_due() && self.log.is_idle() {
@@ -748,9 +743,7 @@ impl RaftLoop {
         self.context.status.is_learner.store(status.is_learner, Ordering::Release);
         self.context.status.durable_term.store(self.log.term.0, Ordering::Release);
         self.context.status.term.store(status.term.0, Ordering::Release);
-        if status.leader.is_some() || !bug!("last-leader-told-while-there-is-none") {
-            self.context.status.leader.store(status.leader.map_or(0, |id| id.0), Ordering::Release);
-        }
+        self.context.status.leader.store(status.leader.map_or(0, |id| id.0), Ordering::Release);
         self.context.status.leads_in.store(if status.is_leader { status.term.0 } else { 0 }, Ordering::Release);
         self.context.status.committed.store(status.committed.0, Ordering::Release);
         self.context.metrics.has_leader.set(i64::from(status.leader.is_some()));

@@ -11,7 +11,6 @@ pub mod read_age;
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use quorate_runtime::bug;
 use quorate_runtime::sync::{Notify, watch};
 use quorate_types::{LogIndex, MemberId, Term};
 
@@ -160,9 +159,6 @@ impl PublishedStatus {
     /// The status for clients. A term, and its leader, count only once the term is on the disk.
     pub(crate) fn durable_raft(&self) -> RaftStatus {
         let raft = self.raft();
-        if bug!("term-told-before-it-is-durable") {
-            return raft;
-        }
         let term = Term(self.durable_term.load(Ordering::Acquire));
         RaftStatus { term, leader: raft.leader.filter(|_| raft.term == term), ..raft }
     }

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::Notify;
-use quorate_runtime::{BoxFuture, Rt, bug, select};
+use quorate_runtime::{BoxFuture, Rt, select};
 use quorate_store::watch::{
     HistoryRead, HistoryReadOutcome, NewWatch, StreamId, WatchAnswer, WatchCounts, WatchHub, WatchLimits,
 };
@@ -189,9 +189,7 @@ impl HubDriver {
     /// Its watchers have `waited` before. Also returns how long the read took.
     async fn read(&self, read: HistoryRead, waited: Duration) -> Result<(HistoryReadOutcome, Duration), Error> {
         let began = self.rt.mono_now();
-        if !bug!("streams-wait-for-a-hanging-read") {
-            self.status.health.findings().watch_reads.insert(self.reactor, (began, waited));
-        }
+        self.status.health.findings().watch_reads.insert(self.reactor, (began, waited));
         let outcome = self.readers.run(ReadLength::Short, || read.run()).await;
         self.status.health.findings().watch_reads.remove(&self.reactor);
         Ok((outcome?, self.rt.mono_now() - began))

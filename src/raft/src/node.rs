@@ -170,7 +170,7 @@ impl Node {
             max_size_per_msg: tunable!("raft-message-bytes", MESSAGE_BYTES_MAX),
             max_inflight_msgs: tunable!("raft-inflight-messages", INFLIGHT_MESSAGES_MAX),
             max_committed_size_per_ready: tunable!("committed-bytes", COMMITTED_BYTES_MAX),
-            check_quorum: !bug!("leader-stays-without-a-majority"),
+            check_quorum: true,
             pre_vote: config.pre_vote && !bug!("term-raised-without-asking"),
             skip_bcast_commit: !config.announces_commits,
             ..Config::default()
@@ -523,8 +523,7 @@ impl Node {
         let hard_state = ready.hs().cloned();
         let snapshot = (!ready.snapshot().is_empty()).then(|| ready.snapshot().get_metadata().clone());
         self.note_changes(&new_entries);
-        let passes_change = hard_state.as_ref().is_some_and(|new| self.pass_changes(new.commit));
-        let commits_change = passes_change && !bug!("change-told-before-commit-is-durable");
+        let commits_change = hard_state.as_ref().is_some_and(|new| self.pass_changes(new.commit));
         if let Some(change) = ready.committed_entries().iter().rfind(|entry| is_change(entry)) {
             self.change_given_at = change.index;
         }
@@ -621,9 +620,6 @@ impl Node {
         let raft = &self.raw.raft;
         let last = LogIndex(raft.raft_log.last_index());
         let leaving_at = *self.leaving_at.get_or_insert(LogIndex(raft.raft_log.committed));
-        if bug!("leaves-before-the-commit-is-kept") {
-            return true;
-        }
         if raft.state != StateRole::Leader {
             return self.told >= (Term(raft.term), leaving_at);
         }

@@ -92,7 +92,7 @@ impl<W> ReadQueue<W> {
     /// Records that the caller asks the leader now, under `context`. All reads that wait for a question join it.
     pub fn ask(&mut self, context: u64, now: MonoTime) {
         self.asked.push_back(PendingQuestion { context, at: now, waiters: std::mem::take(&mut self.gathering) });
-        if self.asked.len() > if bug!("late-answer-to-a-read-dropped") { 1 } else { QUESTIONS_MAX } {
+        if self.asked.len() > QUESTIONS_MAX {
             let mut waiters = self.take_asked(1);
             waiters.append(&mut self.asked[0].waiters);
             self.asked[0].waiters = waiters;
@@ -127,9 +127,6 @@ impl<W> ReadQueue<W> {
     pub fn on_confirmed(&mut self, context: u64, index: LogIndex) -> Option<&mut [W]> {
         let mut waiters = self.take_asked(self.asked.iter().position(|asked| asked.context == context)? + 1);
         while self.asked.pop_front_if(|repeated| repeated.waiters.is_empty()).is_some() {}
-        if bug!("late-reader-joins-the-round") {
-            waiters.append(&mut self.gathering);
-        }
         // Questions can overtake each other, so a later one may get a lower index. Its reads then wait with the earlier ones.
         self.confirmed.push_back((index, waiters));
         self.confirmed.back_mut().map(|(_, waiters)| waiters.as_mut_slice())

@@ -16,7 +16,7 @@ use quorate_member::inner::save::{self, SavedSnapshot, SnapshotPiece};
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_runtime::{bug, clock, pin, select, spawn};
+use quorate_runtime::{clock, pin, select, spawn};
 use quorate_store::{ReadError, SnapshotSource, StateHashes, StoreError, View};
 use quorate_types::{Error, HumanBytes, MemberId, Revision};
 
@@ -232,7 +232,7 @@ async fn witnesses(parts: &Parts, request: RepairRequest) -> Result<(Vec<HashSou
 /// A verified state on which enough voters agree.
 async fn agreed_state(parts: &Parts, request: RepairRequest) -> Result<(Arc<View>, Confirmation), Refusal> {
     let (witnesses, needed) = witnesses(parts, request).await?;
-    if needed == 0 || bug!("healed-from-a-damaged-peer") {
+    if needed == 0 {
         // Any committed state will do, and a quorum may need the repair first.
         let view = parts.core.reader.view();
         return hashes(parts, &view, request).await.map(|own| (view, own));

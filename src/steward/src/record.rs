@@ -56,7 +56,7 @@ pub struct Continued {
 
 impl Continued {
     pub(crate) fn has_used(&self, token: &String) -> bool {
-        self.tokens.contains(token) && !quorate_runtime::bug!("continued-at-each-lost-quorum")
+        self.tokens.contains(token)
     }
 
     /// True if this cluster was forced without the member that has `own`.

@@ -17,7 +17,7 @@ use quorate_proto::raftpb::{self, ConfChangeType, EntryType};
 use quorate_proto::walpb;
 use quorate_raft::wal::{self, Batch, LoggedRecord, SnapshotPosition, Wal, WalError};
 use quorate_runtime::disk::{File, OpenMode, remove_all};
-use quorate_runtime::{Rt, bug, clock, mark, witness};
+use quorate_runtime::{Rt, clock, mark, witness};
 use quorate_store::{ImportOutcome, StoreError, import_snapshot, write_history};
 use quorate_types::history::History;
 use quorate_types::{GoDuration, HumanBytes, LogIndex};
@@ -63,7 +63,7 @@ impl WholeLog {
         for (index, change) in changes.iter().filter(|(index, _)| *index > newest.index()) {
             match change.r#type() {
                 // It may still be a learner, and a learner needs no majority of the others.
-                _ if *index > commit && (change.node_id() == id || bug!("repair-waits-for-a-promotion")) => {}
+                _ if *index > commit && change.node_id() == id => {}
                 // The others may know that it is committed, and then they can help.
                 ConfChangeType::ConfChangeAddNode => drop(voters.insert(change.node_id())),
                 ConfChangeType::ConfChangeRemoveNode if *index <= commit => drop(voters.remove(&change.node_id())),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_raft::wal::{self, WalError};
 use quorate_runtime::spawn::{self, Worker};
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{mark, tunable};
 use quorate_store::{ScrubPass, StoreError};
 
 use super::divergence;
@@ -43,7 +43,7 @@ pub async fn run(parts: &Parts, flush_worker: Arc<dyn Worker>, interval: Duratio
             Ok(()) => pause = interval.min(FIRST_AFTER),
             // A member that stops closes its database on another thread.
             Err(_) if core.stopping.is_asked() => return,
-            Err(error) if error.is_damage() && !bug!("damage-waits-for-a-client") => core.stopping.note_damage(&error),
+            Err(error) if error.is_damage() => core.stopping.note_damage(&error),
             Err(error) => tracing::warn!(%error, "cannot read the database in the background"),
         }
     }
@@ -63,13 +63,12 @@ async fn database(parts: &Parts, worker: &dyn Worker) -> Result<(), StoreError> 
         });
         let took;
         (pass, took) = slice.await.map_err(|_gone| StoreError::Poisoned)??;
-        if pass.awaits_flush() && !bug!("scrub-awaits-a-client") {
+        if pass.awaits_flush() {
             // An idle member has nothing to flush. If the request fails, the next step asks again.
             let _ = parts.proposer.propose_nothing().await;
             rt.sleep(PAUSE_MAX).await;
         }
-        let longest = if bug!("scrub-rests-longer-than-a-hang") { Duration::MAX } else { PAUSE_MAX };
-        rt.sleep((took * PAUSE_FACTOR).clamp(PAUSE_MIN, longest)).await;
+        rt.sleep((took * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
     // The v2 keys can be checked only as a whole, in one view.
     let reader = parts.core.reader.clone();

@@ -6,7 +6,7 @@
 use std::ops::Bound;
 
 use bytes::Bytes;
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{mark, tunable};
 use redb::{Database, ReadableTable, WriteTransaction};
 
 use crate::error::{FileName, StoreError};
@@ -60,9 +60,6 @@ impl Carried {
             let mut table = transaction.open_table(KEY).map_err(|error| failed(error.into()))?;
             table.retain_in::<&RowKey, _>(&first..=&last, |_, _| false).map_err(|error| failed(error.into()))?;
             drop(table);
-            if bug!("carrying-over-drops-a-row") && rows.len() > 1 {
-                rows.pop();
-            }
             record.has_packed |= tables::put_values(&transaction, &packing::prepare(rows.iter(), 0)).map_err(failed)?;
             tables::put_meta(&transaction, file, format::STATE, &record.encode())?;
         }

@@ -21,7 +21,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use quorate_runtime::bug;
 use quorate_runtime::disk::{Disk, File, OpenMode, parent_dir};
 use redb::{ReadTransaction, ReadableDatabase, ReadableTable, WriteTransaction};
 
@@ -175,11 +174,7 @@ impl DatabaseCopy {
         }
         if self.into.is_none() {
             remove_left_over(disk, path)?;
-            let options = BackendOptions {
-                unsafe_no_fsync: self.options.unsafe_no_fsync || bug!("defragmented-file-not-synced"),
-                ..self.options
-            };
-            self.into = Some(open_database(disk, &to, OpenMode::CreateNew, &options)?);
+            self.into = Some(open_database(disk, &to, OpenMode::CreateNew, &self.options)?);
         }
         let into = self.into.as_ref().expect("created above");
         let transaction = tables::begin(into, &to)?;
@@ -197,9 +192,7 @@ impl DatabaseCopy {
             return Err(StoreError::damaged(path, what));
         }
         let reading = from.begin_read().map_err(|error| failed(error.into()))?;
-        if !bug!("defragmentation-forgets-leases") {
-            copy_leases(&reading, &transaction).map_err(failed)?;
-        }
+        copy_leases(&reading, &transaction).map_err(failed)?;
         if record.has_v2 {
             v2::copy(&reading, &transaction, path)?;
         }

@@ -5,7 +5,7 @@
 
 use std::ops::Bound;
 
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{mark, tunable};
 use redb::{CursorMut, ReadableTable, Table};
 
 /// A removal writes the entries behind it anew, up to this many bytes. Further removals within that reach join it.
@@ -74,9 +74,6 @@ pub(crate) fn remove<const N: usize>(
         }
         let Some(last) = last else { return Ok(Some(first)) };
         table.retain_in::<&[u8; N], _>(&first..=&last, |_, _| false)?;
-        if bug!("repacking-drops-a-neighbour") {
-            kept.pop();
-        }
         if !kept.is_empty() {
             mark!("neighbours_repacked");
             let mut inserter = Inserter::new(table, &first)?;

@@ -18,7 +18,6 @@
 //! any key is live. etcd remembers the ten newest of these hashes, and answers a later request for such a revision from
 //! memory, with the old C. So members can be compared although some have compacted since. See `compaction_hashes`.
 
-use quorate_runtime::bug;
 use quorate_types::Revision;
 
 use crate::compaction_hashes::DueHash;
@@ -165,9 +164,6 @@ impl HashComputation {
             self.scan = Some(self.begin()?);
         }
         let scan = self.scan.as_mut().expect("set above");
-        if bug!("compaction-hash-of-its-last-slice") {
-            scan.sum = empty_sum();
-        }
         let mut seen_bytes = 0;
         while seen_bytes < budget_bytes {
             let HashScan { rows, counted, sum } = scan;

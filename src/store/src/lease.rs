@@ -17,7 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use quorate_proto::leasepb;
-use quorate_runtime::bug;
 use quorate_types::{Error, LeaseId};
 
 use crate::sync::Arc;
@@ -177,9 +176,7 @@ impl LeaseTable {
     pub(crate) fn checkpoint(&mut self, id: LeaseId, remaining_ttl_secs: i64) {
         if let Some(grant) = self.grants.get(id) {
             self.grants.set(id, Some(Grant { remaining_ttl_secs, ..grant }));
-            if !bug!("checkpoint-not-written") {
-                self.dirty.insert(id);
-            }
+            self.dirty.insert(id);
         }
     }
 
@@ -219,7 +216,6 @@ impl LeaseTable {
     pub(crate) fn moved(&mut self, key: &[u8], old: LeaseId, new: LeaseId) {
         if old != new
             && old != LeaseId::NONE
-            && !bug!("moved-key-stays-on-its-old-lease")
             && let Some(keys) = self.attached.get_mut(&old)
         {
             keys.remove(key);

@@ -222,9 +222,6 @@ impl Membership {
             (MemberChange::Promote, Ok(_)) if bug!("promotion-reaches-only-raft") => {}
             (MemberChange::Promote, Ok(place)) => self.members[place].is_learner = false,
             (MemberChange::Update { mut peer_urls }, Ok(place)) => {
-                if bug!("update-keeps-the-first-url") {
-                    peer_urls.truncate(1);
-                }
                 self.members[place].is_learner &= !bug!("update-replaces-the-record");
                 self.members[place].peer_urls = peer_urls;
             }

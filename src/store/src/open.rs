@@ -147,10 +147,7 @@ pub(crate) fn open(disk: &(dyn Disk + '_), path: &Path, options: &StoreOptions) 
             index,
             rows: Rows::new(durable),
             leases,
-            alarms: match bug!("alarms-forgotten-at-restart") {
-                true => ActiveAlarms::default(),
-                false => ActiveAlarms::restore(alarms.alarms),
-            },
+            alarms: ActiveAlarms::restore(alarms.alarms),
             membership: Arc::new(membership),
             auth: Arc::new(auth),
             is_auth_dirty: false,
@@ -269,7 +266,7 @@ impl DatabaseReader<'_> {
             leases.restore(id, grant);
             found_sum = found_sum.wrapping_add(sum::of_row(value.value()));
         }
-        if written_sum.is_some_and(|written| written != found_sum) && !bug!("defragmentation-forgets-leases") {
+        if written_sum.is_some_and(|written| written != found_sum) {
             return Err(StoreError::damaged(self.file, "table lease: checksum mismatch over all rows"));
         }
         Ok(leases)

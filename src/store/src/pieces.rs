@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::ops::Range;
 
 use bytes::Bytes;
-use quorate_runtime::{bug, mark};
+use quorate_runtime::mark;
 use redb::{ReadOnlyTable, ReadTransaction, ReadableTable, Table, TableDefinition, WriteTransaction};
 
 use crate::dense;
@@ -186,7 +186,7 @@ impl PieceDeletion {
                 return Ok(Err(format!("table base, row {base}: missing, or checksum mismatch")));
             };
             let rows = record.rows - gone.len() as u64;
-            if rows == u64::from(bug!("base-deleted-before-its-last-row")) {
+            if rows == 0 {
                 mark!("base_deleted");
                 bases.remove(&key)?;
                 self.rows.push((base, record.packed.bytes_in_pieces()));

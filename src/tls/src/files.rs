@@ -18,7 +18,7 @@ use futures_util::future::{FutureExt as _, Shared};
 use quorate_runtime::disk::read_file;
 use quorate_runtime::spawn::Worker;
 use quorate_runtime::sync::oneshot;
-use quorate_runtime::{Rt, bug, clock};
+use quorate_runtime::{Rt, clock};
 use quorate_types::io_error_text;
 
 /// Each side of a handshake reads twice, and a peer's dial must still end in time.
@@ -88,7 +88,7 @@ impl<T: Send + Sync + 'static> FileCache<T> {
 
     fn queue_read(&self, rt: &Rt, worker: &dyn Worker) -> QueuedRead<T> {
         let mut queued = self.0.queued.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(read) = queued.as_ref().filter(|_| !bug!("certificates-read-for-each-handshake")) {
+        if let Some(read) = queued.as_ref() {
             return read.clone();
         }
         let (sender, read) = oneshot::channel();
@@ -107,9 +107,7 @@ impl<T: Send + Sync + 'static> FileCache<T> {
     /// Reads the files again, on `worker`. If that fails, the content that was read last stays valid. So a renewal that
     /// replaces two files one after the other refuses no connection, nor does a file system that hangs.
     pub async fn now_or_last(&self, rt: &Rt, worker: &dyn Worker) -> Arc<T> {
-        let waits = bug!("certificates-read-for-each-handshake") || bug!("handshakes-wait-for-a-hanging-disk");
-        let read =
-            clock::timeout(&**rt, if waits { READ_LIMIT * 1000 } else { READ_LIMIT }, self.now(rt, worker)).await;
+        let read = clock::timeout(&**rt, READ_LIMIT, self.now(rt, worker)).await;
         let was_late = self.0.is_late.swap(read.is_err(), Ordering::Relaxed);
         match read {
             Ok(Ok(parsed)) => parsed,

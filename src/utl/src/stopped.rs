@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use quorate_member::offline::{self, StoppedMember};
 use quorate_member::{DataDirError, MemberConfig};
+use quorate_runtime::Rt;
 use quorate_runtime::disk::{FileLock, OpenMode, parent_dir};
-use quorate_runtime::{Rt, bug};
 use quorate_store::second_name;
 
 use crate::failure::{Failure, Outcome};
@@ -160,7 +160,7 @@ pub async fn locked<L>(
 /// Lets the member in the folder `to` take back the NOSPACE alarm that the one in `from` has raised for its disk.
 pub fn copy_disk_alarm(rt: &Rt, from: &Path, to: &Path) -> Outcome {
     let [note, copy] = [from, to].map(|member| member.join(offline::NOSPACE_FOR_DISK));
-    if from == to || !files::exists(rt, &note) || bug!("disk-alarm-not-carried-over") {
+    if from == to || !files::exists(rt, &note) {
         return Ok(());
     }
     files::write(rt, &copy, b"")

@@ -10,7 +10,6 @@
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName};
-use quorate_runtime::bug;
 use quorate_serve::grpc;
 use quorate_types::Error;
 use tonic::Status;
@@ -52,7 +51,6 @@ pub async fn admit(api: &Api, call: &mut MeteredCall, headers: &HeaderMap, learn
 /// True while an etcd would still believe in the leader that this member has lost.
 fn has_just_lost_its_leader(api: &Api) -> bool {
     api.member.read_age().is_some_and(|age| age < api.member.config().election_timeout())
-        && !bug!("calls-refused-in-a-fast-failover")
 }
 
 fn check(api: &Api, headers: &HeaderMap, learner_may: bool) -> Result<(), Error> {

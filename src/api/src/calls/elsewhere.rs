@@ -107,7 +107,7 @@ pub fn refuse(method: Option<Method>, status: Status) -> Response<ApiBody> {
 
 /// Completes with the refusal of a gRPC call that waits for this member to become ready, once it is better made elsewhere.
 pub async fn when_held_in_vain(api: &Api, method: Option<Method>, is_of_go: bool) -> Status {
-    match method.filter(|_| !bug!("calls-held-at-a-cut-off-member")) {
+    match method {
         Some(Method::RangeStream) if is_of_go => {
             when_streams_end(api, true).await;
             send_on(api, NOT_SENT)
@@ -171,9 +171,7 @@ pub async fn when_renewals_fail(api: &Api, client_resumes: bool) -> Status {
 
 /// A member that only applies late still renews leases, and its client may know no other one.
 fn passes_renewals_on(api: &Api) -> bool {
-    api.member.raft_status().leader.is_some()
-        && api.member.stepped_aside().is_none()
-        && !bug!("renewals-end-at-a-lagging-follower")
+    api.member.raft_status().leader.is_some() && api.member.stepped_aside().is_none()
 }
 
 /// Waits before a refusal, and returns its error.

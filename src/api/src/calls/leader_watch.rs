@@ -48,7 +48,7 @@ impl LeaderWatch {
     /// Only checks from now on count. The member has a leader when the stream begins, so any loss that an earlier check
     /// has seen is over.
     pub fn lost(&self, is_wanted: bool) -> LeaderLost {
-        let losses_before = if bug!("streams-end-for-a-loss-before-them") { 0 } else { *self.losses.borrow() };
+        let losses_before = *self.losses.borrow();
         LeaderLost { losses: is_wanted.then(|| (self.losses.clone(), losses_before)) }
     }
 }

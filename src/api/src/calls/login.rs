@@ -146,7 +146,7 @@ impl Api {
     fn still_logged_in(&self, auth: &Auth, username: &str) -> Result<AuthInfo, Status> {
         let username = self.user_of_stream(username);
         // The stream began before authentication was switched on. After this error a client logs in and tries again.
-        if auth.is_enabled() && username.is_empty() && !bug!("stream-without-a-user-lacks-a-right") {
+        if auth.is_enabled() && username.is_empty() {
             return Err(status(Error::UserEmpty));
         }
         Ok(AuthInfo { username: username.to_owned(), revision: auth.revision() })

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use http::{Request, Version};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
-use quorate_runtime::{bug, select};
+use quorate_runtime::select;
 
 use crate::state::Api;
 
@@ -84,7 +84,7 @@ impl Drop for RequestBody {
     fn drop(&mut self) {
         let (Some(body), Some(api)) = (self.body.take(), self.api.take()) else { return };
         // A server that drains does not wait for clients.
-        if !body.is_end_stream() && !api.is_draining() && !bug!("answered-call-is-reset") {
+        if !body.is_end_stream() && !api.is_draining() {
             let rt = Arc::clone(&api.rt);
             rt.spawn(Box::pin(read_to_end(api, body)));
         }

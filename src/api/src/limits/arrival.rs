@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use http_body::Body;
 use quorate_runtime::clock::{self, MonoTime};
-use quorate_runtime::{bug, select};
+use quorate_runtime::select;
 use quorate_serve::grpc::reader::next_data;
 use quorate_serve::grpc::status;
 use quorate_types::Error;
@@ -88,9 +88,6 @@ impl<'a> Arrival<'a> {
 
     async fn too_slow(&self, began: MonoTime) {
         let [always, reserved] = self.paces.map(|pace| began + pace.left);
-        if bug!("bodies-without-a-deadline") {
-            return std::future::pending().await;
-        }
         select! {
             biased;
             () = self.budget.rt.sleep_until(always) => {}
@@ -104,7 +101,6 @@ impl<'a> Arrival<'a> {
     /// instead of letting all of them grow a little.
     pub async fn reserve(&mut self, came_bytes: usize, total_bytes: usize) -> Result<(), ArrivalError> {
         let Self { budget, asker, reservation, .. } = self;
-        let came_bytes = if bug!("memory-reserved-for-announced-bytes") { total_bytes } else { came_bytes };
         let waits = !budget.try_grow(reservation, came_bytes);
         if let Some(intake) = &budget.intake {
             let uncovered_bytes = match waits {

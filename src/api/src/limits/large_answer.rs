@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use quorate_runtime::sync::mpsc;
-use quorate_runtime::{bug, select, work};
+use quorate_runtime::{select, work};
 use quorate_serve::grpc::status;
 use quorate_types::Error;
 use tonic::Status;
@@ -78,7 +78,7 @@ impl Outlet {
                 self.pace.moved(rt.mono_now() - began, 0);
                 return Ok(());
             }
-            () = self.budget.wanted_after(began + self.pace.left), if !bug!("slow-reader-keeps-its-memory") => {}
+            () = self.budget.wanted_after(began + self.pace.left) => {}
             () = async { rt.sleep(PAUSE_MAX).await }, if reads_the_store => {}
         }
         tracing::warn!("dropped the response to a client that reads too slowly");

@@ -19,7 +19,7 @@ use prost::Message;
 use quorate_member::{Place, Queue, Ticket};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::watch;
-use quorate_runtime::{Rt, bug, mark, select, tunable};
+use quorate_runtime::{Rt, mark, select, tunable};
 use quorate_serve::grpc::frame;
 use tonic::Status;
 
@@ -88,7 +88,6 @@ impl MemoryBudget {
         }
         mark!("waited_for_room");
         let (missing, holds_some) = (self.missing_places(reservation, ticket.size_bytes), reservation.bytes() > 0);
-        let ticket = if bug!("memory-given-in-order") { Ticket::default() } else { ticket };
         let losing_patience = async {
             self.rt.sleep(PATIENCE).await;
             let _counted = self.impatient();

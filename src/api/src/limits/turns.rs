@@ -12,7 +12,7 @@ use quorate_member::{Place, Queue, Ticket};
 use quorate_runtime::clock;
 use quorate_runtime::net::Address;
 use quorate_runtime::sync::watch;
-use quorate_runtime::{Rt, bug, mark, tunable};
+use quorate_runtime::{Rt, mark, tunable};
 
 /// An answer takes a place for each time that it has this size. A smaller answer needs no turn.
 const PLACE_BYTES: usize = 2 << 20;
@@ -49,11 +49,7 @@ pub struct Turns(Queue);
 
 /// The places that an answer of `bytes` takes.
 pub fn places(bytes: usize) -> usize {
-    if bug!("large-answers-all-at-once") {
-        0
-    } else {
-        (bytes / tunable!("turn-bytes", PLACE_BYTES)).min(PLACES_EACH_MAX)
-    }
+    (bytes / tunable!("turn-bytes", PLACE_BYTES)).min(PLACES_EACH_MAX)
 }
 
 impl Turns {
@@ -104,7 +100,7 @@ async fn keep(rt: Rt, place: Place, mut phase: watch::Receiver<Phase>) -> Option
         let (now, began) = (*phase.borrow_and_update(), rt.mono_now());
         let changed = match now {
             Phase::Finished => break true,
-            Phase::Client if !bug!("slow-reader-keeps-its-turn") => {
+            Phase::Client => {
                 let changed = clock::timeout(&*rt, left.min(PAUSE_MAX), phase.changed()).await.ok()?;
                 left = left.checked_sub(rt.mono_now() - began)?;
                 changed

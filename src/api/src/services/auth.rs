@@ -159,7 +159,7 @@ impl Api {
     async fn auth<R: AuthResponse>(&self, mut request: InternalRaftRequest) -> Result<R, Status> {
         self.sign(&mut request).await?;
         // Applying these entries checks only the user's roles, and this member may not know yet that the token is void.
-        if self.credentials.token.is_some() && self.member.auth().is_enabled() && !bug!("void-token-changes-users") {
+        if self.credentials.token.is_some() && self.member.auth().is_enabled() {
             self.member.linearize().await.map_err(status)?;
             self.sign(&mut request).await?;
         }

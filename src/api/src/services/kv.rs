@@ -26,7 +26,7 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{bug, tunable};
+use quorate_runtime::tunable;
 use quorate_serve::grpc::status;
 use quorate_store::{ReadError, View, is_read_only};
 use quorate_traces::Span;
@@ -163,7 +163,7 @@ impl Api {
     async fn read_txn(&self, asker: &Asker, request: TxnRequest) -> Result<Reserved<TxnResponse>, Status> {
         let _span = self.read_txn_span(&request);
         let mut timed = TimedRead::begin(self, Operation::ReadonlyTxn, "transaction");
-        let serializable = check::is_serializable(&request) || bug!("reading-transaction-asks-nobody");
+        let serializable = check::is_serializable(&request);
         let read = timed.read(asker, &request, serializable).await;
         timed.end(read.is_ok(), || {
             let (count, revision) = match &read {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use prost::Message;
 use quorate_member::{Member, Place, ReadLength, shares};
-use quorate_runtime::{bug, clock, tunable};
+use quorate_runtime::{clock, tunable};
 use quorate_serve::grpc::status;
 use quorate_store::{KeyAnswer, ListCost, ReadError, RowList};
 use tonic::Status;
@@ -103,10 +103,7 @@ impl Listing<'_> {
                 Box::new(Listed { rows, member: api.member.clone(), caller: ticket.caller, turn: None, failed })
             });
             let size_bytes = listed.as_ref().map_or(0, |listed| listed.size_bytes());
-            let rows_bytes = match &listed {
-                Some(listed) if !bug!("answer-reserves-its-whole-size") => listed.memory_bytes(read_bytes),
-                _ => size_bytes,
-            };
+            let rows_bytes = listed.as_ref().map_or(0, |listed| listed.memory_bytes(read_bytes));
             let exact = Needs { size_bytes, memory_bytes: answer_bytes + rows_bytes };
             if !self.has(&mut held, exact) && !budget.is_small(made_bytes) {
                 needs = Needs { size_bytes, memory_bytes: exact.memory_bytes.max(needs.memory_bytes) };

@@ -11,8 +11,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::{AddAssign, Deref};
 use std::time::Duration;
 
-use quorate_runtime::bug;
-
 const BUCKET_ROWS: usize = 8;
 const DETAILED_ROWS: usize = 1024;
 const FOLDED_ROWS: usize = 256;
@@ -229,11 +227,7 @@ impl Tally {
         if label.place == Place::Folded {
             return fold(label, counts);
         }
-        detailed.add(label, counts, |row| {
-            if !bug!("top-forgets-replaced-rows") {
-                fold(row.label(), row.counts);
-            }
-        });
+        detailed.add(label, counts, |row| fold(row.label(), row.counts));
     }
 
     /// Adds all counts of `other`.

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_runtime::clock::{self, MonoTime};
-use quorate_runtime::{bug, mark};
+use quorate_runtime::mark;
 
 use super::{Archiver, Position, ownership, pieces, secrecy};
 use crate::archive::Archive;
@@ -110,14 +110,14 @@ async fn check(of: &Archiver, position: Position) -> Result<Verdict, ArchiveErro
             return Ok(Verdict::Broken(None));
         }
     }
-    if !is_complete(archive, series, newest).await? && !bug!("archive-parts-never-checked") {
+    if !is_complete(archive, series, newest).await? {
         return Ok(Verdict::Broken(None));
     }
     let pieces = archive.pieces(series, newest.index).await?;
     let listed = Series { id: series, cluster: of.cluster, snapshots: vec![newest], pieces, head: None };
     let (_, end) = listed.stretches()[0];
     let last = listed.pieces.iter().map(|piece| piece.last).rfind(|last| last.index == end.index);
-    let Some(last) = last.filter(|last| last.index >= seen || bug!("archive-pieces-never-checked")) else {
+    let Some(last) = last.filter(|last| last.index >= seen) else {
         return Ok(Verdict::Broken(Some(end.time_ms)));
     };
     if !all.contains(&own) {

@@ -67,11 +67,10 @@ pub(super) struct PieceWriter<'a> {
 
 impl<'a> PieceWriter<'a> {
     pub fn new(of: &'a Archiver, was_forced: bool) -> Self {
-        let joins_none = was_forced && !bug!("archive-joined-by-index-alone");
         Self {
             of,
             floor: None,
-            joins_none,
+            joins_none: was_forced,
             all: Vec::new(),
             attempted: None,
             told: None,
@@ -279,7 +278,7 @@ impl<'a> PieceWriter<'a> {
 
     /// Whether this member's log has the fingerprint of `end`; `None` if it does not know that entry.
     fn agrees_with(&self, end: Stamp) -> Option<bool> {
-        Some(self.of.backlog.fingerprint(end.index)? == end.fingerprint || bug!("archive-joined-by-index-alone"))
+        Some(self.of.backlog.fingerprint(end.index)? == end.fingerprint)
     }
 
     /// Reads the new names of this member's series. Returns the other members that have added pieces without a hole.
@@ -353,8 +352,7 @@ impl<'a> PieceWriter<'a> {
             self.withdraw().await;
         }
         let number = highest.map_or(0, |id| id.number).saturating_add(1);
-        let again = self.attempted.filter(|_| !bug!("archive-name-drawn-anew"));
-        let id = *self.attempted.insert(again.unwrap_or_else(|| SeriesId { number, salt: of.rt.random_u64() as u32 }));
+        let id = *self.attempted.get_or_insert_with(|| SeriesId { number, salt: of.rt.random_u64() as u32 });
         of.announce(id).await?;
         // A snapshot of the leader may have arrived meanwhile.
         if of.backlog.is_empty() {

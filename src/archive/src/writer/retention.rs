@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{bug, mark};
+use quorate_runtime::mark;
 
 use super::{ArchiveSettings, Archiver, checks, ownership};
 use crate::archive::Archive;
@@ -65,8 +65,7 @@ impl Ages {
 /// True if this member's log is proven to have the entries of `series` up to `last`.
 async fn is_contained(of: &Archiver, series: SeriesId, last: u64) -> Result<bool, ArchiveError> {
     let history = of.archive.history_up_to(series, last).await?;
-    Ok((history.end().0 > 0 && of.source.claimant().history.contains(&history))
-        || bug!("archive-pruned-without-a-proof"))
+    Ok(history.end().0 > 0 && of.source.claimant().history.contains(&history))
 }
 
 /// Prunes the series of this member's history, up to its own.
@@ -98,11 +97,7 @@ async fn prune(of: &Archiver, ages: &mut Ages) -> Result<(), ArchiveError> {
                 continue;
             }
         }
-        let has_ended = |index| {
-            end.is_none_or(|end| {
-                (end.index <= index || bug!("archive-pruned-without-a-proof")) && end.time_ms < cutoff_ms
-            })
-        };
+        let has_ended = |index| end.is_none_or(|end| end.index <= index && end.time_ms < cutoff_ms);
         if superseded_to.is_some_and(has_ended) {
             mark!("archive_series_removed");
             archive.delete(name.id.head()).await?;
@@ -142,10 +137,6 @@ async fn shorten(
     for kept in snapshots[..old].iter().rev() {
         if checks::is_complete(archive, series, *kept).await? {
             remove_before(archive, series, snapshots, kept.index).await?;
-            if let Some(newest) = snapshots.last().filter(|_| bug!("archive-keeps-pieces-of-the-newest-snapshot-only"))
-            {
-                remove_in(archive, &series.changes(), 0, newest.index).await?;
-            }
             let newest = archive.history(series).await?.end().0;
             remove_in(archive, &series.histories(), 0, newest.min(kept.index)).await?;
             return Ok(Some(kept.index));

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{bug, mark};
+use quorate_runtime::mark;
 
 use super::pieces::LOOK_EVERY;
 use super::{Archiver, Position, SnapshotReading};
@@ -143,7 +143,7 @@ async fn keys_of(of: &Archiver, series: SeriesId, snapshot: Stamp) -> Result<Opt
 async fn write(of: &Archiver, series: SeriesId, tail: u64) -> Result<bool, ArchiveError> {
     let time_ms = of.rt.wall_now().unix_millis();
     let mut reading = of.source.snapshot().await.map_err(unread)?;
-    let index = if bug!("archive-snapshot-named-too-early") { tail } else { reading.index };
+    let index = reading.index;
     // Readers may not see the newest entries yet.
     let Some(fingerprint) = of.backlog.fingerprint(index).filter(|_| index >= tail) else { return Ok(false) };
     let stamp = Stamp { index, fingerprint, revision: reading.revision, time_ms, writer: of.own };

@@ -11,7 +11,6 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use quorate_runtime::bug;
 use quorate_runtime::sync::oneshot;
 
 /// What a queue knows of a piece of work. The default costs nothing, and is a caller of its own.
@@ -109,7 +108,7 @@ impl State {
     fn add(&mut self, ticket: Ticket, places: usize, reply: oneshot::Sender<Place>) -> u64 {
         self.last_number += 1;
         let (number, cost) = (self.last_number, ticket.size_bytes as u64);
-        let caller = ticket.caller.filter(|_| !bug!("one-caller-fills-the-queue")).unwrap_or(!number);
+        let caller = ticket.caller.unwrap_or(!number);
         self.waiting.insert(number, Waiter { caller, cost, places, has_passed: false, reply });
         match self.callers.get_mut(&caller) {
             Some((_, work)) => work.push_back(number),
@@ -163,8 +162,7 @@ impl State {
 
     /// `position` is free, and before all others.
     fn give_to_newest(&mut self, position: Position) {
-        let newest = self.waiting.last_entry().filter(|_| !bug!("work-begun-too-late"));
-        let Some(mut newest) = newest else { return };
+        let Some(mut newest) = self.waiting.last_entry() else { return };
         newest.get_mut().has_passed = true;
         let (number, caller) = (*newest.key(), newest.get().caller);
         let (_, mut work) = self.step_out(caller);

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{BoxFuture, Rt, bug, invariant, select, spawn};
+use quorate_runtime::{BoxFuture, Rt, invariant, select, spawn};
 use quorate_store::{Compacted, Defragmented, Finished, Job, JobOutcome, StoreError};
 use quorate_types::{GoDuration, HumanBytes, Revision};
 
@@ -192,7 +192,7 @@ impl ApplyLoop {
     /// Begins the next defragmentation, if there are requests for one and no replaced database still holds disk space.
     /// Tried again at each tick.
     pub(super) fn begin_defragmentation(&mut self) {
-        if !self.replaced.hold_room() || bug!("defragmented-before-room-is-back") {
+        if !self.replaced.hold_room() {
             self.defragment_queue.begin(&mut self.store, self.context.rt.mono_now());
         }
     }

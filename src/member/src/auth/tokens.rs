@@ -115,8 +115,6 @@ impl SimpleTokens {
                 }
             }
             TokenChange::Granted(_) => {}
-            TokenChange::UserDeleted(_) if bug!("token-outlives-its-user") => {}
-            TokenChange::PasswordChanged(_) if bug!("token-outlives-its-password") => {}
             TokenChange::UserDeleted(username) | TokenChange::PasswordChanged(username) => {
                 self.known().by_digest.retain(|_, token| token.username != username);
             }

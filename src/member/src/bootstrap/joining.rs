@@ -157,11 +157,7 @@ pub async fn is_compatible(
     let (mut oldest, mut newest) = (OLDEST_PEER, own);
     let voters = others.iter().zip(&answers).filter(|(member, _)| !member.is_learner);
     let (all, running) = (voters.clone().count() + 1, voters.filter(|(_, version)| version.is_some()).count());
-    let limit = if is_voter && running <= all / 2 && !bug!("joiner-waits-for-itself") {
-        ASK_WITHOUT_QUORUM_LIMIT
-    } else {
-        limit
-    };
+    let limit = if is_voter && running <= all / 2 { ASK_WITHOUT_QUORUM_LIMIT } else { limit };
     if ask_about_downgrade(rt, others, limit).await {
         // During a downgrade, a member that joins must already have the version that the others will get.
         (oldest, newest) = (own, own.next_minor());
@@ -170,7 +166,7 @@ pub async fn is_compatible(
     let mut is_known = false;
     // A new cluster keeps its first version until all members have answered. If only this one is missing, that version
     // would never rise, so the members' own versions count.
-    let is_last = added.is_some() && answers.iter().all(Option::is_some) && !bug!("first-version-refused-for-ever");
+    let is_last = added.is_some() && answers.iter().all(Option::is_some);
     for (member, told) in others.iter().zip(answers).filter_map(|(member, told)| Some((member, told?))) {
         let version =
             if is_last && Version::parse(&told.cluster) == Some(OLDEST) { told.release } else { told.cluster };

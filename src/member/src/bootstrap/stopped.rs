@@ -4,7 +4,7 @@ use prost::Message as _;
 use quorate_proto::raftpb;
 use quorate_raft::log::EntryId;
 use quorate_raft::wal::{self, Recovered, SnapshotPosition, Wal};
-use quorate_runtime::{Rt, bug};
+use quorate_runtime::Rt;
 use quorate_store::Store;
 use quorate_types::history::History;
 use quorate_types::{ClusterId, LogIndex, MemberId};
@@ -179,5 +179,5 @@ pub(super) fn recover_history(
 
 /// The hash of a database that was just bootstrapped or restored. It is 0 for a damaged one, which is left to the repair.
 pub(super) fn content(store: &Store) -> u64 {
-    store.reader().view().hash_of_data().ok().filter(|_| !bug!("restores-told-by-their-revision")).unwrap_or(0)
+    store.reader().view().hash_of_data().unwrap_or(0)
 }

@@ -16,8 +16,8 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_runtime::Rt;
 use quorate_runtime::disk::FileLock;
-use quorate_runtime::{Rt, bug};
 use quorate_store::second_name;
 
 use crate::config::MemberConfig;
@@ -169,9 +169,6 @@ pub fn is_locked(rt: &Rt, data_dir: &Path) -> bool {
 /// failure. Every founding does this, also if the directories exist: an earlier start may have created them and died
 /// before it synced them.
 pub fn sync_names(rt: &Rt, config: &MemberConfig) -> Result<(), DataDirError> {
-    if bug!("names-at-founding-not-synced") {
-        return Ok(());
-    }
     for dir in [config.member_dir(), config.data_dir.clone()] {
         rt.sync_dir(&dir).map_err(at(&dir))?;
     }

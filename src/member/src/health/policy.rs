@@ -6,7 +6,6 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use quorate_runtime::bug;
 use quorate_types::MemberId;
 
 use super::proof::Proof;
@@ -117,12 +116,12 @@ pub fn troubles(of: &Symptoms, patience: &Patience) -> impl Iterator<Item = Reas
     // A commit in this term shows that the last change of leader was not in vain, so it is no reason to pause.
     let may_let_go = of.has_committed_in_term || !of.is_pausing;
     let all = [
-        (Reason::WalHangs, of.write_age > patience.election && !bug!("leader-keeps-a-hanging-disk")),
-        (Reason::CannotCommit, of.cannot_commit && may_let_go && !bug!("leader-stays-without-committing")),
-        (Reason::CannotApply, of.backlog.stall >= patience.election && !bug!("leader-stays-without-applying")),
+        (Reason::WalHangs, of.write_age > patience.election),
+        (Reason::CannotCommit, of.cannot_commit && may_let_go),
+        (Reason::CannotApply, of.backlog.stall >= patience.election),
         (Reason::NoRoom, of.room == Room::Spared),
         (Reason::Damaged, of.is_damaged),
-        (Reason::DatabaseHangs, of.database_hangs && !of.is_pausing && !bug!("leader-keeps-a-hanging-database")),
+        (Reason::DatabaseHangs, of.database_hangs && !of.is_pausing),
         (Reason::SlowWal, of.faster_wal.is_some() && !of.is_pausing),
     ];
     let leads = of.role == Role::Leader;
@@ -145,7 +144,7 @@ pub fn successor(of: &Symptoms, peers: &[Peer], patience: &Patience) -> Option<(
             (Reason::DatabaseHangs, Some((Fitness::Lags(lag), _))) => lag < patience.election,
             // The peer's answer is compared with this member's lag at the time of the question.
             (Reason::CannotApply, Some((Fitness::Lags(lag), age))) => {
-                BETTER_TIMES * lag < of.backlog.lag.saturating_sub(age) || bug!("hand-over-to-an-equally-slow-peer")
+                BETTER_TIMES * lag < of.backlog.lag.saturating_sub(age)
             }
         };
         let rank = |peer: &&Peer| match peer.told {

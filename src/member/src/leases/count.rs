@@ -208,7 +208,7 @@ impl LeaseCount {
     /// `number`: in the log, the newer checkpoint may follow the entry that takes `number` back.
     pub fn checkpoint_taken_back(&mut self, id: LeaseId, number: CheckpointNumber, now: MonoTime) {
         let is_newest = |counted: &CountedLease| counted.checkpoint == Checkpoint::Written(number);
-        if bug!("any-checkpoint-is-the-one-taken-back") || self.leases.get(&id).is_some_and(is_newest) {
+        if self.leases.get(&id).is_some_and(is_newest) {
             self.set_checkpoint(id, Checkpoint::None, now);
         }
     }

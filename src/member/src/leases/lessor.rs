@@ -93,7 +93,7 @@ impl Lessor {
             }
             count.begin(term, leases, now, extension);
             // The first batch of the term may have granted a known id to another lease.
-            for (_, change) in changes.drain(..).filter(|(of, _)| *of == term && !bug!("lease-known-by-its-id")) {
+            for (_, change) in changes.drain(..).filter(|(of, _)| *of == term) {
                 if let LeaseChange::Granted(id) = change {
                     count.disinherit(id);
                 }

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use prost::Message;
 use quorate_runtime::sync::oneshot;
-use quorate_runtime::{bug, clock, mark, select, tunable};
+use quorate_runtime::{clock, mark, select, tunable};
 use quorate_types::{Error, LeaseId, MemberId};
 
 use super::connections::Turn;
@@ -83,7 +83,7 @@ impl LeaderClient {
         let leader = self.status.leader();
         let (ids, replies): (Vec<_>, Vec<_>) = {
             let mut renewals = lock(&self.renewals);
-            let takes_many = renewals.takes_many == leader && !bug!("renewals-passed-on-one-by-one");
+            let takes_many = renewals.takes_many == leader;
             let count = if takes_many { tunable!("renewals-in-a-request", AT_ONCE_MAX) } else { 1 };
             let waiting = std::iter::from_fn(|| renewals.waiting.pop_front());
             waiting.filter(|(_, reply)| !reply.is_closed()).take(count).map(|(id, reply)| (id.0, reply)).unzip()

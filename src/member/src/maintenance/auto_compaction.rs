@@ -105,7 +105,7 @@ impl AutoCompactor {
         loop {
             rt.sleep(interval).await;
             let newest = self.reader.view().revision().0;
-            let revision = if bug!("one-revision-less-is-kept") { newest - kept + 1 } else { newest - kept };
+            let revision = newest - kept;
             if revision <= 0 || revision == last || !self.status.is_leader() {
                 continue;
             }

@@ -45,7 +45,7 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmType, InternalRaftRequest};
 use quorate_runtime::spawn::{self, Worker, WorkerGone};
-use quorate_runtime::{Rt, bug, mark};
+use quorate_runtime::{Rt, mark};
 use quorate_store::{StoreReader, View};
 use quorate_types::{Error, MemberId};
 
@@ -150,7 +150,7 @@ pub async fn admit_to_quota(
     }
     mark!("quota_used_up");
     // The client gets its error even if this fails. The next write that exceeds the quota will try again.
-    if !is_raised_by(reader, own) && !bug!("quota-refuses-without-an-alarm") {
+    if !is_raised_by(reader, own) {
         tracing::warn!("{OVER_QUOTA}");
         if let Err(error) = proposer.propose_alarm(AlarmAction::Activate, AlarmType::Nospace, own).await {
             tracing::warn!(%error, "failed to raise the NOSPACE alarm");

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use quorate_runtime::disk::PinnedDir;
-use quorate_runtime::{Rt, bug, select};
+use quorate_runtime::{Rt, select};
 
 use crate::config::MemberConfig;
 use crate::files::data_dir;
@@ -32,7 +32,6 @@ pub async fn guard(room: DiskRoom, pinned: Weak<PinnedDirs>, stopping: Arc<StopS
             if let Ok(Some(path)) = room
                 .on_worker(move |rt, config| Ok(pinned.upgrade().and_then(|pinned| lost(rt, config, &pinned))))
                 .await
-                && !bug!("removed-files-unnoticed")
             {
                 return path;
             }

@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use quorate_proto::raftpb::{Message, MessageType};
 use quorate_raft::node::{Node, NodeStatus};
-use quorate_runtime::bug;
 use quorate_runtime::clock::MonoTime;
 use quorate_types::{LogIndex, MemberId};
 
@@ -46,7 +45,7 @@ impl PeerContacts {
         };
         // A heartbeat's `index` is the leader's commit index, if this member lacks entries.
         let committed = |message: &Message| match message.r#type() {
-            MessageType::MsgHeartbeat if !bug!("heartbeats-count-as-commits") => message.commit().max(message.index()),
+            MessageType::MsgHeartbeat => message.commit().max(message.index()),
             _ => message.commit(),
         };
         if let Some(committed) = messages.iter().filter(is_leaders).map(committed).max() {

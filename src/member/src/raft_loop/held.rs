@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use quorate_proto::raftpb;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{mark, tunable};
 use quorate_types::{Error, LogIndex, MemberId, Term};
 
 use crate::membership::context::expected_voters;
@@ -182,7 +182,7 @@ impl HeldProposals {
     /// Refuses each decision about a lease whose id would belong to another lease at its place in the log. `log_after`
     /// gives the requests after an index, if they are in memory.
     pub(crate) fn refuse_regranted(&mut self, log_after: impl Fn(LogIndex) -> Option<Vec<Bytes>>) {
-        if !self.has_bound || bug!("expiry-strikes-the-next-lease") {
+        if !self.has_bound {
             return;
         }
         let batch: Vec<_> = self.requests().collect();

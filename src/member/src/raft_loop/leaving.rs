@@ -81,7 +81,7 @@ impl RaftLoop {
             self.context.stopping.fail_for(Finding::LostLog, reason);
             return true;
         }
-        let Some(why) = self.fork_in(message).filter(|_| !bug!("peers-known-by-their-ids-alone")) else { return false };
+        let Some(why) = self.fork_in(message) else { return false };
         self.context.stopping.fail(format!(
             "the leader {} has another history: {why}. Was a majority rolled back? {CHOOSE}",
             MemberId(message.from())
@@ -112,9 +112,6 @@ impl RaftLoop {
         }
         // A deposed leader may have entries that were replaced.
         if theirs == History::default() || message.term() < self.node.status().term.0 {
-            return None;
-        }
-        if message.term() == term && bug!("one-term-taken-for-one-history") {
             return None;
         }
         let mut own = self.context.history.get();

@@ -59,15 +59,13 @@ pub fn write(wal: &mut Wal, next: NextWrite) -> Result<LogIndex, WalError> {
     if begins_segment {
         wal.begin_segment_if_prepared()?;
     }
-    let is_synced = !bug!("ack-before-fsync") && (!entries.is_empty() || !bug!("vote-not-synced"));
-    let mut batch = Batch { hard_state, entries, sync: must_sync && is_synced };
+    let mut batch = Batch { hard_state, entries, sync: must_sync && !bug!("ack-before-fsync") };
     if let Some(hard_state) = batch.hard_state.as_mut().filter(|_| bug!("vote-not-written")) {
         hard_state.vote = Some(0);
     }
     if let Some(metadata) = install {
         if let Some(hard_state) = &batch.hard_state {
-            let known = if bug!("commit-of-a-snapshot-before-its-mark") { u64::MAX } else { wal.hard_state().commit() };
-            let commit = hard_state.commit().min(known);
+            let commit = hard_state.commit().min(wal.hard_state().commit());
             let hard_state = raftpb::HardState { commit: Some(commit), ..*hard_state };
             wal.append(&Batch { hard_state: Some(hard_state), entries: Vec::new(), sync: true })?;
         }

@@ -108,10 +108,7 @@ impl RaftLoop {
             if hand_over_first(&mut self.node, self.context.own, next) {
                 return;
             }
-            if self.node.leads_in().is_some()
-                && next.is_outdated(self.node.voters().len())
-                && !bug!("admitted-voters-wait-for-their-quorum")
-            {
+            if self.node.leads_in().is_some() && next.is_outdated(self.node.voters().len()) {
                 tracing::warn!("rejecting member add request; the voters have changed since it was checked");
                 self.held.refuse_change(Error::MemberNotEnoughStarted);
                 continue;

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use quorate_raft::node::Node;
-use quorate_runtime::bug;
 use quorate_runtime::clock::MonoTime;
 use quorate_types::{LogIndex, MemberId};
 
@@ -58,9 +57,7 @@ impl SlowDisk {
     pub fn end(&mut self, now: MonoTime, limits: &RaftLimits) -> Option<(MemberId, Duration)> {
         let (Race { others, .. }, began_at) = self.writing.take()?;
         let took = now - began_at;
-        let is_slow = |(needed, _): &(Duration, MemberId)| {
-            took >= limits.heartbeat.max(SLOWER_TIMES * *needed) && !bug!("leader-keeps-a-slow-disk")
-        };
+        let is_slow = |(needed, _): &(Duration, MemberId)| took >= limits.heartbeat.max(SLOWER_TIMES * *needed);
         let (count, total) = std::mem::take(&mut self.slow);
         let (_, faster) = others.filter(is_slow)?;
         if count == 0 || total + took < limits.election {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use prost::Message as _;
 use quorate_proto::etcdserverpb::Request;
 use quorate_runtime::sync::mpsc;
-use quorate_runtime::{Rt, bug, clock, select};
+use quorate_runtime::{Rt, clock, select};
 
 use super::{V2Clock, V2Readers};
 use crate::calls::proposer::Proposer;
@@ -63,9 +63,6 @@ impl ExpiryProposer {
             since: self.rt.wall_now().unix_nanos(),
             ..Request::default()
         };
-        if bug!("v2-time-waits-for-a-batch") {
-            self.rt.sleep(INTERVAL / 2).await;
-        }
         // After an outage this time is a leap ahead. If the last expiring key were deleted before it is in the log, the next one
         // could be timed by a clock that stands still, overtake it, and expire at once. A lost entry is made up for by the next.
         let _ = self.raft_commands.send(RaftCommand::ProposeAtOnce(term, request.encode_to_vec().into()));

@@ -81,7 +81,7 @@ impl V2Handler {
         }
         self.readers.check().await?;
         let answer = loop {
-            if request.expiration != 0 && !bug!("v2-write-timed-by-an-old-entry") {
+            if request.expiration != 0 {
                 self.learn_time().await?;
             }
             match self.proposer.propose_v2(self.timed(request.clone(), called)).await {
@@ -130,11 +130,7 @@ impl V2Handler {
             // Converts the caller's date into the cluster's time, so that setting a wall clock cannot change the time
             // to live. The wall clock may have been set while the write waited.
             let waited = self.rt.mono_now().since(called.1).as_nanos().cast_signed();
-            let present = if bug!("v2-date-read-after-a-wait") {
-                date.into()
-            } else {
-                i128::from(called.0.unix_nanos()) + waited
-            };
+            let present = i128::from(called.0.unix_nanos()) + waited;
             let left = i128::from(request.expiration) - present;
             let expiration = (i128::from(now) + left).clamp(1, i64::MAX.into());
             request.expiration = i64::try_from(expiration).expect("it was limited");

@@ -104,8 +104,8 @@ impl VersionMonitor {
             return;
         }
         let Some(version) = decide(current, lowest, down_to) else { return };
-        let (term, is_careless) = (self.status.raft().term, bug!("version-decided-on-an-old-state"));
-        if !is_careless && !self.is_unchanged(&view).await {
+        let term = self.status.raft().term;
+        if !self.is_unchanged(&view).await {
             return;
         }
         match current {

@@ -10,7 +10,6 @@ use std::sync::Arc;
 
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::membershippb::DowngradeInfoSetRequest;
-use quorate_runtime::bug;
 use quorate_store::StoreReader;
 use quorate_types::Error;
 
@@ -63,7 +62,7 @@ impl Downgrades {
         self.linearizer.linearize().await?;
         let view = self.reader.view();
         let current = view.cluster_version().and_then(Version::parse).ok_or(Error::ClusterVersionUnavailable)?;
-        if target.next_minor() != current && !bug!("downgrade-over-any-version") {
+        if target.next_minor() != current {
             return Err(Error::InvalidDowngradeTargetVersion);
         }
         if view.downgrade_target().is_some() {

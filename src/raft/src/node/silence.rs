@@ -3,8 +3,6 @@
 //! Time is counted in ticks. A member that was paused makes one tick for the whole pause, so it does not take its own
 //! pause for the leader's silence.
 
-use quorate_runtime::bug;
-
 /// The least silence, in ticks, after which a leader is doubted. It is also at least half an election timeout.
 const LIMIT_TICKS_MIN: usize = 5;
 /// A leader may be silent for this many times the longest gap.
@@ -42,7 +40,7 @@ impl Gaps {
 
     /// Notes a gap that has ended.
     pub fn note(&mut self, ticks: usize) {
-        if !self.is_outage(ticks) && !bug!("gaps-forgotten") {
+        if !self.is_outage(ticks) {
             self.longest_ticks[0] = self.longest_ticks[0].max(ticks);
         }
     }

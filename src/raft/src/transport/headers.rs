@@ -117,7 +117,7 @@ pub fn check_compatible(headers: &HeaderMap, config: &TransportConfig) -> Result
     let remote = EtcdVersion::from_header(headers, &SERVER_VERSION);
     let remote_oldest = EtcdVersion::from_header(headers, &MIN_CLUSTER_VERSION);
     let own = EtcdVersion::parse(config.server_version);
-    let is_too_old = remote.is_some_and(|remote| remote < OLDEST_PEER) && !bug!("peer-of-etcd-3.4-accepted");
+    let is_too_old = remote.is_some_and(|remote| remote < OLDEST_PEER);
     let fits = remote.is_some() && !is_too_old && remote_oldest.is_some() && remote_oldest <= own;
     if !fits {
         let shown =

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use quorate_proto::raftpb;
 use quorate_runtime::Rt;
-use quorate_runtime::bug;
 use quorate_runtime::spawn::Worker;
 use quorate_types::MemberId;
 use quorate_types::history::History;
@@ -121,9 +120,6 @@ impl LocalMember {
         let is_removed = || !own.is_unrelated_to(&theirs) && from.is_some_and(|from| self.inbox.is_removed(from));
         if own.conflict(&theirs).is_none() {
             self.inbox.peer_history(theirs);
-            return Ok(());
-        }
-        if bug!("peers-known-by-their-ids-alone") {
             return Ok(());
         }
         self.inbox.other_history(headers::text(sent, &headers::PEER_URLS).unwrap_or(""));

@@ -17,7 +17,6 @@ use http::HeaderMap;
 use prost::Message as _;
 use quorate_proto::etcdserverpb::{RangeRequest, RequestHeader};
 use quorate_proto::raftpb;
-use quorate_runtime::bug;
 
 use super::headers::{self, EtcdVersion};
 
@@ -79,7 +78,7 @@ impl PeerProgram {
     /// Wraps the entries that this program cannot read.
     pub fn adapt(self, entries: &mut [raftpb::Entry]) {
         let Self::Etcd(version) = self else { return };
-        if !self.skips_v2() || bug!("v2-entries-sent-to-etcd") {
+        if !self.skips_v2() {
             return;
         }
         for entry in entries {

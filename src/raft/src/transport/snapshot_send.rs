@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use quorate_proto::raftpb;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{bug, select};
+use quorate_runtime::select;
 use quorate_types::HumanBytes;
 
 use super::answer::check_answer;
@@ -50,9 +50,7 @@ impl SendReport {
         self.reported = true;
         let (inbox, id) = (&self.peer.local().inbox, self.peer.id());
         inbox.transfer_ends(SnapshotWay::Sent, id, ok, self.peer.rt().mono_now() - self.begun_at);
-        if ok || !bug!("failed-snapshot-not-reported") {
-            inbox.snapshot_sent(id, ok);
-        }
+        inbox.snapshot_sent(id, ok);
     }
 }
 

@@ -7,7 +7,6 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http::HeaderValue;
-use quorate_runtime::bug;
 use quorate_types::Url;
 
 /// A peer URL that can be dialed.
@@ -177,9 +176,7 @@ impl UrlPicker {
 
 impl UrlChoice {
     fn advance(&mut self) {
-        if !bug!("first-url-tried-for-ever") {
-            self.picked = (self.picked + 1) % self.urls.len().max(1);
-        }
+        self.picked = (self.picked + 1) % self.urls.len().max(1);
     }
 }
 

@@ -5,8 +5,6 @@
 
 mod facts;
 
-use quorate_runtime::bug;
-
 pub use facts::{
     Activity, Answer, Archive, Asked, Cluster, Disk, Facts, Fault, Files, Peer, Phase, Resident, Seat, Survivor, Told,
 };
@@ -136,7 +134,7 @@ fn empty(facts: &Facts<'_>, has_vanished: bool) -> Action {
     let agrees = |peer: &Peer| match peer.answer {
         Answer::Member(_) => false,
         Answer::Empty { would_bootstrap } => would_bootstrap || !peer.is_in_flags,
-        Answer::Silent | Answer::Etcd => !peer.is_in_flags || bug!("second-cluster-founded"),
+        Answer::Silent | Answer::Etcd => !peer.is_in_flags,
     };
     let is_uncalled = matches!(phase, Phase::Starting { may_be_called: false, .. });
     if asked.may_bootstrap && is_uncalled && peers.iter().all(agrees) {
@@ -295,10 +293,7 @@ impl Case<'_> {
         };
         if !self.forces() {
             let has_answered = self.peers.iter().any(|peer| peer.is_survivor && !matches!(peer.answer, Answer::Silent));
-            let may_go_on = self.files.fault.is_some()
-                || self.is_served()
-                || (has_answered && has_quorum)
-                || bug!("old-majority-returns-beside-its-successor");
+            let may_go_on = self.files.fault.is_some() || self.is_served() || (has_answered && has_quorum);
             return (self.survivor().is_some() && !may_go_on).then_some(Action::Wait(Reason::AwaitsSurvivor));
         }
         let second = find(self.peers, |told| told.activity == Activity::Waits { forces: true } && told.has_that_seat);

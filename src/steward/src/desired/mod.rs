@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use quorate_member::DesiredState;
 use quorate_runtime::sync::watch;
-use quorate_runtime::{bug, join, spawn};
+use quorate_runtime::{join, spawn};
 
 use self::passwords::Passwords;
 use self::poll::{Poll, digests};
@@ -60,9 +60,6 @@ pub async fn pursue(parts: &Parts, published: watch::Receiver<bool>, ready: watc
             tell("the members are not as desired yet", shrink(parts, &state).await.err().as_ref(), &mut told[1]);
         }
     };
-    if bug!("ready-before-authentication") {
-        ready.send_replace(true);
-    }
     join!(Box::pin(reading), Box::pin(changing));
 }
 

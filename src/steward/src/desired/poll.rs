@@ -3,7 +3,6 @@
 use futures_util::future::join_all;
 use quorate_member::DesiredState;
 use quorate_member::inner::ask;
-use quorate_runtime::bug;
 use sha2::{Digest as _, Sha256};
 
 use super::passwords::Change;
@@ -84,7 +83,7 @@ impl Poll {
 
     fn check_all(&self, agrees: impl Fn(&Intent) -> bool, other: &str) -> Result<(), String> {
         let objects = |intent: &Intent| intent.digest != 0 && intent.presence == Presence::Stays && !agrees(intent);
-        let found = self.running.iter().find(|(_, intent)| objects(intent) && !bug!("outdated-desired-state-followed"));
+        let found = self.running.iter().find(|(_, intent)| objects(intent));
         found.map_or(Ok(()), |(id, _)| Err(format!("the member {id:x} has {other}")))
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_member::inner::ask;
-use quorate_runtime::{bug, clock};
+use quorate_runtime::clock;
 
 use crate::parts::Parts;
 use crate::wire::{self, Presence, Running};
@@ -50,7 +50,7 @@ pub fn unavailable(parts: &Parts) -> Option<&'static str> {
 /// Waits until this member's stop costs no quorum that the others could keep.
 pub async fn until_spared(parts: &Parts) {
     let core = &parts.core;
-    if core.config.desired.is_none() || bug!("stops-although-the-quorum-needs-it") {
+    if core.config.desired.is_none() {
         return;
     }
     parts.intent.send_modify(|intent| intent.presence = Presence::Waits);

@@ -1,7 +1,7 @@
 //! What a starting member shows to its peers, and what it asks them.
 
 use quorate_member::inner::{Finding, FoundingPlan};
-use quorate_runtime::{bug, mark, spawn};
+use quorate_runtime::{mark, spawn};
 use quorate_types::Revision;
 
 use super::{Failure, Starting};
@@ -72,9 +72,7 @@ impl Starting<'_> {
                 Ok(Standing::Joining { waits: Some(its), .. }) if its.process == self.process => Resident::This,
                 Ok(Standing::Running(its)) if its.id == self.volume.id => Resident::Original,
                 Err(Refusal::NotHere(_)) => Resident::Original,
-                _ if mender.lobby.was_called_as(self.volume.id) || bug!("clone-taken-for-its-original") => {
-                    Resident::This
-                }
+                _ if mender.lobby.was_called_as(self.volume.id) => Resident::This,
                 _ => Resident::Unknown,
             };
         }

@@ -13,7 +13,6 @@ use quorate_proto::etcdserverpb::{
     AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest,
     AuthUserGrantRoleRequest, AuthUserRevokeRoleRequest, InternalRaftRequest,
 };
-use quorate_runtime::bug;
 use quorate_types::{Error, LogIndex};
 
 use super::key_set::OPEN_END;
@@ -287,11 +286,7 @@ impl Auth {
         }
         self.roles.remove(&delete.role).ok_or(Error::RoleNotFound)?;
         self.users.values_mut().for_each(|user| user.roles.retain(|role| *role != delete.role));
-        if bug!("rights-of-a-deleted-role-stay") {
-            self.revision += 1;
-        } else {
-            self.changed();
-        }
+        self.changed();
         tracing::info!(role_name = delete.role, "deleted a role");
         Ok(())
     }

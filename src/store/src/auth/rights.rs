@@ -136,10 +136,8 @@ impl Auth {
 
     /// Checks the comparisons and both branches, however deep they are nested.
     fn check_txn(&self, info: &AuthInfo, request: &TxnRequest, lease_keys: &dyn LeaseKeys) -> Result<(), Error> {
-        if !bug!("compares-unchecked") {
-            for compare in &request.compare {
-                self.check_range(info, &compare.key, &compare.range_end)?;
-            }
+        for compare in &request.compare {
+            self.check_range(info, &compare.key, &compare.range_end)?;
         }
         self.check_branch(info, &request.success, lease_keys)?;
         self.check_branch(info, &request.failure, lease_keys)

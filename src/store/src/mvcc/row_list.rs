@@ -9,7 +9,6 @@ use std::fmt;
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::response_op::Response as OpResponse;
 use quorate_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
-use quorate_runtime::bug;
 
 use super::revision::RowRevision;
 use crate::error::StoreError;
@@ -125,7 +124,7 @@ impl RowList {
 
     /// Reads from `rows` from now on, unless their compaction may have deleted a listed row.
     pub(crate) fn move_to(&mut self, rows: Rows, compacted: i64) {
-        if compacted <= self.kept_until || bug!("answer-outlives-its-rows") {
+        if compacted <= self.kept_until {
             self.rows = rows;
         }
     }

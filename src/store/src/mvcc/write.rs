@@ -10,7 +10,6 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
-use quorate_runtime::bug;
 use quorate_types::{Error, LeaseId};
 
 use super::KeySnapshot;
@@ -256,7 +255,7 @@ impl RangeDelete {
         }
         self.deleted += found.len() as i64;
         *budget_rows -= found.len();
-        if more && !bug!("long-delete-ends-with-its-first-slice") {
+        if more {
             if let Some((key, _)) = found.last() {
                 // The smallest key above the last deleted one.
                 self.next_key = Some([key, &[0][..]].concat());

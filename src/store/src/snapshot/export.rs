@@ -12,7 +12,6 @@ use quorate_proto::authpb::{Role, User, UserAddOptions};
 use quorate_proto::etcdserverpb::AlarmMember;
 use quorate_proto::lenient;
 use quorate_proto::raftpb::ConfState;
-use quorate_runtime::bug;
 use quorate_types::{Error, LeaseId, LogIndex, Term};
 
 use super::packed_rows::PackedExport;
@@ -303,7 +302,7 @@ impl StateWithoutRows {
                 let members = self.membership.members().iter();
                 members.map(|member| (member.id.to_string().into(), json(member))).collect()
             }
-            MEMBERS_REMOVED if !bug!("snapshot-without-the-removed-members") => {
+            MEMBERS_REMOVED => {
                 let removed = self.membership.removed().iter();
                 removed.map(|id| (id.to_string().into(), REMOVED.into())).collect()
             }

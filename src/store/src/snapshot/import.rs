@@ -294,8 +294,7 @@ fn import_for(
         tables::create_tables(&transaction, to)?;
         tables::commit(transaction, to)?;
         from.copy_leases(database, to)?;
-        let forgets_bumps = sent.is_some() && bug!("row-of-a-bumped-revision-dropped");
-        let mut rows = from.copy_rows(database, to, |row| forgets_bumps && row.encoded.is_empty())?;
+        let mut rows = from.copy_rows(database, to)?;
         if let ImportPurpose::Restored(Restoration { revision_bump: bump @ 1.., .. }) = purpose {
             let bumped = i64::try_from(*bump).ok().and_then(|bump| rows.newest.checked_add(bump));
             let bumped =
@@ -372,9 +371,7 @@ impl SnapshotFile<'_> {
     fn copy_leases(&self, database: &Database, to: &FileName) -> Result<(), StoreError> {
         let mut leases =
             self.pairs(LEASE).map(|pair| pair.and_then(|(key, value)| self.lease(&key, &value))).peekable();
-        let mut is_first = true;
-        while leases.peek().is_some() && (is_first || !bug!("imported-leases-end-with-the-first-batch")) {
-            is_first = false;
+        while leases.peek().is_some() {
             let transaction = begin_unfinished(database, to)?;
             {
                 let wrote = |error: redb::Error| StoreError::database(to, "writing leases", error);
@@ -390,12 +387,7 @@ impl SnapshotFile<'_> {
         Ok(())
     }
 
-    fn copy_rows(
-        &self,
-        database: &Database,
-        to: &FileName,
-        leaves_out: impl Fn(&KeyValueRow) -> bool,
-    ) -> Result<CopiedRows, StoreError> {
+    fn copy_rows(&self, database: &Database, to: &FileName) -> Result<CopiedRows, StoreError> {
         let mut copied = CopiedRows::default();
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
@@ -410,9 +402,6 @@ impl SnapshotFile<'_> {
         };
         for row in self.rows_as_stored() {
             let (row, packing) = row?;
-            if leaves_out(&row) {
-                continue;
-            }
             copied.count += 1;
             copied.bytes += row.encoded.len() as u64 + ROW_OVERHEAD_BYTES;
             copied.newest = row.revision.main;
@@ -434,7 +423,7 @@ impl SnapshotFile<'_> {
 
     /// Copies the keys of the v2 API. False if there are none.
     fn copy_v2(&self, database: &Database, to: &FileName, is_new_cluster: bool) -> Result<bool, StoreError> {
-        if self.reader.bucket(V2.as_bytes()).is_none() || bug!("snapshot-without-v2-keys") {
+        if self.reader.bucket(V2.as_bytes()).is_none() {
             return Ok(false);
         }
         let mut import = V2Import::default();

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_runtime::{bug, mark};
+use quorate_runtime::mark;
 
 use super::SnapshotRowKey;
 use crate::error::StoreError;
@@ -112,7 +112,6 @@ impl PackedImport {
         if followers > 0 {
             self.bases.insert(row, (encoded.clone(), followers));
         }
-        let followers = followers - u32::from(followers > 1 && bug!("imported-base-misses-a-follower"));
         Ok((encoded, Some(Packing { stored, base: packed.base, followers: followers.into() })))
     }
 

@@ -508,9 +508,7 @@ impl Store {
         self.jobs.upkeep = Upkeep::new(Carried::of_a_new_file(), 0);
         let mut state = self.published.lock();
         state.read_from(Arc::new(durable));
-        if !bug!("defragmentation-frees-nothing") {
-            state.row_bytes_high = state.row_bytes;
-        }
+        state.row_bytes_high = state.row_bytes;
         drop(state);
         self.jobs.defragment =
             DefragmentState::Ended(Ok(Defragmented { retired: Retired { database: old }, old_file }));

@@ -15,7 +15,7 @@ mod probe;
 use std::io;
 use std::sync::Arc;
 
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{mark, tunable};
 
 pub(crate) use self::page_set::PageSet;
 use self::probe::Probe;
@@ -67,9 +67,7 @@ impl Trim {
 
     /// True if free pages remain.
     fn make_holes(&mut self) -> io::Result<bool> {
-        if !bug!("reused-page-given-back") {
-            self.file.remove_written_from(&mut self.free);
-        }
+        self.file.remove_written_from(&mut self.free);
         let step_bytes = tunable!("trim-step-bytes", STEP_BYTES);
         let mut left_bytes = step_bytes;
         let mut occupied_bytes = self.file.occupied_bytes()?;

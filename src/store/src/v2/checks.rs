@@ -6,7 +6,6 @@
 use std::sync::Arc;
 
 use quorate_proto::etcdserverpb::Request;
-use quorate_runtime::bug;
 
 use super::error::{Error, ErrorCode};
 use super::event::{Action, Event, Node};
@@ -217,7 +216,7 @@ impl WriteRequest<'_> {
         if old.is_dir() && (action == Action::CompareAndSwap || !self.request.val.is_empty()) {
             return Err(self.refuse(ErrorCode::NotFile, &self.path));
         }
-        if action == Action::CompareAndSwap && !bug!("v2-swap-without-comparison") {
+        if action == Action::CompareAndSwap {
             self.compare(&old)?;
         }
         Ok(old)

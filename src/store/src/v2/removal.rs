@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{mark, tunable};
 
 use super::apply::V2Answer;
 use super::event::{Action, Event};
@@ -116,7 +116,7 @@ impl NodeRemoval {
 
     /// Removes up to `budget` nodes: first the content, level by level, and then the node itself. True once it is gone.
     fn step(&mut self, state: &mut V2State, budget: &mut usize) -> Result<bool, StoreError> {
-        while self.record.is_dir() && !bug!("v2-directory-deleted-without-content") {
+        while self.record.is_dir() {
             let content = path::row_key_at(self.level, &path::as_prefix(&self.path));
             let (after, count_max) = (self.after.clone(), *budget);
             let read = move |nodes: &Nodes| next_nodes(nodes, content, after.as_deref(), count_max);

@@ -15,7 +15,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{mark, tunable};
 
 use super::event::{Event, HeldBytes};
 use super::interests::Interests;
@@ -163,7 +163,7 @@ pub(super) fn gather(gathering: Gathering<'_>, may_wait: bool) -> Result<Option<
             None => break until,
         }
     };
-    let bytes_max = (leaves_previous && !bug!("hub-reads-all-previous-values")).then_some(limits.step_bytes_max);
+    let bytes_max = leaves_previous.then_some(limits.step_bytes_max);
     let Some(previous) = previous_of(reader, recent, &wanted, may_wait, bytes_max)? else { return Ok(None) };
     let mut previous = previous.into_iter();
     let found = wanted
@@ -195,9 +195,7 @@ fn previous_of(
     bytes_max: Option<usize>,
 ) -> Result<Option<Vec<Previous>>, StoreError> {
     let asking = wanted.iter().filter(|wanted| wanted.with_previous);
-    let before = i64::from(!bug!("previous-value-is-the-new-one"));
-    let keys =
-        asking.map(|wanted| (KeyValueRef::parse(&wanted.encoded).unwrap_or_default().key, wanted.revision - before));
+    let keys = asking.map(|wanted| (KeyValueRef::parse(&wanted.encoded).unwrap_or_default().key, wanted.revision - 1));
     let budget = CachedBudget::full();
     let found = |row: Option<RowRevision>| match row.and_then(|row| recent.rows.at_once(row, &budget)) {
         Some(kv) => (row, Previous { kv, unread: None }),

@@ -4,7 +4,7 @@
 //! come meanwhile: a cursor only loses watchers, no cursor arrives, and a new watcher in step begins after the newest
 //! revision.
 
-use quorate_runtime::{bug, mark};
+use quorate_runtime::mark;
 
 use super::gather::{Gathering, HistoryRead, HistoryReadOutcome};
 use super::hub::WatchHub;
@@ -32,7 +32,7 @@ pub(super) struct HubReads {
 impl HubReads {
     /// True if the hub reads the disk itself.
     pub(super) fn may_wait(&self) -> bool {
-        !self.are_handed_out || bug!("watch-reads-on-its-reactor")
+        !self.are_handed_out
     }
 
     pub(super) fn is_out(&self) -> bool {

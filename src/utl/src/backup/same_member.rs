@@ -7,7 +7,7 @@ use quorate_member::MemberConfig;
 use quorate_member::offline::{self, Identity, NewLog, StoppedMember};
 use quorate_proto::raftpb::ConfState;
 use quorate_raft::wal::WalOptions;
-use quorate_runtime::{Rt, bug};
+use quorate_runtime::Rt;
 use quorate_types::HumanBytes;
 
 use crate::failure::{Failure, Outcome};
@@ -27,10 +27,7 @@ pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outc
     let dirs = |config: &MemberConfig| [config.snap_dir(), config.wal_path(), config.member_dir()];
     for (dir, new_dir) in dirs(from).into_iter().zip(dirs(new_config)) {
         for name in rt.list_dir(&dir).map_err(Failure::io("open", &dir))? {
-            if COPIED
-                .iter()
-                .any(|end| name.ends_with(end) && !(*end == ".mending" && bug!("copied-without-its-record")))
-            {
+            if COPIED.iter().any(|end| name.ends_with(end)) {
                 let file = dir.join(&name);
                 let len_bytes = rt.metadata(&file).map_err(Failure::io("stat", &file))?.len_bytes;
                 copies.push((file, new_dir.join(&name), len_bytes));

@@ -110,9 +110,7 @@ impl Api {
     /// # Errors
     /// If there is no leader.
     pub async fn leader(self: Arc<Self>, request: LeaderRequest) -> Result<LeaderResponse, Status> {
-        let serializable = bug!("leader-told-from-an-old-state");
-        let first = RangeRequest { serializable, ..first_of(&queue_prefix(&request.name)) };
-        let mut first = self.range(first).await.map_err(client_error)?;
+        let mut first = self.range(first_of(&queue_prefix(&request.name))).await.map_err(client_error)?;
         let kv = first.kvs.pop().ok_or_else(|| Status::unknown(NO_LEADER))?;
         Ok(LeaderResponse { header: first.header, kv })
     }
@@ -170,8 +168,7 @@ impl Observer {
             let Some(leader) = &mut self.leader else {
                 let Some((revision, kv)) = self.find().await? else { return Ok(None) };
                 let key = decode(&kv)?.key;
-                let next = if bug!("observer-begins-one-late") { revision + 2 } else { revision + 1 };
-                self.leader = Some(KeyWatcher::begin(&self.api, key.into(), next)?);
+                self.leader = Some(KeyWatcher::begin(&self.api, key.into(), revision + 1)?);
                 return Ok(Some(self.answer(revision, kv)));
             };
             match leader.next(&mut self.end).await? {

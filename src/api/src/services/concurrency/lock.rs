@@ -54,9 +54,7 @@ impl Api {
         }
         let mut queued_key = QueuedKey::new(&self, key.clone(), create_revision);
         let turn = async {
-            if !bug!("lock-given-at-once") {
-                queued_key.wait_for_turn(&prefix).await?;
-            }
+            queued_key.wait_for_turn(&prefix).await?;
             read_queue(&self, get(&key)).await
         };
         let mine = match turn.await {

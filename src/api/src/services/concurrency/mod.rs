@@ -30,7 +30,7 @@ use quorate_proto::etcdserverpb::{
     ResponseOp, TxnRequest,
 };
 use quorate_proto::mvccpb::KeyValue;
-use quorate_runtime::{BoxFuture, bug, select, tunable};
+use quorate_runtime::{BoxFuture, select, tunable};
 use quorate_store::watch::{NewWatch, WatchAnswer};
 use quorate_types::Error;
 use tonic::{Code, Status};
@@ -57,9 +57,6 @@ fn client_error(status: Status) -> Status {
 
 /// Changes the code of an error of a call that has a key in the queue. After `Unavailable`, clients repeat the call.
 fn waiter_error(status: Status) -> Status {
-    if bug!("stopped-waiter-told-unknown") {
-        return Status::unknown(status.message());
-    }
     if status.code() == Code::Unavailable { status } else { client_error(status) }
 }
 

@@ -16,7 +16,6 @@ use prost::Message as _;
 use quorate_member::{Credentials, peer_http};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::v3electionpb::LeaderKey;
-use quorate_runtime::bug;
 use quorate_serve::pages::{response, whole_body};
 use quorate_types::Error;
 use tonic::{Code, Status};
@@ -58,9 +57,6 @@ impl QueuedKey {
             let mut watcher = KeyWatcher::begin(&self.api, ahead.key.into(), revision_of(before.header.as_ref()))?;
             // After a deletion, or after a compaction that may hide one, the loop reads the queue again.
             while let KeyEvent::Put { .. } = watcher.next(&mut end).await? {}
-            if bug!("turn-after-one-deletion") {
-                return Ok(());
-            }
         }
     }
 

@@ -16,7 +16,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use prost::Message as _;
 use prost::encoding::encode_varint;
 use quorate_proto::etcdserverpb::{ResponseHeader, WatchResponse};
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{mark, tunable};
 use quorate_serve::grpc::frame::PREFIX_BYTES;
 use quorate_store::watch::{Event, Refusal, WatchAnswer};
 use quorate_types::Error;
@@ -153,7 +153,7 @@ impl WatchEncoder {
         let (mut start, mut end, mut bytes) = (0, 0, 0);
         for revision in events.chunk_by(|left, right| left.event.revision() == right.event.revision()) {
             let more: usize = revision.iter().map(|event| field_bytes(event_bytes(event))).sum();
-            if end > start && bytes + more > MESSAGE_BYTES_MAX && !bug!("watch-answer-above-the-receive-limit") {
+            if end > start && bytes + more > MESSAGE_BYTES_MAX {
                 self.message(head, &events[start..end]);
                 (start, bytes) = (end, 0);
             }
@@ -282,7 +282,7 @@ fn pieces(head: &WatchResponse, sizes: &[usize], bytes_max: usize) -> Vec<Range<
             end += 1;
         }
         pieces.push(start..end);
-        start = end + usize::from(bug!("event-lost-between-fragments"));
+        start = end;
     }
     pieces
 }

@@ -32,10 +32,9 @@ pub struct WatchRights {
 impl WatchRights {
     /// Returns an error unless the caller may read all keys of a new watch.
     pub async fn check(&mut self, api: &Api, create: &WatchCreateRequest) -> Result<(), Error> {
-        let before_login = bug!("watch-rights-from-before-the-login").then(|| api.member.auth());
         let caller = api.identify().await?.unwrap_or_default();
         // `identify` may wait until this member has applied the caller's login, so the rights are read after it.
-        let auth = before_login.unwrap_or_else(|| api.member.auth());
+        let auth = api.member.auth();
         let key = if create.key.is_empty() { FIRST_KEY } else { &create.key };
         auth.check_range(&caller, key, &create.range_end)?;
         // While authentication is off, the caller has no name. But the stream still belongs to its user.

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{HeaderMap, Method, StatusCode};
-use quorate_runtime::{Rt, bug};
+use quorate_runtime::Rt;
 use quorate_store::View;
 use quorate_types::{ClusterId, Error, MemberId, Revision};
 use serde::Deserialize;
@@ -112,8 +112,7 @@ pub async fn ask_all(
         }
         PeerHash { id: peer.id, urls: peer.urls.clone(), answer }
     });
-    let at_a_time = if bug!("hashes-asked-one-by-one") { 1 } else { peers.len().max(1) };
-    stream::iter(Vec::from_iter(asking)).buffered(at_a_time).collect().await
+    stream::iter(Vec::from_iter(asking)).buffered(peers.len().max(1)).collect().await
 }
 
 async fn ask(

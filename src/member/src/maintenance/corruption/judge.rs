@@ -96,11 +96,7 @@ pub fn compaction(leader: MemberId, own: &CompactionHash, peers: &[PeerHash]) ->
     let mut skipped = 0;
     for peer in peers {
         match &peer.answer {
-            Ok(answer)
-                if own.follows_last_key && answer.hash != own.hash && !bug!("late-compaction-taken-for-corruption") =>
-            {
-                skipped += 1
-            }
+            Ok(answer) if own.follows_last_key && answer.hash != own.hash => skipped += 1,
             Ok(answer) if answer.compact_revision == own.compact_revision.0 => {
                 groups.entry(answer.hash).or_default().push(peer.id);
             }

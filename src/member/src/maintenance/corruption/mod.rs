@@ -103,7 +103,7 @@ async fn ask_at_newest(
     limit: Duration,
 ) -> Vec<PeerHash> {
     let asked = ask::peers_of(&view, own);
-    let empty = Some(view).filter(|view| view.key_count() == 0 && !bug!("compaction-hash-taken-for-corruption"));
+    let empty = Some(view).filter(|view| view.key_count() == 0);
     let mut peers = ask::ask_all(rt, cluster, &asked, own_hash.hash_revision, limit).await;
     let differs = |peer: &PeerHash| peer.answer.as_ref().is_ok_and(|answer| answer.hash != own_hash.hash);
     if let Some(view) = empty.filter(|_| peers.iter().any(differs)) {

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use quorate_runtime::bug;
 use quorate_types::MemberId;
 
 use quorate_raft::transport::Transport;
@@ -39,7 +38,7 @@ pub async fn to(core: &Core, readers: &Readers, transport: &Transport, question:
         |id: &MemberId| own_answer == Reply::Enough && members.iter().any(|it| it.id == *id && !it.is_learner);
     let mut without = match question {
         Question::KeepsAlarm if status.is_needed_without_room.load(Ordering::Relaxed) && is_raised_by(reader, *own) => {
-            return if bug!("wanted-alarm-is-cleared") { own_answer } else { Reply::KeepsAlarm };
+            return Reply::KeepsAlarm;
         }
         Question::AlarmOf(alarmed) if members.iter().any(|member| member.id == alarmed) => {
             status.disk_alarms.send_modify(|alarms| _ = alarms.insert(alarmed));
@@ -50,9 +49,7 @@ pub async fn to(core: &Core, readers: &Readers, transport: &Transport, question:
     };
     // Whatever answers at a peer URL, it takes entries from this member only over a Raft connection.
     let is_unlinked = |id: &MemberId| id != own && transport.active_since(*id).is_none();
-    if !bug!("voter-counted-without-a-raft-link") {
-        without.extend(members.iter().map(|member| member.id).filter(is_unlinked));
-    }
+    without.extend(members.iter().map(|member| member.id).filter(is_unlinked));
     match ask(rt, &without, members, config.election_timeout() / 2).await {
         Others::Majority => Reply::Majority,
         // These voters are cut off from the leader, but not from this follower, which they could elect.

@@ -24,7 +24,7 @@ use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::disk::{OpenMode, remove_all};
-use quorate_runtime::{Rt, bug, mark, select};
+use quorate_runtime::{Rt, mark, select};
 use quorate_store::StoreReader;
 use quorate_types::MemberId;
 
@@ -131,9 +131,6 @@ impl DiskRoomMonitor {
         if state.note == Note::Unknown {
             state.note = if room.on_worker(has_note).await? { Note::There } else { Note::Missing };
         }
-        if bug!("quota-alarms-keep-the-note") && self.is_raised() {
-            state.calm_since = self.rt.mono_now();
-        }
         let before = self.room();
         let has_lacked = before != Room::Enough || state.note == Note::There && self.is_raised();
         let lacks_room = free_bytes < if has_lacked { 2 * reserve_bytes } else { reserve_bytes };
@@ -168,8 +165,7 @@ impl DiskRoomMonitor {
         } else if lacks_room && !hears_on {
             self.step_aside(state, free_bytes).await;
         } else if state.note == Note::There {
-            is_over = bug!("alarm-for-the-disk-forgotten")
-                || is_calm && self.linearizer.linearize().await.is_ok() && !self.is_raised();
+            is_over = is_calm && self.linearizer.linearize().await.is_ok() && !self.is_raised();
         }
         if is_over {
             state.note = Note::Unknown;
@@ -180,27 +176,20 @@ impl DiskRoomMonitor {
 
     /// True if the cluster has no majority with room without this member. `None` while that is unclear.
     async fn is_needed(&self, state: &mut MonitorState) -> Option<bool> {
-        if bug!("full-minority-raises-the-alarm") {
-            return Some(true);
-        }
         let members = self.reader.view().members().to_vec();
         if members.iter().find(|member| member.id == self.own).is_some_and(|own| own.is_learner) {
             // One that has stepped aside does not hear of its promotion. But only voters are asked for a vote.
-            let is_promoted = self.status.was_asked_to_vote.load(Ordering::Relaxed);
-            return Some(is_promoted && !bug!("learner-stays-aside-when-promoted"));
+            return Some(self.status.was_asked_to_vote.load(Ordering::Relaxed));
         }
         let others = others::ask(&self.rt, &[self.own], members.clone(), self.config.peer_dial_timeout()).await;
         let (now, since) = (self.rt.mono_now(), state.leaderless_since.take());
         match others {
             Others::Majority => return Some(false),
-            Others::TooFew if bug!("unreached-voters-count-as-full") => return Some(true),
             Others::TooFew => {}
             Others::Leaderless => {
                 let since = *state.leaderless_since.insert(since.unwrap_or(now));
                 if now - since <= ELECTION_TIMEOUTS_MAX * self.config.election_timeout() {
                     return None;
-                } else if bug!("leaderless-voters-count-as-full") {
-                    return Some(true);
                 }
             }
         }
@@ -231,9 +220,7 @@ impl DiskRoomMonitor {
         let telling = async {
             loop {
                 self.rt.sleep(LOOK_INTERVAL / 4).await;
-                if !bug!("disk-alarm-told-once") {
-                    self.tell_of_alarm(state);
-                }
+                self.tell_of_alarm(state);
             }
         };
         select! {
@@ -247,7 +234,7 @@ impl DiskRoomMonitor {
 
     /// Does not wait, because the disk is filling up.
     fn tell_of_alarm(&self, state: &MonitorState) {
-        if state.note == Note::There && !bug!("alarm-of-a-dead-member-stays") {
+        if state.note == Note::There {
             let (rt, own, members) = (self.rt.clone(), self.own, self.reader.view().members().to_vec());
             let limit = self.config.peer_dial_timeout();
             self.rt.spawn(Box::pin(async move { others::tell_of_alarm(&rt, own, &members, limit).await }));

@@ -11,7 +11,7 @@ use std::io;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{Rt, bug, mark, select};
+use quorate_runtime::{Rt, mark, select};
 use quorate_types::MemberId;
 
 use super::monitor::{DiskRoomMonitor, NOTE, remove_note, write_note};
@@ -22,9 +22,6 @@ use crate::peers::report::{self, Question, Reply};
 
 /// Takes back the disk's alarm of a member that is down or lacks room, when that member would. Never returns.
 pub async fn for_unable_members(monitor: &DiskRoomMonitor, room: &DiskRoom) {
-    if bug!("alarm-of-a-dead-member-stays") {
-        return std::future::pending().await;
-    }
     let mut noted = loop {
         match room.on_worker(read_notes).await {
             Ok(noted) => break noted,
@@ -62,7 +59,7 @@ async fn look_at(monitor: &DiskRoomMonitor, accused: MemberId, known_at: MonoTim
             None => Some("is down"),
             // It sees the cluster differently, and would raise the alarm again at once.
             Some(answer) if answer.reply == Reply::KeepsAlarm => return Some(rt.mono_now()),
-            Some(answer) => (answer.reply == Reply::NoRoom && !bug!("unseen-alarm-stays")).then_some("lacks room"),
+            Some(answer) => (answer.reply == Reply::NoRoom).then_some("lacks room"),
         },
         None => None,
     };
@@ -87,7 +84,6 @@ async fn look_at(monitor: &DiskRoomMonitor, accused: MemberId, known_at: MonoTim
 fn may_be_for_the_quota(monitor: &DiskRoomMonitor) -> bool {
     let needed_bytes = monitor.reader.view().db_size_bytes() + monitor.config.max_request_bytes as u64;
     monitor.config.quota_bytes.is_some_and(|quota_bytes| needed_bytes >= quota_bytes)
-        && !bug!("old-note-clears-a-quota-alarm")
 }
 
 /// True if the newest state, too, says of the alarm that it `stands`, or that it does not.
@@ -117,7 +113,7 @@ fn read_notes(rt: &Rt, config: &MemberConfig) -> io::Result<BTreeSet<MemberId>> 
 /// The leader takes back any alarm of a removed member: no operator can make room for it. If a remaining member lacks
 /// room too, it has raised an alarm of its own.
 pub async fn for_removed_members(monitor: &DiskRoomMonitor) {
-    if !monitor.status.is_leader() || bug!("alarm-of-a-removed-member-stays") {
+    if !monitor.status.is_leader() {
         return;
     }
     let view = monitor.reader.view();

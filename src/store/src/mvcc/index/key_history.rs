@@ -106,7 +106,7 @@ impl KeyHistory {
 
     /// The row of the key at revision `at`, if the key existed then.
     pub(super) fn get_at(&self, at: Revision) -> Option<RowRevision> {
-        if self.main <= at.0 + i64::from(bug!("old-read-sees-the-next-revision")) {
+        if self.main <= at.0 {
             return self.alive.then(|| self.row());
         }
         let found = self.older.as_ref()?.newest_at(at)?;
