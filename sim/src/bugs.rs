@@ -5,13 +5,14 @@
 //! each name. `quorate-sim` hunts a bug with [`hunt`] or [`hunt_in`]: it runs one seed after another until the named
 //! checker reports a violation. Violations that other checkers report do not count.
 //!
-//! All entries are in one table, although it is long, because readers look bugs up by name.
+//! The table has the bugs of etcd's documented failures, those that the manual or a test names, and one for each other
+//! checker. A fix needs no entry here, but a test that has failed before it.
 
 mod hunt;
 
 pub use hunt::{Hunt, hunt, hunt_at_random, hunt_in};
 
-use crate::checkers::{AUDIT, EXAM, EXPECT, NO_PANIC};
+use crate::checkers::{AUDIT, EXPECT, NO_PANIC};
 use crate::exams::failover::{APPLIED_ONCE, ELECTIONS, OUTAGE};
 use crate::exams::volumes::LAST_COPY;
 use crate::service;
@@ -310,7 +311,7 @@ mod tests {
                 checkers.contains(&bug.checker)
                     || service::CHECKS.contains(&bug.checker)
                     || bug.checker == LAST_COPY
-                    || [AUDIT, EXAM, EXPECT, NO_PANIC, OUTAGE, ELECTIONS, APPLIED_ONCE].contains(&bug.checker),
+                    || [AUDIT, EXPECT, NO_PANIC, OUTAGE, ELECTIONS, APPLIED_ONCE].contains(&bug.checker),
                 "{}: there is no checker {}",
                 bug.name,
                 bug.checker

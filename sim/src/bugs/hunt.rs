@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Bug;
-use crate::checkers::{EXAM, EXPECT, NO_PANIC, PROGRESS, Violation};
+use crate::checkers::{EXPECT, NO_PANIC, PROGRESS, Violation};
 use crate::exams::volumes::LAST_COPY;
-use crate::run::{Options, OtherWorld, Report, examine, outages, service, soak};
+use crate::run::{Options, OtherWorld, Report, outages, service, soak};
 use crate::scenario::{Scenario, SeededBug};
 use crate::world::lock;
 
@@ -46,7 +46,6 @@ fn options_for(bug: &Bug) -> Options {
     let world = outages::CHECKS.contains(&bug.checker).then(|| outages::world(true, |_| {}));
     let world = world.or_else(|| crate::service::CHECKS.contains(&bug.checker).then(service::world));
     let world = world.or_else(|| (bug.checker == LAST_COPY).then(crate::run::volumes::world));
-    let world = world.or_else(|| (bug.checker == EXAM).then(|| OtherWorld(Arc::new(examine))));
     let loses_data = crate::faults::lost_data::BUGS.contains(&bug.name);
     Options { bug: Some(bug.name), membership: bug.membership, loses_data, world, ..Options::new(0) }
 }

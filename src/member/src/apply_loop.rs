@@ -487,9 +487,7 @@ impl ApplyLoop {
         }
         if is_v2 {
             self.context.v2_clock.note_entry(term, tells_time);
-        }
-        // After each entry: a member that catches up must see that the time has stood still in between.
-        if is_v2 {
+            // After each entry: a member that catches up must see that the time has stood still in between.
             self.follow_v2_time();
         }
         if tells_time {

@@ -125,7 +125,7 @@ impl<W> ReadQueue<W> {
     /// Handles the answer to the question `context`: its reads, and those of earlier questions, may be answered once
     /// `index` is applied. Returns these reads, or `None` if no read waits for this answer.
     pub fn on_confirmed(&mut self, context: u64, index: LogIndex) -> Option<&mut [W]> {
-        let mut waiters = self.take_asked(self.asked.iter().position(|asked| asked.context == context)? + 1);
+        let waiters = self.take_asked(self.asked.iter().position(|asked| asked.context == context)? + 1);
         while self.asked.pop_front_if(|repeated| repeated.waiters.is_empty()).is_some() {}
         // Questions can overtake each other, so a later one may get a lower index. Its reads then wait with the earlier ones.
         self.confirmed.push_back((index, waiters));

@@ -52,7 +52,7 @@ impl Carried {
     ) -> Result<(Self, StateRecord), StoreError> {
         let failed = |error: redb::Error| StoreError::database(file, "carrying rows over", error);
         let transaction = tables::begin(database, file)?;
-        let (mut rows, next) = self.next_slice(&transaction, file)?;
+        let (rows, next) = self.next_slice(&transaction, file)?;
         let is_large = |row: &KeyValueRow| !row.tombstone && row.encoded.len() > packing::inline_bytes_max();
         if rows.iter().any(is_large) {
             mark!("rows_carried_over");

@@ -221,7 +221,7 @@ impl Membership {
             (MemberChange::Add { member, .. }, Err(place)) => self.members.insert(place, member),
             (MemberChange::Promote, Ok(_)) if bug!("promotion-reaches-only-raft") => {}
             (MemberChange::Promote, Ok(place)) => self.members[place].is_learner = false,
-            (MemberChange::Update { mut peer_urls }, Ok(place)) => {
+            (MemberChange::Update { peer_urls }, Ok(place)) => {
                 self.members[place].is_learner &= !bug!("update-replaces-the-record");
                 self.members[place].peer_urls = peer_urls;
             }
