@@ -6,7 +6,7 @@ use std::sync::Arc;
 use quorate_raft::transport::Transport;
 use quorate_runtime::sync::{mpsc, oneshot, watch};
 use quorate_store::Comparison;
-use quorate_types::{MemberId, Revision};
+use quorate_types::Revision;
 
 use crate::auth::Logins;
 use crate::calls::linearizer::Linearizer;

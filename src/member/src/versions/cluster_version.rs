@@ -116,11 +116,7 @@ impl VersionMonitor {
             cluster_version_set: Some(ClusterVersionSetRequest { ver: version.in_the_log() }),
             ..InternalRaftRequest::default()
         };
-        let proposed = match is_careless {
-            false => self.proposer.propose_in(term, request).await,
-            true => self.proposer.propose(request).await,
-        };
-        match proposed {
+        match self.proposer.propose_in(term, request).await {
             Err(Error::NotLeader) => {}
             Ok(_) => tracing::info!(cluster_version = %version, "cluster version is updated"),
             Err(Error::Stopped) => tracing::warn!("aborting cluster version update; server is stopped"),

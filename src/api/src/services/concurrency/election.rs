@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream;
-use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, ResponseHeader, TxnRequest};
+use quorate_proto::etcdserverpb::{PutRequest, ResponseHeader, TxnRequest};
 use quorate_proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest, ProclaimResponse,
     ResignRequest, ResignResponse,
