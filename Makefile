@@ -41,7 +41,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 SHORT := mixed utl http watch compare packages maintenance tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls judge-rules
 CLUSTERS := browser sim-manual soak-job top traces v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration player real incidents cures programs doctor bystanders mending moves recovery take-over chaos flaws
 
-.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit hunts sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-compare bench-members bench-catch-up growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs coverage mutants same-trace nightly clean
+.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit hunts sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-compare bench-members bench-catch-up growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs same-trace nightly clean
 
 help: ## print this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
@@ -285,15 +285,6 @@ PARTS = check features unit hunts sim-binary server release measured measured-be
 
 nightly: ## everything that takes too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz bench-calls")
 	@scripts/nightly.sh $(TARGET)/nightly $(PARTS)
-
-# OPTIONS are those of `quorate-mutants`, such as OPTIONS="--sample 7 --only store/src/auth".
-BLIND_SPOTS = $(CARGO) build $(WORKSPACE) --bin quorate-mutants --examples && $(TARGET)/debug/quorate-mutants
-
-coverage: ## write a page of the lines and branches that 200 simulated runs never reach
-	$(BLIND_SPOTS) coverage --dir $(TARGET)/mutants $(OPTIONS)
-
-mutants: ## plant 100 wrong decisions, and list those that 200 simulated runs do not catch
-	$(BLIND_SPOTS) hunt --dir $(TARGET)/mutants $(OPTIONS)
 
 same-trace: sim-binary profiled ## check that the debug build and the build of `make soak` run each seed identically
 	@trace_of() { $(TARGET)/$$1/quorate-sim soak --seeds 20 | grep "hash over"; }; \
