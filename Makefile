@@ -136,7 +136,7 @@ unit: ## run unit, golden and property tests, and the simulator's chaos seeds
 	$(STEP) "build" $(BUILD_ALL)
 	$(STEP) "tests" $(CARGO) test $(WORKSPACE) --no-fail-fast
 
-hunts: ## check that the exams and the runs on volumes find their seeded bugs, and that they repeat to the bit
+hunts: ## check that the runs on volumes find their seeded bugs, and that the exams and presets repeat to the bit
 	$(STEP) "build" $(BUILD_ALL)
 	$(STEP) "hunts" $(CARGO) test $(WORKSPACE) --tests -- --ignored
 

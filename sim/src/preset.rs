@@ -7,12 +7,9 @@ use futures_util::future::LocalBoxFuture;
 
 use crate::checkers::Violation;
 use crate::faults::Stage;
-use crate::history::Recorder;
 use crate::log::LogCollector;
-use crate::thresholds::{self, ThresholdOverride};
-use crate::timeline::DeedLog;
-use crate::world::World;
-use crate::world::cluster::{Cluster, Limits};
+use crate::thresholds::ThresholdOverride;
+use crate::world::cluster::Limits;
 
 /// The number of the client whose machine a script uses. No client of the run has it, or the next one.
 pub(crate) const CLIENT: u64 = 40;
@@ -49,13 +46,5 @@ impl Setup {
             workloads: &[],
             has_other_writers: false,
         }
-    }
-
-    /// Starts the founders outside of a run, so that no checker judges them.
-    pub(crate) fn start_alone(&self, world: &Arc<World>) -> Arc<Stage> {
-        thresholds::switch_to(&self.thresholds);
-        let cluster = Cluster::new(world, self.members, self.spares, &self.limits);
-        cluster.machines.iter().for_each(|machine| _ = cluster.start(machine));
-        Stage::new(Arc::clone(world), cluster, Vec::new(), Recorder::new(world.trace.clone()), DeedLog::default())
     }
 }

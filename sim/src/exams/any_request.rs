@@ -1,4 +1,5 @@
-//! Draws requests from the protobuf descriptors, so each field of each method gets values that no client would combine.
+//! The exam `any_request` draws requests from the protobuf descriptors, so each field of each method gets values that no
+//! client would combine.
 //!
 //! A member must answer or refuse each of them, and never blame itself. The run's checkers then judge what they have changed.
 
@@ -12,9 +13,9 @@ use quorate_serve::Method;
 use serde_json::json;
 use tonic::Code;
 
-use super::verdict::{Refusal, Verdict, patiently, within};
-use super::wire::{Examiner, decoded, described, encoded};
-use crate::faults::Stage;
+use super::bench::Bench;
+use super::verdict::{Refusal, Verdict, patiently, wait, within};
+use super::wire::{decoded, described, encoded};
 use crate::history::lease::LeaseRequest;
 use crate::preset::CLIENT;
 use crate::world::dice::Dice;
@@ -61,12 +62,14 @@ fn draw_request(dice: &mut Dice) -> (Method, DynamicMessage) {
 }
 
 /// Sends requests to the members of a healthy cluster without authentication.
-pub async fn sit(stage: &Stage, examiners: &[Examiner]) -> Verdict {
-    let mut dice = stage.world.dice("any request");
-    // With this user, a request could enable authentication.
-    _ = examiners[0].ask(Method::UserDelete, &json!({"name": "root"})).await;
+pub async fn sit(bench: Bench) -> Verdict {
+    bench.found().await?;
+    // For five seconds a new cluster is unavailable for changes of its members.
+    wait(6000).await;
+    let examiners = Vec::from_iter(bench.founders().map(|host| bench.examiner(host)));
+    let mut dice = bench.world.dice("any request");
     for _ in 0..REQUESTS {
-        let ((method, request), examiner) = (draw_request(&mut dice), dice.pick(examiners));
+        let ((method, request), examiner) = (draw_request(&mut dice), dice.pick(&examiners));
         let mut call = examiner.begin_with(method, request.encode_to_vec().into()).await?;
         let answer = match method {
             Method::Lock | Method::Campaign | Method::Observe | Method::Watch
@@ -83,11 +86,11 @@ pub async fn sit(stage: &Stage, examiners: &[Examiner]) -> Verdict {
             // The checkers must be told of each use of an id.
             (Method::LeaseGrant, Ok(Some(answer))) => {
                 let pb::LeaseGrantResponse { id, ttl, .. } = decoded(answer)?;
-                stage.recorder.begin(CLIENT, LeaseRequest::Grant(pb::LeaseGrantRequest { id, ttl }));
-                stage.recorder.begin(CLIENT, LeaseRequest::Revoke(pb::LeaseRevokeRequest { id }));
+                bench.recorder.begin(CLIENT, LeaseRequest::Grant(pb::LeaseGrantRequest { id, ttl }));
+                bench.recorder.begin(CLIENT, LeaseRequest::Revoke(pb::LeaseRevokeRequest { id }));
             }
             (Method::LeaseRevoke, Ok(_)) => {
-                stage.recorder.begin(CLIENT, LeaseRequest::Revoke(decoded(request.encode_to_vec().into())?));
+                bench.recorder.begin(CLIENT, LeaseRequest::Revoke(decoded(request.encode_to_vec().into())?));
             }
             (Method::Alarm, _) => {
                 let raised: pb::AlarmResponse = examiner.call(Method::Alarm, &json!({})).await?;

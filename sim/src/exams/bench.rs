@@ -1,10 +1,9 @@
-//! The cluster of an exam. The exam starts its members by hand, each with all kinds of listeners.
+//! The cluster of an exam. The exam starts its members by hand, and changes their settings between starts.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_api::Traffic;
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;
@@ -27,13 +26,8 @@ use crate::world::dice::Dice;
 use crate::world::disk::{Death, SimDisk, VolumeImage};
 use crate::world::mishap::Mishap;
 
-/// The ports of the listeners that answer only some requests.
+/// The port of the listener for metrics and probes.
 pub const METRICS_PORT: u16 = 2381;
-pub const GRPC_PORT: u16 = 2382;
-pub const HTTP_PORT: u16 = 2383;
-
-/// The number of exams.
-pub const EXAMS: u64 = 21;
 
 /// The machines of an exam.
 pub struct Bench {
@@ -59,12 +53,12 @@ pub fn url(host: usize, port: u16) -> String {
 }
 
 /// The listener at a port of host number `host`.
-pub fn listen_at(host: usize, port: u16) -> Vec<Url> {
+fn listen_at(host: usize, port: u16) -> Vec<Url> {
     vec![Url::parse(&url(host, port)).expect("it is valid")]
 }
 
 /// The surroundings and settings with which the members of an exam begin.
-pub fn limits() -> Limits {
+fn limits() -> Limits {
     let usual = MemberConfig::single("m1", Path::new("/"), &url(0, PEER_PORT), &url(0, CLIENT_PORT));
     let peer_secret = crate::world::settings::peer_secret();
     let settings = MemberConfig { wal_segment_bytes: 256 << 10, bcrypt_cost: 4, peer_secret, ..usual };
@@ -77,17 +71,9 @@ pub(crate) fn setup(founders: usize) -> Setup {
 }
 
 impl Bench {
-    /// Makes machines for `founders` and for one more member. None runs yet.
-    pub fn new(world: &Arc<World>, founders: usize) -> Self {
-        Self::of(world, Cluster::new(world, founders as u64, 1, &limits()), Recorder::new(world.trace.clone()))
-    }
-
     /// Uses the machines of a run whose plan is a [`setup`].
     pub fn on(stage: &Stage) -> Self {
-        Self::of(&stage.world, Arc::clone(&stage.cluster), stage.recorder.clone())
-    }
-
-    fn of(world: &Arc<World>, cluster: Arc<Cluster>, recorder: Recorder) -> Self {
+        let (world, cluster, recorder) = (&stage.world, Arc::clone(&stage.cluster), stage.recorder.clone());
         // Exams measure times, so no packet is late. And requests arrive whole: a server that refuses half a request
         // resets the connection, and the reset may overtake the refusal.
         world.net.tune(|knobs| (knobs.latency.tail_per_million, knobs.partial_percent) = (0, 0));
@@ -98,7 +84,6 @@ impl Bench {
                 .extend(machine.is_spare().then(|| (member.name.clone(), vec![url(host, PEER_PORT)])));
             let mut settings = ServerConfig::new(member, at(PEER_PORT).remove(0), at(CLIENT_PORT).remove(0));
             settings.listen_metrics = at(METRICS_PORT);
-            settings.listen_clients.extend([(Traffic::Grpc, at(GRPC_PORT)), (Traffic::Http, at(HTTP_PORT))]);
             Host { machine: Arc::clone(machine), settings }
         };
         let (hosts, rt) =
@@ -108,7 +93,7 @@ impl Bench {
 
     /// Which of `count` parts the exam plays. Its seeds take the parts in turn.
     pub fn part(&self, count: u64) -> u64 {
-        self.world.seed / EXAMS % count
+        self.world.seed / super::ALL.len() as u64 % count
     }
 
     pub fn founders(&self) -> std::ops::Range<usize> {

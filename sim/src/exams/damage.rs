@@ -13,8 +13,7 @@ use serde_json::json;
 
 use super::Log;
 use super::bench::Bench;
-use super::logs::has;
-use super::verdict::{Verdict, demand, same, wait};
+use super::verdict::{Verdict, demand, has, same, wait};
 use super::wire::base64;
 use crate::world::clock;
 use crate::world::disk::Death;
@@ -128,7 +127,7 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
         same("the keys", bench.examiner(0).call::<pb::RangeResponse>(Method::Range, &all).await?.count, KEYS)?;
         wait(200).await;
         bench.stop(0).await?;
-        has(log, 1, &["an etcd was started on this data directory"])?;
+        has(log, 1, "an etcd was started on this data directory")?;
         let files = read_all(&bench)?;
         same("etcd's database", files.get(&config.snap_dir().join("db.left-by-etcd")), Some(&etcd_file()))?;
         demand(is_linked(&files), "member/snap/db does not lead to the database again")?;

@@ -52,20 +52,8 @@ pub struct Outcome {
     pub violations: Vec<Violation>,
 }
 
-pub(super) async fn sit(world: &Arc<World>, log: Log<'_>) -> Verdict {
-    trial(world, log, true).await?.violations.first().map_or(Ok(()), |violation| Err(violation.what.clone()))
-}
-
-/// Plays the trouble of the world's seed. The bounds are those of the fast failover, even if it is off.
-///
-/// # Errors
-/// The cluster did not serve before the trouble or after it.
-pub async fn trial(world: &Arc<World>, log: Log<'_>, fast_failover: bool) -> Result<Outcome, String> {
-    let (setup, trouble, dice) = draw(world, fast_failover);
-    play(&setup.start_alone(world), log, trouble, dice).await
-}
-
-/// The trouble of the world's seed as a preset, which passes its outcome to `take`.
+/// The trouble of the world's seed as a preset, which passes its outcome to `take`. The bounds are those of the
+/// fast failover, even if it is off.
 pub(crate) fn preset(world: &Arc<World>, fast_failover: bool, take: impl Fn(&Outcome) + 'static) -> (Setup, Script) {
     let (setup, trouble, dice) = draw(world, fast_failover);
     let script = async move |stage: Arc<Stage>, log: LogCollector| match play(&stage, &|| log.lines(), trouble, dice)

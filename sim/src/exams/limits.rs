@@ -1,5 +1,5 @@
-//! The exam `limits`: a client takes all descriptors, stops in the middle of a request, an answer or a stream, or
-//! takes only messages of the usual size. That may cost only this client.
+//! The exam `limits`: a client takes all descriptors, stops in the middle of a stream, or takes only messages of the
+//! usual size. That may cost only this client.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
@@ -32,8 +32,6 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     }
     bench.configure(|settings| settings.member.inflight_bytes_max = BUDGET_BYTES);
     bench.found().await?;
-    stop_in_a_request(&bench.examiner(0)).await?;
-    stop_in_an_answer(&bench.examiner(0)).await?;
     Box::pin(stop_in_streams(&mut bench)).await
 }
 
@@ -112,78 +110,6 @@ async fn outlast_anonymous_access(examiner: &Examiner) -> Verdict {
     let pb::AuthenticateResponse { token, .. } = examiner.call(Method::Authenticate, &root).await?;
     examiner.with("token", &token).ask(Method::AuthDisable, &json!({})).await?;
     Ok(())
-}
-
-/// Sends the first `bytes` of a large put.
-async fn begin_a_put(examiner: &Examiner, bytes: usize) -> Verdict<(Call, Bytes)> {
-    let request = put("slow", LARGE_BYTES);
-    let mut framed = Bytes::from([&[0][..], &(request.len() as u32).to_be_bytes(), &request].concat());
-    let mut call = Call::open(examiner, Method::Put).await?;
-    call.send_bytes(framed.split_to(bytes), false);
-    Ok((call, framed))
-}
-
-async fn stop_in_a_request(examiner: &Examiner) -> Verdict {
-    let dropped = Err(Refusal(
-        Code::DeadlineExceeded,
-        "the request was dropped because the client sent it too slowly".to_owned(),
-    ));
-    // A length that is only announced takes no memory, and its connection is not kept for ever.
-    let began = clock::now();
-    let (mut announced, _) = begin_a_put(examiner, 5).await?;
-    let (_other, _) = begin_a_put(examiner, 5).await?;
-    let mut plain = examiner.send(&Ask::new("POST /v3/kv/put").with("content-length", "900000")).await?;
-    examiner.allow_hang_up();
-    wait(10).await;
-    examiner.answer(Method::Put, put("a", LARGE_BYTES)).await?;
-    took("a put beside announced requests", began, 0..=200)?;
-    same("the answer to an announced request", announced.next().await, dropped.clone())?;
-    took("the end of an announced request", began, 10_000..=10_200)?;
-    same("the status", plain.page().await?.status, 504)?;
-
-    // A client may pause while nobody needs its memory.
-    let (mut slow, rest) = begin_a_put(examiner, LARGE_BYTES - 100).await?;
-    wait(3000).await;
-    slow.send_bytes(rest, true);
-    slow.more().await?;
-
-    // Two such clients hold all memory, and the one place beyond it. They lose it to a client that waits.
-    let (began, mut holders) = (clock::now(), Vec::new());
-    for bytes in [LARGE_BYTES - 100, LARGE_BYTES / 2] {
-        holders.push(begin_a_put(examiner, bytes).await?);
-        wait(10).await;
-    }
-    let (second, rest) = &mut holders[1];
-    second.send_bytes(rest.split_to(LARGE_BYTES / 2 - 100), false);
-    wait(10).await;
-    examiner.answer(Method::Put, put("small", 100)).await?;
-    took("a small put beside requests that have stopped", began, 0..=200)?;
-    examiner.answer(Method::Put, put("b", LARGE_BYTES)).await?;
-    took("a large put beside requests that have stopped", began, 2000..=2600)?;
-    same("the answer to a request that has stopped", holders[0].0.next().await, dropped)
-}
-
-async fn stop_in_an_answer(examiner: &Examiner) -> Verdict {
-    // The HTTP library keeps 400 KiB for a client. The answers here are larger.
-    let read = json!({"request_range": {"key": base64("a")}});
-    let request = json!({"success": vec![read; 9]});
-    let mut slow = examiner.with_window(1000).begin(Method::Txn, &request).await?;
-    wait(3000).await;
-    let wanted = slow.more().await?;
-
-    let began = clock::now();
-    let mut stopped = examiner.with_window(1000).begin(Method::Txn, &request).await?;
-    wait(10).await;
-    examiner.ask(Method::Range, &json!({"key": base64("small")})).await?;
-    took("a small read beside an answer that is not read", began, 0..=200)?;
-    demand(
-        examiner.begin(Method::Txn, &request).await?.only().await? == wanted,
-        "a read that has waited gets another answer",
-    )?;
-    took("a large read beside an answer that is not read", began, 2000..=2600)?;
-    // grpc-go ignores a status that follows half a message.
-    let dropped = Refusal(Code::ResourceExhausted, "the stream was reset".to_owned());
-    same("the answer that was not read", stopped.next().await.map(|_| ()), Err(dropped))
 }
 
 /// Streams whose clients have stopped may hold the budget for ever, and nothing beyond it.

@@ -7,8 +7,7 @@ use serde_json::json;
 
 use super::Log;
 use super::bench::{Bench, METRICS_PORT, PEER_PORT, until};
-use super::logs::{has, has_some};
-use super::verdict::{Verdict, demand, same, wait};
+use super::verdict::{Verdict, demand, has, has_some, same, wait};
 use super::wire::{Ask, base64};
 use crate::world::cluster::REMOVED;
 use crate::world::disk::Death;
@@ -30,7 +29,7 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     for host in bench.founders() {
         bench.serves(host).await?;
     }
-    has(log, 3, &["founding the cluster"])?;
+    has(log, 3, "founding the cluster")?;
     bench.examiner(0).ask(Method::Put, &json!({"key": base64("kept")})).await?;
     wait(6000).await;
     match bench.part(5) {
@@ -74,7 +73,7 @@ async fn two_volumes_are_lost(bench: &mut Bench, log: Log<'_>) -> Verdict {
         bench.end(host, Death::Kill);
         bench.disk(host).put_back(volume);
     }
-    has(log, 3, &["founding the cluster"])
+    has(log, 3, "founding the cluster")
 }
 
 /// A volume goes back at the worst time: only its member and the leader have the last write. With the third member it would
@@ -155,7 +154,7 @@ async fn a_stranger_gets_nothing(bench: &mut Bench, log: Log<'_>) -> Verdict {
     bench.launch(SPARE);
     wait(8000).await;
     is_waiting(bench, SPARE).await?;
-    has_some(log, &["needs a peer credential"])?;
+    has_some(log, "needs a peer credential")?;
     same("the members", members().await?, before)?;
     bench.end(SPARE, Death::Kill);
 
@@ -193,5 +192,5 @@ async fn a_disk_keeps_failing(bench: &mut Bench, log: Log<'_>) -> Verdict {
     bench.strike(1, Mishap::DatabaseVanishes)?;
     bench.refuses_to_start(1, "quorate.redb is missing").await?;
     bench.disk(1).put_back(whole);
-    has_some(log, &["mended 3 times within a day"])
+    has_some(log, "mended 3 times within a day")
 }

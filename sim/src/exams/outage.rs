@@ -7,13 +7,12 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb as pb;
 use quorate_serve::Method;
 use quorate_types::Error;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::bench::{Bench, until};
 use super::proofs;
-use super::times::{queued, to_wait};
 use super::verdict::{Verdict, demand, patiently, same, took, wait, within};
-use super::wire::{Ask, Door, base64};
+use super::wire::{Ask, Door, Examiner, base64};
 use crate::world::clock;
 use crate::world::disk::Death;
 
@@ -105,12 +104,18 @@ async fn fall_out_of_touch(bench: &mut Bench, leader: usize, follower: usize) ->
     same("the keys of a read that has waited", held.read::<pb::RangeResponse>().await?.count, 1)
 }
 
+/// A request to wait in the queue `q` with a new lease.
+async fn to_wait(examiner: &Examiner) -> Verdict<Value> {
+    let lease: pb::LeaseGrantResponse = examiner.call(Method::LeaseGrant, &json!({"TTL": 60})).await?;
+    Ok(json!({"name": base64("q"), "lease": lease.id}))
+}
+
 /// A leader that gets SIGTERM hands over at once, and ends the calls that would wait for ever.
 async fn stop_the_leader(bench: &mut Bench, leader: usize, follower: usize) -> Verdict {
     let (examiner, id) = (bench.examiner(leader).through(Door::draw(&mut bench.dice)), bench.id(leader).await?);
-    examiner.ask(Method::Lock, &to_wait(&examiner, 60).await?).await?;
+    examiner.ask(Method::Lock, &to_wait(&examiner).await?).await?;
     let method = *bench.dice.pick(&[Method::Lock, Method::Campaign]);
-    let mut calls = vec![examiner.begin(method, &to_wait(&examiner, 60).await?).await?];
+    let mut calls = vec![examiner.begin(method, &to_wait(&examiner).await?).await?];
     for (method, request) in [
         (Method::Watch, json!({"create_request": {"key": base64("a")}})),
         (Method::LeaseKeepAlive, json!({"ID": 1})),
@@ -134,7 +139,8 @@ async fn stop_the_leader(bench: &mut Bench, leader: usize, follower: usize) -> V
     let (stopped, ended) = quorate_runtime::join!(bench.stop(leader), ends);
     stopped.and(ended)?;
     let examiner = bench.examiner(follower);
-    same("the keys in the queue", queued(&examiner).await?, 1)?;
+    let queue = json!({"key": base64("q/"), "range_end": base64("q0")});
+    same("the keys in the queue", examiner.call::<pb::RangeResponse>(Method::Range, &queue).await?.count, 1)?;
     took("the stop of the leader and the next read", began, 100..=900)?;
     let (metrics, own) = (examiner.metrics().await?, bench.id(follower).await?);
     metrics.is("etcd_server_leader_changes_seen_total", 2)?;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tonic::Code;
 
+use super::Log;
 use crate::world::clock::{self, SimTime};
 
 /// The result of a part of an exam. The error says what was wrong.
@@ -55,6 +56,20 @@ pub fn demand(holds: bool, what: &str) -> Verdict {
 pub fn took(what: &str, since: SimTime, wanted_ms: RangeInclusive<u128>) -> Verdict {
     let took_ms = clock::now().since(since).as_millis();
     demand(wanted_ms.contains(&took_ms), &format!("{what} took {took_ms} ms, and should take {wanted_ms:?}"))
+}
+
+fn lines_with(log: Log<'_>, words: &str) -> usize {
+    log().into_iter().filter(|line| line.contains(words)).count()
+}
+
+/// Fails unless `count` lines of the log contain `words`.
+pub fn has(log: Log<'_>, count: usize, words: &str) -> Verdict {
+    same(&format!("the number of lines with {words:?}"), lines_with(log, words), count)
+}
+
+/// Fails unless a line of the log contains `words`.
+pub fn has_some(log: Log<'_>, words: &str) -> Verdict {
+    demand(lines_with(log, words) > 0, &format!("no line of the log has {words:?}"))
 }
 
 /// The result of `work`, or `None` if it takes longer than `limit`.

@@ -27,14 +27,6 @@ pub(crate) const RECOVERY: &str = "recovery";
 /// No right run comes near this.
 const LIMIT: Duration = Duration::from_secs(1800);
 
-/// Plays the recovery run of the world's seed, without the checkers of a run.
-pub async fn play(world: &Arc<World>) -> Vec<Violation> {
-    let stage = scene::setup(world).start_alone(world);
-    let complaint = |what| Violation { checker: RECOVERY, what };
-    let found = script(Arc::clone(&stage)).await;
-    found.into_iter().chain(stage.cluster.complaints().into_iter().map(complaint)).collect()
-}
-
 pub(crate) fn preset(world: &Arc<World>) -> (Setup, Script) {
     (scene::setup(world), Box::new(|stage, _| Box::pin(script(stage))))
 }

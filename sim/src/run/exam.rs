@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::observer::Observer;
 use super::{Options, Report, play, recovery, service, thread};
-use crate::{checkers, exams};
+use crate::exams;
 
 pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Report {
     let has_exam = options.scenario.is_none() && options.fault.is_none() && !options.loses_data;
@@ -41,14 +41,9 @@ pub(super) fn and_then_play(options: &Options, observer: Option<Observer>) -> Re
 /// Plays only the exam of a seed.
 pub fn examine(options: &Options) -> Report {
     let played = thread::run(options, async |options, world: Arc<_>, log, deeds| {
-        let (name, exam) = exams::of_seed(options.seed);
-        if let Some(preset) = exams::preset(&world, name) {
-            let options = Options { operations: 0, membership: false, ..options.clone() };
-            return Box::pin(play(&options, Some(preset), world, log, deeds, None)).await;
-        }
-        let wrong = exams::judge(name, exam(&world, &|| log.lines()).await, log);
-        // These checkers need no recorded calls, and no cluster that serves at the end.
-        Report::of(&world, [wrong, checkers::judge_reports()].concat()).await
+        let (preset, options) =
+            (exams::preset(&world), Options { operations: 0, membership: false, ..options.clone() });
+        Box::pin(play(&options, Some(preset), world, log, deeds, None)).await
     });
     // A soak demands its marks of random runs.
     Report { marks: Default::default(), ..played }

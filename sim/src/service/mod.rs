@@ -31,7 +31,6 @@ use self::scene::Scene;
 use crate::checkers::Violation;
 use crate::faults::Stage;
 use crate::preset::{Script, Setup};
-use crate::world::cluster::Cluster;
 use crate::world::{World, clock};
 
 /// A small call at a healthy member is answered in bounded time.
@@ -54,19 +53,6 @@ pub(crate) const OVERLOAD: &str = "overload";
 
 /// The names under which a service run reports violations.
 pub(crate) const CHECKS: [&str; 8] = [BYSTANDER, LEASE_TIMES, HAND_OVERS, MEMORY, SPACE, ERASED, STREAMS, OVERLOAD];
-
-/// Plays the service run of the world's seed, without logins and the checkers of a run. Returns its cluster, in which no
-/// member runs any more.
-pub async fn play(world: &Arc<World>) -> (Arc<Cluster>, Vec<Violation>) {
-    let plan = ServicePlan { has_users: false, ..ServicePlan::draw(&mut world.dice("service plan")) };
-    let stage = plan.setup().start_alone(world);
-    let mut violations = script(Arc::clone(&stage), plan).await;
-    for machine in &stage.cluster.machines {
-        stage.cluster.stop(machine).await;
-    }
-    violations.extend(stage.cluster.complaints().into_iter().map(|what| Violation { checker: "member_health", what }));
-    (Arc::clone(&stage.cluster), violations)
-}
 
 pub(crate) fn preset(world: &Arc<World>) -> (Setup, Script) {
     let plan = ServicePlan::draw(&mut world.dice("service plan"));

@@ -13,7 +13,7 @@ use quorate_serve::Method;
 use serde_json::Value;
 use tonic::{Code, Status};
 
-use super::{Answer, Ask, Examiner, Http, Ledger, decoded, json};
+use super::{Answer, Ask, Examiner, Http, decoded, json};
 use crate::exams::verdict::{Refusal, Verdict, demand, patiently, same};
 use crate::world::dice::Dice;
 
@@ -60,8 +60,6 @@ const GOING_AWAY: u16 = 1001;
 pub struct Call {
     method: Method,
     wire: Wire,
-    ledger: Ledger,
-    is_over: bool,
 }
 
 enum Wire {
@@ -86,7 +84,7 @@ struct Grpc {
 
 impl Call {
     /// Sends the head of a call.
-    pub async fn open(examiner: &Examiner, method: Method) -> Verdict<Self> {
+    pub(super) async fn open(examiner: &Examiner, method: Method) -> Verdict<Self> {
         let wire = match (examiner.door, json::path(method)) {
             (Door::Json, Some(path)) => {
                 let mut ask = Ask::new(&format!("POST {path}")).with("transfer-encoding", "chunked");
@@ -98,19 +96,16 @@ impl Call {
                 Wire::Json { http: Http::new(examiner.dial().await?), unsent: ask.to_bytes(), has_head: false }
             }
             (Door::WebSocket, Some(path)) => Wire::WebSocket(open_websocket(examiner, &path).await?),
-            _ => Wire::Grpc(Box::new(Grpc::open(examiner, "POST", method.path()).await?)),
+            _ => Wire::Grpc(Box::new(Grpc::open(examiner, method.path()).await?)),
         };
         if !matches!(wire, Wire::Grpc(_)) {
             examiner.allow_hang_up();
         }
-        let version = examiner.metadata.iter().find(|(name, _)| *name == "client-api-version");
-        examiner.ledger.call_begins(method, version.map_or("unknown", |(_, version)| version));
-        Ok(Self { method, wire, ledger: examiner.ledger.clone(), is_over: false })
+        Ok(Self { method, wire })
     }
 
     /// Sends a request. It is the last one unless the method takes many.
     pub async fn send(&mut self, request: Bytes) -> Verdict {
-        self.ledger.request(self.method, request.len());
         let is_last = !json::described(self.method).is_client_streaming();
         match &mut self.wire {
             Wire::Grpc(grpc) => {
@@ -127,16 +122,10 @@ impl Call {
         }
     }
 
-    /// Sends bytes of a call by gRPC as they are, for example half a message.
-    pub fn send_bytes(&mut self, bytes: Bytes, is_last: bool) {
-        let Wire::Grpc(grpc) = &mut self.wire else { panic!("only gRPC has framed messages") };
-        grpc.send(bytes, is_last);
-    }
-
     /// The next answer. `None` if the call has ended without an error.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Refusal> {
         let method = self.method;
-        let next = match &mut self.wire {
+        match &mut self.wire {
             Wire::Grpc(grpc) => grpc.next().await,
             Wire::Json { http, has_head, .. } => next_line(method, http, has_head).await,
             Wire::WebSocket(http) => match http.read_text().await? {
@@ -144,14 +133,7 @@ impl Call {
                 Err(CLOSED | GOING_AWAY) => Ok(None),
                 Err(code) => Err(format!("a WebSocket was closed with {code}").into()),
             },
-        };
-        match &next {
-            Ok(Some(answer)) => self.ledger.answer(method, answer.len()),
-            Ok(None) => self.ledger.call_ends(method, Code::Ok),
-            Err(Refusal(code, _)) => self.ledger.call_ends(method, *code),
         }
-        self.is_over = !matches!(next, Ok(Some(_)));
-        next
     }
 
     /// The next answer, which must come.
@@ -169,22 +151,6 @@ impl Call {
         let answer = self.more().await?;
         demand(self.next().await?.is_none(), "a call has two answers")?;
         Ok(answer)
-    }
-
-    /// The HTTP status and the gRPC status of a request without a message, which a member must refuse.
-    pub async fn refused(examiner: &Examiner, http_method: &str, path: &str) -> Verdict<(u16, Refusal)> {
-        let mut grpc = Grpc::open(examiner, http_method, path).await?;
-        grpc.send(Bytes::new(), true);
-        let response = patiently(grpc.response).await?.map_err(|error| error.to_string())?;
-        Ok((response.status().as_u16(), status_in(response.headers()).err().ok_or("the request was not refused")?))
-    }
-}
-
-impl Drop for Call {
-    fn drop(&mut self) {
-        if !self.is_over {
-            self.ledger.call_ends(self.method, Code::Cancelled);
-        }
     }
 }
 
@@ -206,9 +172,9 @@ fn status_in(headers: &http::HeaderMap) -> Result<bool, Refusal> {
 }
 
 impl Grpc {
-    async fn open(examiner: &Examiner, http_method: &str, path: &str) -> Verdict<Self> {
+    async fn open(examiner: &Examiner, path: &str) -> Verdict<Self> {
         let packs = examiner.door == Door::Gzip;
-        let mut request = http::Request::builder().method(http_method).uri(format!("http://member{path}"));
+        let mut request = http::Request::builder().method("POST").uri(format!("http://member{path}"));
         request = request.header("content-type", "application/grpc");
         let metadata = examiner.metadata.iter().map(|(name, value)| (*name, value.as_str()));
         let token = examiner.token.as_deref().map(|token| ("token", token));

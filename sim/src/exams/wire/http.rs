@@ -8,7 +8,6 @@ use quorate_runtime::io::{AsyncReadExt, AsyncWriteExt};
 use quorate_runtime::net::BoxStream;
 use serde_json::Value;
 
-use super::base64;
 use crate::exams::verdict::{Verdict, patiently, same};
 
 /// A request.
@@ -37,29 +36,10 @@ impl Ask {
         Self { body: body.to_owned(), ..self }.with("content-length", &body.len().to_string())
     }
 
-    /// Sets a body of JSON.
-    pub fn json(self, body: &str) -> Self {
-        self.with("content-type", "application/json").body(body)
-    }
-
-    /// Sets a body with a form.
-    pub fn form(self, body: &str) -> Self {
-        self.with("content-type", "application/x-www-form-urlencoded").body(body)
-    }
-
-    /// Logs in with a name and a password.
-    pub(crate) fn basic(self, user: &str, password: &str) -> Self {
-        self.with("authorization", &format!("Basic {}", base64(format!("{user}:{password}"))))
-    }
-
     /// Asks for a WebSocket, with the key of the example in RFC 6455.
     pub(crate) fn websocket(self) -> Self {
         let upgrade = self.with("connection", "keep-alive, Upgrade").with("upgrade", "websocket");
         upgrade.with("sec-websocket-version", "13").with("sec-websocket-key", "dGhlIHNhbXBsZSBub25jZQ==")
-    }
-
-    pub(super) fn is_head(&self) -> bool {
-        self.line.starts_with("HEAD ")
     }
 
     /// The request on the wire.
@@ -129,11 +109,6 @@ impl Http {
 
     pub async fn write(&mut self, bytes: &[u8]) -> Verdict {
         patiently(self.stream.write_all(bytes)).await?.map_err(|error| format!("cannot send: {error}"))
-    }
-
-    /// Closes the sending side.
-    pub(crate) async fn half_close(&mut self) -> Verdict {
-        self.stream.shutdown().await.map_err(|error| error.to_string())
     }
 
     /// Reads more bytes. Fails if the connection has ended.
@@ -213,19 +188,14 @@ impl Http {
         }
     }
 
-    /// Sends a message on a WebSocket.
-    pub(crate) async fn write_text(&mut self, text: &[u8]) -> Verdict {
-        self.write_frame(TEXT, text).await
-    }
-
-    /// Sends a frame on a WebSocket. Its mask is zero.
-    pub(crate) async fn write_frame(&mut self, kind: u8, content: &[u8]) -> Verdict {
+    /// Sends a message on a WebSocket. Its mask is zero.
+    pub(crate) async fn write_text(&mut self, content: &[u8]) -> Verdict {
         let length = match content.len() {
             length @ ..126 => vec![0x80 | length as u8],
             length @ ..65_536 => [&[0xfe][..], &(length as u16).to_be_bytes()].concat(),
             length => [&[0xff][..], &(length as u64).to_be_bytes()].concat(),
         };
-        self.write(&[&[0x80 | kind][..], &length, &[0; 4], content].concat()).await
+        self.write(&[&[0x80 | TEXT][..], &length, &[0; 4], content].concat()).await
     }
 
     /// The next message on a WebSocket, or the code with which the server has closed it.

@@ -1,9 +1,9 @@
-//! The client of the exams. It controls every byte, so that it can also stop in the middle of a request or an answer.
+//! The client of the exams. It reads only when it is told to, so that it can stop in the middle of an answer.
 
 mod call;
 mod http;
 mod json;
-mod ledger;
+mod metrics;
 
 use std::cell::RefCell;
 use std::net::{IpAddr, SocketAddr};
@@ -20,7 +20,7 @@ use quorate_serve::Method;
 pub use self::call::{Call, Door};
 pub use self::http::{Ask, Http, Page};
 pub use self::json::{described, message};
-pub use self::ledger::{Ledger, Metrics};
+pub use self::metrics::Metrics;
 use super::verdict::{Refusal, Verdict, patiently, same};
 use crate::preset;
 use crate::world::World;
@@ -29,7 +29,7 @@ use crate::world::cluster::{CLIENT_PORT, client_machine};
 /// The encoded answer to a call, or its status.
 pub type Answer = Result<Bytes, Refusal>;
 
-/// A client of one member. Clones share the connection for gRPC, and the ledger.
+/// A client of one member. Clones share the connection for gRPC.
 #[derive(Clone)]
 pub struct Examiner {
     world: Arc<World>,
@@ -44,8 +44,6 @@ pub struct Examiner {
     pub token: Option<String>,
     /// Further metadata of calls. A WebSocket cannot carry it.
     pub metadata: Vec<(&'static str, String)>,
-    /// What the member's metrics must have counted.
-    pub ledger: Ledger,
 }
 
 impl Examiner {
@@ -65,7 +63,6 @@ impl Examiner {
             door: Door::Grpc,
             token: None,
             metadata: Vec::new(),
-            ledger: Ledger::default(),
         }
     }
 
@@ -122,8 +119,7 @@ impl Examiner {
 
     /// The answer to a request of plain HTTP.
     pub async fn page(&self, ask: &Ask) -> Verdict<Page> {
-        let mut http = self.send(ask).await?;
-        if ask.is_head() { http.head().await } else { http.page().await }
+        self.send(ask).await?.page().await
     }
 
     /// The answer to a GET of `target`.
@@ -170,22 +166,10 @@ impl Examiner {
 
     /// Makes a call that must fail with `refusal`.
     pub async fn refuses(&self, method: Method, request: &serde_json::Value, refusal: impl Into<Refusal>) -> Verdict {
-        self.expect(method, message(method, request), Err(refusal.into())).await
+        let got = self.answer(method, message(method, request)).await;
+        let got = got.map(|answer| json::answer_for_report(method, answer));
+        same(&format!("the answer to {}", method.name()), got, Err(refusal.into()))
     }
-
-    /// Makes a call that must end exactly as `wanted`.
-    pub async fn expect(&self, method: Method, request: Bytes, wanted: Answer) -> Verdict {
-        same_answer(method, self.answer(method, request).await, wanted)
-    }
-}
-
-/// Fails unless two answers to a call of `method` are equal.
-pub fn same_answer(method: Method, got: Answer, wanted: Answer) -> Verdict {
-    if got == wanted {
-        return Ok(());
-    }
-    let shown = |answer: Answer| answer.map(|answer| json::answer_for_report(method, answer));
-    same(&format!("the answer to {}", method.name()), shown(got), shown(wanted))
 }
 
 /// Encodes a message.
