@@ -6,7 +6,7 @@ use super::observer::Observer;
 use super::{Options, Report, play, thread};
 use crate::world::dice::Dice;
 use crate::world::settings;
-use crate::{checkers, exams, recovery, service};
+use crate::{exams, recovery, service};
 
 /// What a seed plays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,16 +75,7 @@ pub(super) fn run(options: &Options, kind: Kind, observer: Option<Observer>) -> 
             Kind::Recovery => Some(recovery::preset(&world)),
             Kind::Volumes => Some(exams::volumes::preset()),
             Kind::Service => Some(service::preset(&world)),
-            Kind::Exam => {
-                let (name, exam) = exams::of_seed(options.seed);
-                let preset = exams::preset(&world, name);
-                if preset.is_none() {
-                    let wrong = exams::judge(name, exam(&world, &|| log.lines()).await, log);
-                    // These checkers need no recorded calls, and no cluster that serves at the end.
-                    return Report::of(&world, [wrong, checkers::judge_reports()].concat()).await;
-                }
-                preset
-            }
+            Kind::Exam => Some(exams::preset(&world)),
         };
         Box::pin(play(options, preset, world, log, notes, observer)).await
     });

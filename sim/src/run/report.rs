@@ -26,7 +26,7 @@ pub struct Report {
     pub seed: u64,
     /// What the seed has played. `None` for a scenario.
     pub kind: Option<Kind>,
-    /// The cluster and the clients of the run, as a scenario without lines. `None` for an exam that has no plan.
+    /// The cluster and the clients of the run, as a scenario without lines.
     pub plan: Option<Arc<Scenario>>,
     /// The depth of the run: how much of the members' surroundings was as in production. `None` after a panic.
     pub depth: Option<Depth>,
