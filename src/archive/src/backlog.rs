@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::mark;
+use quorate_runtime::{mark, tunable};
 
 use crate::format::{Fingerprint, Record, RecordKind};
 
@@ -90,7 +90,7 @@ impl Backlog {
             state.dropped_since.get_or_insert(since);
         }
         let is_full = state.open.len() >= CHUNK_BYTES.min(self.bytes_max / 4);
-        if state.opened.is_some_and(|(_, since)| is_full || now - since >= CHUNK_TIME) {
+        if state.opened.is_some_and(|(_, since)| is_full || now - since >= tunable!("archive-chunk-time", CHUNK_TIME)) {
             state.seal();
         }
         while state.chunk_bytes > self.bytes_max {

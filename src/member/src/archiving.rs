@@ -18,7 +18,7 @@ use quorate_raft::node::{Committed, Payload};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::disk::{OpenMode, read_file};
 use quorate_runtime::sync::{oneshot, watch};
-use quorate_runtime::{BoxFuture, Rt, select};
+use quorate_runtime::{BoxFuture, Rt, select, tunable};
 use quorate_types::{LogIndex, MemberId, Revision};
 use sha2::{Digest as _, Sha256};
 
@@ -84,7 +84,7 @@ async fn follow_snapshots(proposer: Arc<Proposer>, mut snapshots: watch::Receive
     while event.is_ok() {
         let request = async {
             while proposer.propose_nothing().await.is_err() {
-                proposer.rt.sleep(RETRY_PAUSE).await;
+                proposer.rt.sleep(tunable!("archiving-retry-pause", RETRY_PAUSE)).await;
             }
             std::future::pending().await
         };

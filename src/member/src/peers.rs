@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_raft::transport::Transport;
-use quorate_runtime::Rt;
+use quorate_runtime::{Rt, tunable};
 use quorate_store::Member as StoredMember;
 use quorate_types::MemberId;
 
@@ -61,7 +61,7 @@ impl Peers {
             self.known.remove(&id);
             let (rt, transport) = (self.rt.clone(), Arc::clone(&self.transport));
             self.rt.spawn(Box::pin(async move {
-                rt.sleep(REMOVED_LINGERS_FOR).await;
+                rt.sleep(tunable!("removed-linger-time", REMOVED_LINGERS_FOR)).await;
                 // A removed id never returns, so no new member loses its peer here.
                 transport.remove_peer(id);
             }));

@@ -16,7 +16,7 @@ use quorate_member::inner::save::{self, SavedSnapshot, SnapshotPiece};
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_runtime::{clock, pin, select, spawn};
+use quorate_runtime::{clock, pin, select, spawn, tunable};
 use quorate_store::{ReadError, SnapshotSource, StateHashes, StoreError, View};
 use quorate_types::{Error, HumanBytes, MemberId, Revision};
 
@@ -272,7 +272,9 @@ pub(super) async fn keys_of_etcd(parts: &Parts, view: &View, etcd: &HashSource) 
         for _ in 0..LAGGING_TRIES {
             match ask::ask_all(&core.rt, core.cluster_id, &source, revision, limit).await.pop()?.answer {
                 Ok(answer) if answer.compact_revision >= view.compact_revision().0 => return Some(answer),
-                Ok(_) | Err(HashError::FutureRevision) => core.rt.sleep(LAGGING_PAUSE).await,
+                Ok(_) | Err(HashError::FutureRevision) => {
+                    core.rt.sleep(tunable!("give-lagging-pause", LAGGING_PAUSE)).await
+                }
                 Err(_) => return None,
             }
         }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use quorate_member::inner::history_file::HistoryFile;
 use quorate_member::inner::{Core, ask};
-use quorate_runtime::clock;
 use quorate_runtime::spawn::{self, Worker};
+use quorate_runtime::{clock, tunable};
 use quorate_types::history::History;
 
 use crate::wire;
@@ -17,7 +17,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Saves each change on `worker`, and asks the peers for what this member has not seen itself.
 pub async fn keep(core: &Core, file: Option<HistoryFile>, worker: &dyn Worker) {
-    let (file, mut saved, mut pause) = (file.map(Arc::new), History::default(), PAUSE);
+    let (file, mut saved, mut pause) = (file.map(Arc::new), History::default(), tunable!("history-retry-pause", PAUSE));
     let (mut told_id, mut has_asked) = (0, false);
     let began_at = core.history.lock().end();
     loop {
@@ -29,7 +29,7 @@ pub async fn keep(core: &Core, file: Option<HistoryFile>, worker: &dyn Worker) {
             let outline = history.outline();
             match spawn::run_on(worker, move || file.save(&history)).await {
                 Ok(Err(error)) => tracing::warn!(%error, "cannot write member/quorate.history; trying again"),
-                _ => (saved, pause) = (outline, PAUSE),
+                _ => (saved, pause) = (outline, tunable!("history-retry-pause", PAUSE)),
             }
         }
         let is_complete = || core.history.lock().is_complete();

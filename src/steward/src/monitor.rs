@@ -9,7 +9,7 @@ use quorate_member::inner::Finding;
 use quorate_member::inner::ask;
 use quorate_member::inner::until_ready;
 use quorate_member::peer_http;
-use quorate_runtime::{clock, mark};
+use quorate_runtime::{clock, mark, tunable};
 
 use super::give::hashing_time;
 use super::repair::{self, Answer};
@@ -100,7 +100,7 @@ pub async fn vote_while_needed(parts: &Parts) {
         if staying > voters.len() / 2 {
             break;
         }
-        core.rt.sleep(LOOK_INTERVAL).await;
+        core.rt.sleep(tunable!("mending-look-interval", LOOK_INTERVAL)).await;
     }
     core.stopping.fail(reason);
 }
@@ -131,7 +131,7 @@ pub(super) async fn leave(parts: &Parts, reason: String) {
     mark!("left_for_a_repair");
     parts.leadership.transfer_leadership().await;
     core.stopping.set_leaving();
-    core.rt.sleep(DRAIN).await;
+    core.rt.sleep(tunable!("mending-drain-time", DRAIN)).await;
     core.stopping.fail_for(Finding::Damage, reason);
 }
 
@@ -162,7 +162,7 @@ pub async fn promote_itself(parts: &Parts) {
                  both need --peer-client-cert-auth or the same --peer-secret-file. Or use `quoratectl member promote`"
             );
         }
-        core.rt.sleep(LOOK_INTERVAL).await;
+        core.rt.sleep(tunable!("mending-look-interval", LOOK_INTERVAL)).await;
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use quorate_member::inner::{Finding, Started, ask, data_dir};
 use quorate_member::{Member, MemberConfig};
 use quorate_runtime::sync::watch;
-use quorate_runtime::{Rt, clock, join, select};
+use quorate_runtime::{Rt, clock, join, select, tunable};
 
 use crate::decide::{Action, Answer, Archive, Disk, Facts, Files, Peer, Phase, Reason, Resident, decide, way_out};
 use crate::look::peers::{self, Around};
@@ -79,7 +79,12 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
         (now, now, now, None, BTreeSet::new());
     let mut learns_at = now;
     loop {
-        let _ = clock::timeout(&*core.rt, LOOK_INTERVAL, core.history.has_refused.notified()).await;
+        let _ = clock::timeout(
+            &*core.rt,
+            tunable!("steward-look-interval", LOOK_INTERVAL),
+            core.history.has_refused.notified(),
+        )
+        .await;
         let (now, refused, is_ready) = (core.rt.mono_now(), core.history.take_refused(), *parts.ready.borrow());
         led_at = if core.status.leader().is_some() { now } else { led_at };
         if !refused.is_empty() {
@@ -153,7 +158,7 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
             parts.intent.send_modify(|intent| intent.continued = used.continued.clone());
             record = used;
         }
-        core.rt.sleep(PAUSE).await;
+        core.rt.sleep(tunable!("steward-pause", PAUSE)).await;
     }
 }
 

@@ -8,9 +8,9 @@ use futures_util::future::join_all;
 use quorate_member::DesiredState;
 use quorate_member::MemberConfig;
 use quorate_member::StartError;
-use quorate_runtime::Rt;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{self, Worker};
+use quorate_runtime::{Rt, tunable};
 
 use super::lobby::Lobby;
 use super::record::Record;
@@ -101,7 +101,7 @@ impl Rounds {
             self.logs_at = rt.mono_now() + LOG_INTERVAL;
             tracing::warn!(answers, advice = self.advice, "waiting for a majority of the cluster, or for all founders");
         }
-        rt.sleep(ROUND_PAUSE).await;
+        rt.sleep(tunable!("waiting-round-pause", ROUND_PAUSE)).await;
         Ok(())
     }
 }

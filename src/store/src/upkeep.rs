@@ -104,8 +104,8 @@ impl Upkeep {
     /// Records that a job was put off for lack of room. `is_own` is true if it was to carry rows over.
     pub(crate) fn lacked_room(&mut self, now: MonoTime, is_own: bool) {
         if is_own {
-            self.carry_at = now + ROOM_PAUSE;
-        } else if now >= self.began_at + ROOM_PAUSE {
+            self.carry_at = now + tunable!("upkeep-room-pause", ROOM_PAUSE);
+        } else if now >= self.began_at + tunable!("upkeep-room-pause", ROOM_PAUSE) {
             // Pages that a compaction has written anew are free, although no size has changed.
             self.in_use_high_bytes = u64::MAX;
         }
@@ -151,6 +151,6 @@ impl Upkeep {
     }
 
     fn pause(&mut self, now: MonoTime) {
-        self.next_at = now + (now - self.began_at).max(PAUSE);
+        self.next_at = now + (now - self.began_at).max(tunable!("upkeep-pause", PAUSE));
     }
 }

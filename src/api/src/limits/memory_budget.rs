@@ -89,7 +89,7 @@ impl MemoryBudget {
         mark!("waited_for_room");
         let (missing, holds_some) = (self.missing_places(reservation, ticket.size_bytes), reservation.bytes() > 0);
         let losing_patience = async {
-            self.rt.sleep(PATIENCE).await;
+            self.rt.sleep(tunable!("budget-patience", PATIENCE)).await;
             let _counted = self.impatient();
             std::future::pending().await
         };

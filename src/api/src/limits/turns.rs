@@ -95,13 +95,15 @@ impl Turn {
 }
 
 async fn keep(rt: Rt, place: Place, mut phase: watch::Receiver<Phase>) -> Option<()> {
-    let mut left = PAUSES_MAX;
+    let mut left = tunable!("turn-pauses-limit", PAUSES_MAX);
     let is_finished = loop {
         let (now, began) = (*phase.borrow_and_update(), rt.mono_now());
         let changed = match now {
             Phase::Finished => break true,
             Phase::Client => {
-                let changed = clock::timeout(&*rt, left.min(PAUSE_MAX), phase.changed()).await.ok()?;
+                let changed = clock::timeout(&*rt, left.min(tunable!("turn-pause-limit", PAUSE_MAX)), phase.changed())
+                    .await
+                    .ok()?;
                 left = left.checked_sub(rt.mono_now() - began)?;
                 changed
             }

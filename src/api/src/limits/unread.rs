@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_member::{Member, ReadLength, Ticket};
-use quorate_runtime::{mark, select};
+use quorate_runtime::{mark, select, tunable};
 use quorate_serve::grpc;
 use quorate_store::{ReadError, RowList};
 use tonic::Status;
@@ -52,7 +52,7 @@ impl Listed {
             select! {
                 biased;
                 result = &mut done => return result,
-                () = async { self.member.runtime().sleep(RENEWAL_INTERVAL).await } => {}
+                () = async { self.member.runtime().sleep(tunable!("unread-renewal-interval", RENEWAL_INTERVAL)).await } => {}
             }
         }
     }

@@ -15,7 +15,7 @@ use quorate_proto::etcdserverpb::{
     DowngradeResponse, HashKvRequest, HashKvResponse, HashRequest, HashResponse, InternalRaftRequest,
     MoveLeaderRequest, MoveLeaderResponse, ResponseHeader, StatusRequest, StatusResponse,
 };
-use quorate_runtime::select;
+use quorate_runtime::{select, tunable};
 use quorate_serve::grpc::status;
 use quorate_types::{Error, MemberId, Revision};
 use tonic::Status;
@@ -48,7 +48,7 @@ impl Api {
             select! {
                 biased;
                 () = self.stopped() => return Err(status(Error::Stopped)),
-                () = self.rt.sleep(CATCH_UP_POLL) => {}
+                () = self.rt.sleep(tunable!("catch-up-look-interval", CATCH_UP_POLL)) => {}
             }
         }
         let raft = self.member.durable_raft_status();

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_runtime::clock::{self, MonoTime};
-use quorate_runtime::mark;
+use quorate_runtime::{mark, tunable};
 
 use super::{Archiver, Position, ownership, pieces, secrecy};
 use crate::archive::Archive;
@@ -76,7 +76,7 @@ pub(super) async fn run(of: &Archiver) {
             }
             Err(error) => {
                 of.failed(!was_failing, "check", &error);
-                of.rt.mono_now() + FAILURE_PAUSE
+                of.rt.mono_now() + tunable!("archive-check-pause", FAILURE_PAUSE)
             }
         };
         due = Some((position.taken_at, next));

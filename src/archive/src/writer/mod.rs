@@ -23,7 +23,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{self, Worker};
-use quorate_runtime::{BoxFuture, Rt, clock, select};
+use quorate_runtime::{BoxFuture, Rt, clock, select, tunable};
 use quorate_types::{ClusterId, MemberId};
 
 use crate::archive::Archive;
@@ -76,7 +76,7 @@ impl ArchiveSettings {
 
     /// The time between two checks that the last state can be restored.
     pub fn check_interval(&self) -> Duration {
-        let usual = if self.is_billed() { CHECK_EVERY_BILLED } else { CHECK_EVERY };
+        let usual = if self.is_billed() { CHECK_EVERY_BILLED } else { tunable!("archive-check-interval", CHECK_EVERY) };
         usual.min(self.snapshot_interval).max(REPORT_EVERY)
     }
 
@@ -271,7 +271,7 @@ impl Archiver {
             () = self.report() => {}
         }
         let finish = async { pieces.finish().await.and(ownership.finish().await) };
-        match clock::timeout(&*self.rt, STOP_LIMIT, Box::pin(finish)).await {
+        match clock::timeout(&*self.rt, tunable!("archive-stop-limit", STOP_LIMIT), Box::pin(finish)).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "the last entries may be missing in the archive"),
             Err(_) => tracing::warn!(error = "no answer in time", "the last entries may be missing in the archive"),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{bug, mark};
+use quorate_runtime::{bug, mark, tunable};
 use quorate_types::MemberId;
 use quorate_types::history::History;
 
@@ -93,7 +93,8 @@ impl<'a> PieceWriter<'a> {
                 Ok(()) => {}
                 Err(error) => {
                     self.of.failed(!std::mem::replace(&mut has_failed, true), "changes", &error);
-                    (self.looked_at, self.is_calm, next) = (None, false, next.max(rt.mono_now() + FAILURE_PAUSE));
+                    (self.looked_at, self.is_calm, next) =
+                        (None, false, next.max(rt.mono_now() + tunable!("archive-piece-pause", FAILURE_PAUSE)));
                 }
             }
             rt.sleep_until(next).await;

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::mark;
+use quorate_runtime::{mark, tunable};
 
 use super::pieces::LOOK_EVERY;
 use super::{Archiver, Position, SnapshotReading};
@@ -33,7 +33,7 @@ const FAILURE_PAUSE_MAX: Duration = Duration::from_secs(300);
 
 pub(super) async fn run(of: &Archiver) {
     let (mut due, mut pause): (Option<(SeriesId, MonoTime)>, _) = (None, FAILURE_PAUSE);
-    let (mut tended_at, mut doubt_pause) = (of.rt.mono_now(), DOUBT_PAUSE);
+    let (mut tended_at, mut doubt_pause) = (of.rt.mono_now(), tunable!("archive-doubt-pause", DOUBT_PAUSE));
     let mut keys = Keys::default();
     loop {
         of.pause().await;
@@ -44,7 +44,7 @@ pub(super) async fn run(of: &Archiver) {
             continue;
         };
         if !of.is_in_doubt() {
-            doubt_pause = DOUBT_PAUSE;
+            doubt_pause = tunable!("archive-doubt-pause", DOUBT_PAUSE);
         }
         if of.is_in_doubt() && of.rt.mono_now() - tended_at >= doubt_pause {
             doubt_pause = FAILURE_PAUSE_MAX.min(doubt_pause * 2);
@@ -195,9 +195,9 @@ async fn write_parts(
         manifest.parts += 1;
         manifest.len_bytes += part_bytes as u64;
     }
-    let deadline = of.rt.mono_now() + PIECES_AWAITED;
+    let deadline = of.rt.mono_now() + tunable!("archive-pieces-awaited", PIECES_AWAITED);
     while position().is_some_and(|position| position.tail < stamp.index) && of.rt.mono_now() < deadline {
-        of.rt.sleep(POLL).await;
+        of.rt.sleep(tunable!("archive-snapshot-poll", POLL)).await;
     }
     Ok(position().is_some_and(|position| position.tail >= stamp.index))
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::random::Random;
-use quorate_runtime::{Rt, bug};
+use quorate_runtime::{Rt, bug, tunable};
 use quorate_store::{AuthAnswer, Command, Response};
 use quorate_types::{Error, LogIndex};
 use sha2::{Digest as _, Sha256};
@@ -132,7 +132,7 @@ impl SimpleTokens {
         let mut known = self.known();
         if known.forget_at.is_none_or(|at| at <= now) {
             known.by_digest.retain(|_, token| token.ends_at > now);
-            known.forget_at = Some(now + FORGET_INTERVAL);
+            known.forget_at = Some(now + tunable!("token-forget-interval", FORGET_INTERVAL));
         }
         known.by_digest.insert(Sha256::digest(token).into(), KnownToken { username, ends_at: now + self.ttl });
     }

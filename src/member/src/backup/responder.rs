@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::disk::{File, OpenMode};
-use quorate_runtime::select;
+use quorate_runtime::{select, tunable};
 use quorate_store::StoreReader;
 use quorate_types::{ClusterId, Error};
 
@@ -38,7 +38,7 @@ impl BackupResponder {
             select! {
                 biased;
                 () = self.stopping.asked() => return,
-                () = self.disk_room.rt.sleep(LOOK_INTERVAL) => {}
+                () = self.disk_room.rt.sleep(tunable!("backup-look-interval", LOOK_INTERVAL)) => {}
             }
             // If a request exists and cannot be opened, the tool reports that it gets no answer.
             let Ok(file) = self.take_request().await else { continue };

@@ -10,8 +10,8 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use quorate_runtime::Rt;
 use quorate_runtime::clock::MonoTime;
+use quorate_runtime::{Rt, tunable};
 
 /// The longest time in which names are looked up, for all comparisons of one start together.
 pub const RESOLVE_LIMIT: Duration = Duration::from_secs(30);
@@ -63,10 +63,10 @@ impl NormalizedUrl {
                 Err(error) => error.to_string(),
             };
             tracing::warn!(url, host = self.host, retry_interval = "1s", error = why, "failed to resolve URL Host");
-            if rt.mono_now() + RETRY_AFTER > deadline {
+            if rt.mono_now() + tunable!("resolve-retry-delay", RETRY_AFTER) > deadline {
                 return Err(format!("failed to resolve {url:?} (lookup {}: {why})", self.host));
             }
-            rt.sleep(RETRY_AFTER).await;
+            rt.sleep(tunable!("resolve-retry-delay", RETRY_AFTER)).await;
         }
     }
 }

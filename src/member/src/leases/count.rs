@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_runtime::bug;
 use quorate_runtime::clock::MonoTime;
+use quorate_runtime::{bug, tunable};
 use quorate_store::Grant;
 use quorate_types::{LeaseId, Term};
 
@@ -249,7 +249,7 @@ impl LeaseCount {
             && let Some((look_at, id)) = self.queue.first().copied()
             && look_at <= now
         {
-            let again_at = now + LOOK_AGAIN_AFTER;
+            let again_at = now + tunable!("lease-revoke-retry-delay", LOOK_AGAIN_AFTER);
             self.queue.remove(&(look_at, id));
             self.queue.insert((again_at, id));
             self.leases.get_mut(&id).expect("the queue has only counted leases").look_at = again_at;

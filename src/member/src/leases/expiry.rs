@@ -56,7 +56,7 @@ impl LeaseRevoker {
             select! {
                 biased;
                 () = self.stopping.asked() => return,
-                () = self.rt.sleep(LOOK_INTERVAL) => {}
+                () = self.rt.sleep(tunable!("lease-look-interval", LOOK_INTERVAL)) => {}
                 () = self.lessor.wake.notified() => {}
             }
             select! {

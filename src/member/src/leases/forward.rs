@@ -14,7 +14,7 @@ use http::StatusCode;
 use prost::Message as _;
 use quorate_proto::etcdserverpb::LeaseTimeToLiveRequest;
 use quorate_proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
-use quorate_runtime::{Rt, clock, mark, select};
+use quorate_runtime::{Rt, clock, mark, select, tunable};
 use quorate_store::StoreReader;
 use quorate_types::{Error, LeaseId, MemberId};
 
@@ -100,14 +100,14 @@ impl LeaderClient {
                     Some(_) => Error::Timeout,
                 });
             }
-            rt.sleep(RETRY_AFTER).await;
+            rt.sleep(tunable!("lease-forward-retry-delay", RETRY_AFTER)).await;
         }
     }
 
     /// Completes when a member other than `asked` leads.
     async fn leader_is_replaced(&self, asked: Option<MemberId>) {
         loop {
-            self.rt.sleep(RETRY_AFTER).await;
+            self.rt.sleep(tunable!("lease-forward-retry-delay", RETRY_AFTER)).await;
             if self.config.fast_failover && self.status.leader().is_some_and(|leader| Some(leader) != asked) {
                 return;
             }

@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::clock::{self, MonoTime};
-use quorate_runtime::mark;
 use quorate_runtime::sync::{mpsc, oneshot};
+use quorate_runtime::{mark, tunable};
 use quorate_store::{Defragmented, Store, StoreError, StoreReader, View};
 use quorate_types::{Error, GoDuration, HumanBytes};
 
@@ -46,7 +46,12 @@ impl Defragmenter {
     /// Requests are served meanwhile.
     pub async fn defragment(&self) -> Result<(), DefragmentError> {
         if self.linearizer.status.leader().is_some() {
-            let _behind = clock::timeout(&*self.disk_room.rt, CATCH_UP_LIMIT, self.linearizer.linearize()).await;
+            let _behind = clock::timeout(
+                &*self.disk_room.rt,
+                tunable!("defragment-catch-up-limit", CATCH_UP_LIMIT),
+                self.linearizer.linearize(),
+            )
+            .await;
         }
         self.check_room().await.map_err(|text: String| DefragmentError::Failed(text.into()))?;
         let (reply, answer) = oneshot::channel();
@@ -64,7 +69,7 @@ impl Defragmenter {
             if checked.is_ok() || is_finished || self.apply_commands.is_closed() {
                 return checked;
             }
-            self.disk_room.rt.sleep(LOOK_INTERVAL).await;
+            self.disk_room.rt.sleep(tunable!("defragment-look-interval", LOOK_INTERVAL)).await;
         }
     }
 }

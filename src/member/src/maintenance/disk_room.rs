@@ -45,7 +45,7 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmType, InternalRaftRequest};
 use quorate_runtime::spawn::{self, Worker, WorkerGone};
-use quorate_runtime::{Rt, mark};
+use quorate_runtime::{Rt, mark, tunable};
 use quorate_store::{StoreReader, View};
 use quorate_types::{Error, MemberId};
 
@@ -234,7 +234,7 @@ impl DiskRoom {
                         );
                     }
                     make_room();
-                    self.rt.sleep(CLOSE_LOOK_INTERVAL).await;
+                    self.rt.sleep(tunable!("room-close-look-interval", CLOSE_LOOK_INTERVAL)).await;
                 }
                 free => {
                     lacking.store(0, Ordering::Relaxed);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use quorate_runtime::disk::remove_all;
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_runtime::{Rt, bug, mark};
+use quorate_runtime::{Rt, bug, mark, tunable};
 use quorate_types::Error;
 
 use super::defragment::Defragmenter;
@@ -69,7 +69,7 @@ impl Eraser {
             let _ = self.raft_commands.send(RaftCommand::ShedSegments(last));
             self.proposer.propose_nothing().await?;
             let _ = apply_commands.send(ApplyCommand::Flush);
-            disk_room.rt.sleep(STEP_INTERVAL).await;
+            disk_room.rt.sleep(tunable!("erase-step-interval", STEP_INTERVAL)).await;
         }
         Err(DefragmentError::Failed("the log still has its old segments: is there room for a new one?".into()))
     }

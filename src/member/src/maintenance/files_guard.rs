@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use quorate_runtime::disk::PinnedDir;
-use quorate_runtime::{Rt, select};
+use quorate_runtime::{Rt, select, tunable};
 
 use crate::config::MemberConfig;
 use crate::files::data_dir;
@@ -26,7 +26,7 @@ pub type PinnedDirs = Vec<(PathBuf, Box<dyn PinnedDir>)>;
 pub async fn guard(room: DiskRoom, pinned: Weak<PinnedDirs>, stopping: Arc<StopSignal>) {
     let looking = async {
         loop {
-            room.rt.sleep(LOOK_INTERVAL).await;
+            room.rt.sleep(tunable!("files-look-interval", LOOK_INTERVAL)).await;
             let pinned = Weak::clone(&pinned);
             // An error of the disk is no proof of a loss, and the next write will report it.
             if let Ok(Some(path)) = room

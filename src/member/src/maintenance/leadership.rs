@@ -16,7 +16,7 @@ use std::time::Duration;
 use quorate_raft::transport::Transport;
 use quorate_runtime::clock::{MonoTime, timeout};
 use quorate_runtime::sync::mpsc;
-use quorate_runtime::{Rt, bug};
+use quorate_runtime::{Rt, bug, tunable};
 use quorate_store::StoreReader;
 use quorate_types::{Error, MemberId};
 
@@ -127,7 +127,7 @@ impl LeadershipTransfer {
                     return Ok(());
                 }
             }
-            rt.sleep(LOOK_INTERVAL).await;
+            rt.sleep(tunable!("transfer-look-interval", LOOK_INTERVAL)).await;
         }
         tracing::info!(
             local_member_id = %self.own,

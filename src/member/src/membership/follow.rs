@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_runtime::Rt;
+use quorate_runtime::{Rt, tunable};
 use quorate_store::View;
 use quorate_types::MemberId;
 
@@ -54,7 +54,7 @@ impl MembershipFollower {
             // `server/etcdserver/server.go`).
             let (rt, stopping) = (self.rt.clone(), Arc::clone(&self.stopping));
             self.rt.spawn(Box::pin(async move {
-                rt.sleep(REMOVED_STOPS_AFTER).await;
+                rt.sleep(tunable!("removed-stop-delay", REMOVED_STOPS_AFTER)).await;
                 stopping.ask_removed();
             }));
         }

@@ -32,7 +32,7 @@ use prometheus::{IntCounter, IntCounterVec};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use quorate_raft::transport::Transport;
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_runtime::{Rt, bug};
+use quorate_runtime::{Rt, bug, tunable};
 use quorate_store::{Member as StoredMember, Response, StoreReader};
 use quorate_types::{Error, LogIndex, MemberId};
 
@@ -205,7 +205,7 @@ impl Reconfigurer {
                     }
                 }
             }
-            rt.sleep(RETRY_AFTER).await;
+            rt.sleep(tunable!("membership-retry-delay", RETRY_AFTER)).await;
         }
     }
 
@@ -263,7 +263,7 @@ impl Reconfigurer {
 
     async fn wait_until_applied(&self, index: LogIndex) -> Result<(), Error> {
         let rt = &self.rt;
-        let deadline = rt.mono_now() + APPLY_LIMIT;
+        let deadline = rt.mono_now() + tunable!("membership-apply-limit", APPLY_LIMIT);
         while self.status.raft().applied < index {
             if self.stopping.is_asked() {
                 return Err(Error::Stopped);
@@ -271,7 +271,7 @@ impl Reconfigurer {
             if rt.mono_now() >= deadline {
                 return Err(Error::TimeoutWaitAppliedIndex);
             }
-            rt.sleep(APPLY_LOOK_INTERVAL).await;
+            rt.sleep(tunable!("membership-look-interval", APPLY_LOOK_INTERVAL)).await;
         }
         Ok(())
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use prometheus::IntCounter;
 use quorate_proto::raftpb;
 use quorate_raft::transport::Transport;
-use quorate_runtime::Rt;
 use quorate_runtime::clock::MonoTime;
+use quorate_runtime::{Rt, tunable};
 use quorate_types::{LogIndex, MemberId};
 
 use crate::peers::late_heartbeats::LateHeartbeats;
@@ -108,7 +108,7 @@ impl Outbox for PeerOutbox {
 
     fn on_snapshot_sent(&mut self) {
         self.snapshots_under_way -= 1;
-        self.keep_entries_until = self.rt.mono_now() + KEEP_AFTER_SNAPSHOT;
+        self.keep_entries_until = self.rt.mono_now() + tunable!("log-kept-time", KEEP_AFTER_SNAPSHOT);
     }
 
     fn on_new_leader(&mut self) {

@@ -123,7 +123,7 @@ async fn follow(limits: &Arc<PrefixLimits>, core: &Core, linearizer: &Linearizer
             Ok(()) => ended.clear(),
             Err(error) => limits.read_failed(&error),
         }
-        _ = clock::timeout(&**rt, FOLLOW_INTERVAL, limits.hurry.notified()).await;
+        _ = clock::timeout(&**rt, tunable!("prefix-follow-interval", FOLLOW_INTERVAL), limits.hurry.notified()).await;
     }
 }
 
@@ -150,7 +150,7 @@ async fn recount(limits: &Arc<PrefixLimits>) {
             }
             limits.hurry.notify_one();
         }
-        core.rt.sleep(LOOK_INTERVAL).await;
+        core.rt.sleep(tunable!("prefix-look-interval", LOOK_INTERVAL)).await;
         let own = Arc::clone(limits);
         let looking = move || {
             let now = own.core.rt.mono_now();

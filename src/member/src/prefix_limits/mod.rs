@@ -21,7 +21,7 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, PutRequest, RequestOp, TxnRequest};
 use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::sync::{Notify, watch};
-use quorate_runtime::{bug, mark, select};
+use quorate_runtime::{bug, mark, select, tunable};
 use quorate_store::AuthInfo;
 use quorate_types::usage::LimitedPrefix;
 use quorate_types::{Error, escaped_key};
@@ -201,7 +201,7 @@ impl PrefixLimits {
             _ => return passed,
         };
         self.tell_of_refusal(prefix, &costs[prefix].rule, limit);
-        rt.sleep(REFUSAL_PAUSE).await;
+        rt.sleep(tunable!("prefix-refusal-pause", REFUSAL_PAUSE)).await;
         passed
     }
 

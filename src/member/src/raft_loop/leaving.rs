@@ -13,9 +13,9 @@ use std::time::Duration;
 use quorate_proto::raftpb;
 use quorate_proto::raftpb::{ConfChangeType, MessageType};
 use quorate_raft::node::Node;
-use quorate_runtime::bug;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::oneshot;
+use quorate_runtime::{bug, tunable};
 use quorate_types::history::History;
 use quorate_types::{LogIndex, MemberId};
 
@@ -52,9 +52,10 @@ impl RaftLoop {
         let now = self.context.rt.mono_now();
         // A member that was really removed may hear this from its peers while its old leader still counts as alive. So
         // the first error comes only after a while.
-        let doubted_at = *self.removal_doubted_at.get_or_insert(now + REMOVAL_DOUBT_INTERVAL);
+        let doubted_at =
+            *self.removal_doubted_at.get_or_insert(now + tunable!("removal-doubt-interval", REMOVAL_DOUBT_INTERVAL));
         if now >= doubted_at {
-            self.removal_doubted_at = Some(now + REMOVAL_DOUBT_INTERVAL);
+            self.removal_doubted_at = Some(now + tunable!("removal-doubt-interval", REMOVAL_DOUBT_INTERVAL));
             tracing::error!(
                 peer = %by,
                 leader = ?self.raft_status.leader,

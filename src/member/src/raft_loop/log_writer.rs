@@ -13,7 +13,7 @@ use quorate_raft::wal::{Batch, Wal, WalError, WriteCost};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{self, Worker, WorkerGone};
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_runtime::{BoxFuture, Rt};
+use quorate_runtime::{BoxFuture, Rt, tunable};
 use quorate_types::{GoDuration, LogIndex, Term};
 
 use crate::messages::RaftToApply;
@@ -152,8 +152,10 @@ impl LogWriter {
         let (number, messages) = (next.number, std::mem::take(&mut next.messages));
         // The last write must have had one entry, too: under load, a single entry is only the beginning of a large
         // batch.
-        let is_short =
-            next.entries.len() == 1 && self.last.entries == 1 && self.last.took < SHORT_WRITE && !sends_heartbeats;
+        let is_short = next.entries.len() == 1
+            && self.last.entries == 1
+            && self.last.took < tunable!("short-write-time", SHORT_WRITE)
+            && !sends_heartbeats;
         if next.is_due() {
             // A write of only a commit index says nothing about the load, so it does not count.
             self.last.entries = next.entries.len();

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::membershippb;
-use quorate_runtime::Rt;
 use quorate_runtime::sync::watch;
+use quorate_runtime::{Rt, tunable};
 use quorate_types::{ClusterId, MemberId};
 
 use crate::calls::proposer::Proposer;
@@ -64,7 +64,7 @@ impl Publisher {
                 Ok(_) => return true,
                 Err(error) if !self.stopping.is_asked() => {
                     tracing::warn!(error = %error, "could not publish this member's name and client URLs yet; trying again");
-                    self.rt.sleep(RETRY_AFTER).await;
+                    self.rt.sleep(tunable!("publish-retry-delay", RETRY_AFTER)).await;
                 }
                 Err(_) => return false,
             }

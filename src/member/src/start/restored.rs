@@ -1,5 +1,6 @@
 //! Has a restored cluster raise its revision (`raise`) before any member serves.
 
+use quorate_runtime::tunable;
 use std::time::Duration;
 
 use crate::parts::MemberParts;
@@ -25,6 +26,6 @@ pub async fn see_to_it(parts: &MemberParts) {
         {
             return;
         }
-        core.rt.sleep(LOOK_INTERVAL).await;
+        core.rt.sleep(tunable!("restored-look-interval", LOOK_INTERVAL)).await;
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use prost::Message as _;
 use quorate_proto::etcdserverpb::Request;
 use quorate_runtime::sync::mpsc;
-use quorate_runtime::{Rt, clock, select};
+use quorate_runtime::{Rt, clock, select, tunable};
 
 use super::{V2Clock, V2Readers};
 use crate::calls::proposer::Proposer;
@@ -39,7 +39,7 @@ impl ExpiryProposer {
             loop {
                 self.clock.running().await;
                 // An election is such news. Writes with a time to live wait for the new leader's first entry.
-                let _ = clock::timeout(&*self.rt, INTERVAL, news.changed()).await;
+                let _ = clock::timeout(&*self.rt, tunable!("v2-expiry-interval", INTERVAL), news.changed()).await;
                 self.look().await;
             }
         };

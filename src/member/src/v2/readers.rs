@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::Request;
 use quorate_raft::transport::Transport;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{Rt, mark, sync};
+use quorate_runtime::{Rt, mark, sync, tunable};
 use quorate_store::v2::{self, ErrorCode, READERS_PATH};
 use quorate_store::{Member as StoredMember, StoreReader};
 use quorate_types::MemberId;
@@ -69,7 +69,7 @@ impl V2Readers {
             return Ok(());
         }
         if let Some((at, error)) = &*refusal
-            && self.rt.mono_now() < *at + ASKED_AGAIN_AFTER
+            && self.rt.mono_now() < *at + tunable!("v2-ask-delay", ASKED_AGAIN_AFTER)
         {
             return Err(error.clone());
         }

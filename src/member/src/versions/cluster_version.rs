@@ -20,7 +20,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::membershippb::ClusterVersionSetRequest;
-use quorate_runtime::{Rt, bug, clock, select};
+use quorate_runtime::{Rt, bug, clock, select, tunable};
 use quorate_store::{Member as StoredMember, StoreReader, View};
 use quorate_types::{Error, MemberId};
 
@@ -75,7 +75,7 @@ impl VersionMonitor {
                 biased;
                 () = self.stopping.asked() => return,
                 // The sender lives in `self`.
-                _ = clock::timeout(&*self.rt, LOOK_INTERVAL, news.changed()) => {}
+                _ = clock::timeout(&*self.rt, tunable!("version-look-interval", LOOK_INTERVAL), news.changed()) => {}
             }
             if self.status.is_leader() {
                 select! {

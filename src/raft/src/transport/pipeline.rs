@@ -13,7 +13,7 @@ use bytes::Bytes;
 use http::{HeaderValue, Method};
 use prost::Message as _;
 use quorate_proto::raftpb;
-use quorate_runtime::{clock, select};
+use quorate_runtime::{clock, select, tunable};
 
 use super::answer::{check_answer, read_text};
 use super::connection::{CallError, Connection};
@@ -37,7 +37,7 @@ pub async fn work(peer: Arc<Peer>) {
         let mut message = match &mut kept {
             None => peer.pipeline.next().await,
             Some(connection) => {
-                let idle = peer.rt().sleep(IDLE_LIMIT);
+                let idle = peer.rt().sleep(tunable!("post-idle-limit", IDLE_LIMIT));
                 select! {
                     biased;
                     message = peer.pipeline.next() => message,

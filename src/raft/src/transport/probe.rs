@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use http::StatusCode;
 use quorate_runtime::clock::WallTime;
-use quorate_runtime::{Rt, clock};
+use quorate_runtime::{Rt, clock, tunable};
 use quorate_types::GoDuration;
 
 use super::answer::read_text;
@@ -38,7 +38,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 pub async fn probe(peer: Arc<Peer>) {
     let mut connection = None;
     let rt = peer.rt().clone();
-    let mut next_probe = rt.mono_now() + INTERVAL;
+    let mut next_probe = rt.mono_now() + tunable!("probe-interval", INTERVAL);
     let mut next_look = rt.mono_now() + LOOK_SOON;
     loop {
         rt.sleep_until(next_probe.min(next_look)).await;
@@ -47,7 +47,7 @@ pub async fn probe(peer: Arc<Peer>) {
             next_look = now + look(&peer);
         }
         if now >= next_probe {
-            next_probe = now + INTERVAL;
+            next_probe = now + tunable!("probe-interval", INTERVAL);
             let result = ask(&peer, &mut connection).await;
             let mut probed = peer.probed.lock().unwrap_or_else(PoisonError::into_inner);
             match result {

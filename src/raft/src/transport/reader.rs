@@ -17,6 +17,7 @@ use hyper::body::Incoming;
 use quorate_proto::raftpb::MessageType;
 use quorate_runtime::clock::timeout;
 use quorate_runtime::sync::mpsc;
+use quorate_runtime::tunable;
 
 use super::answer::read_text;
 use super::codec::{CodecError, Decoder, Frame, StreamKind};
@@ -86,7 +87,7 @@ async fn dial_and_read(peer: &Peer, kind: StreamKind, to_dead: mpsc::Sender<(Con
     // A wrong URL is refused too, so a refusal counts only after a stream that has worked.
     let mut has_worked = false;
     loop {
-        let (started, mut interval) = (peer.rt().mono_now(), REDIAL_INTERVAL);
+        let (started, mut interval) = (peer.rt().mono_now(), tunable!("redial-interval", REDIAL_INTERVAL));
         match dial(peer, kind).await {
             Ok((mut connection, body)) => {
                 peer.activate();
@@ -138,7 +139,7 @@ async fn dial_and_read(peer: &Peer, kind: StreamKind, to_dead: mpsc::Sender<(Con
                     }
                 };
                 if has_worked && last_failure.is_empty() {
-                    interval = SECOND_DIAL_AFTER;
+                    interval = tunable!("second-dial-delay", SECOND_DIAL_AFTER);
                 }
                 if text != last_failure {
                     let stream = kind.name();

@@ -99,7 +99,8 @@ where
     let index =
         metadata.map(raftpb::SnapshotMetadata::index).ok_or_else(|| HttpRefusal::decode("it has no snapshot"))?;
     local.check_addressed(&message).map_err(HttpRefusal::process)?;
-    let ready = timeout(&*local.rt, READY_LIMIT, local.inbox.ready_for_snapshot()).await;
+    let ready =
+        timeout(&*local.rt, tunable!("snapshot-ready-limit", READY_LIMIT), local.inbox.ready_for_snapshot()).await;
     ready
         .unwrap_or_else(|Elapsed| Err("another snapshot is being taken in".to_owned()))
         .map_err(HttpRefusal::process)?;

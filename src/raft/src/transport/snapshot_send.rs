@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use quorate_proto::raftpb;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::select;
+use quorate_runtime::{select, tunable};
 use quorate_types::HumanBytes;
 
 use super::answer::check_answer;
@@ -79,7 +79,7 @@ pub async fn send(report: SendReport, message: raftpb::Message, body: Box<dyn Sn
             peer.on_post_failed("snapshot", "post", error);
             peer.count_send_failure();
             peer.report_unreachable();
-            peer.rt().sleep_until(report.begun_at + RETRY_AFTER).await;
+            peer.rt().sleep_until(report.begun_at + tunable!("snapshot-retry-delay", RETRY_AFTER)).await;
             report.done(false);
         }
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{Worker, WorkerGone, run_on};
-use quorate_runtime::{BoxFuture, Rt};
+use quorate_runtime::{BoxFuture, Rt, tunable};
 
 /// The transfer fails if the connection takes no chunk for this long.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
@@ -63,7 +63,7 @@ impl UploadProgress {
     }
 
     fn limit(&self) -> Duration {
-        if self.complete.load(Ordering::Relaxed) { ANSWER_LIMIT } else { STALL_LIMIT }
+        if self.complete.load(Ordering::Relaxed) { ANSWER_LIMIT } else { tunable!("upload-stall-limit", STALL_LIMIT) }
     }
 
     /// Completes when the upload has made no progress for too long. Returns the limit that it has exceeded.

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use quorate_member::DesiredState;
 use quorate_runtime::sync::watch;
-use quorate_runtime::{join, spawn};
+use quorate_runtime::{join, spawn, tunable};
 
 use self::passwords::Passwords;
 use self::poll::{Poll, digests};
@@ -38,11 +38,11 @@ pub async fn pursue(parts: &Parts, published: watch::Receiver<bool>, ready: watc
                 parts.intent.send_modify(|intent| (intent.digest, intent.password_holders) = digests(&state));
                 parts.desired.send_replace(Some(state));
             }
-            core.rt.sleep(LOOK_INTERVAL).await;
+            core.rt.sleep(tunable!("desired-look-interval", LOOK_INTERVAL)).await;
         }
     };
     let next = async || {
-        core.rt.sleep(LOOK_INTERVAL).await;
+        core.rt.sleep(tunable!("desired-look-interval", LOOK_INTERVAL)).await;
         parts.desired.borrow().clone().filter(|_| parts.intent.borrow().presence == Presence::Stays)
     };
     let changing = async {

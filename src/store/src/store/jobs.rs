@@ -412,7 +412,7 @@ impl Store {
                 Vec::new()
             }
             JobResult::PutOff => {
-                self.jobs.compact_at = now + ROOM_PAUSE;
+                self.jobs.compact_at = now + tunable!("job-room-pause", ROOM_PAUSE);
                 self.jobs.upkeep.lacked_room(now, out == JobKind::Upkeep);
                 Vec::new()
             }
@@ -447,7 +447,9 @@ impl Store {
                 assert_eq!(out, JobKind::Flush, "the outcome belongs to the job that was taken");
                 self.jobs.sealed = RowTotals::default();
                 let took = now - self.jobs.flush_began_at;
-                let pause = (took * PAUSE_FACTOR).max(PAUSE_PER_V2_KEY * self.jobs.sealed_v2_keys).min(PAUSE_MAX);
+                let pause = (took * PAUSE_FACTOR)
+                    .max(PAUSE_PER_V2_KEY * self.jobs.sealed_v2_keys)
+                    .min(tunable!("job-pause-limit", PAUSE_MAX));
                 self.jobs.flush_at = now + pause.max(self.options.flush_interval);
                 self.jobs.quiet_flush_at = self.jobs.flush_at.max(now + self.options.quiet_flush_interval);
                 // Thousands of v2 keys can have changed. They are added to the recent nodes outside the lock, so that

@@ -16,6 +16,7 @@ use prost::Message as _;
 use quorate_member::{Credentials, peer_http};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_proto::v3electionpb::LeaderKey;
+use quorate_runtime::tunable;
 use quorate_serve::pages::{response, whole_body};
 use quorate_types::Error;
 use tonic::{Code, Status};
@@ -123,7 +124,11 @@ async fn ask_others(api: &Api, key: LeaderKey) -> bool {
     let token = api.credentials.token.as_deref().and_then(|token| HeaderValue::from_str(token).ok());
     let headers: HeaderMap = token.map(|token| (AUTHORIZATION, token)).into_iter().collect();
     let body = Bytes::from(key.encode_to_vec());
-    let limit = if api.member.is_stale() { api.member.config().request_timeout() } else { LEAVE_LIMIT };
+    let limit = if api.member.is_stale() {
+        api.member.config().request_timeout()
+    } else {
+        tunable!("lock-leave-limit", LEAVE_LIMIT)
+    };
     let members = api.member.view().members().to_vec();
     for url in members.into_iter().filter(|member| member.id != api.member.id()).flat_map(|member| member.peer_urls) {
         let (method, headers) = (http::Method::POST, headers.clone());
