@@ -9,8 +9,8 @@
 //! 4. Each of the [`checkers`] decides if the answers that clients got can be true. They replay the writes on a
 //!    [`model`] of the store, which is simple and slow.
 //!
-//! Before all this, a second cluster sits one of the [`exams`], without faults. Some seeds also play a preset of the run,
-//! such as a [`service`] run or a [`recovery`] run.
+//! Some seeds play a preset of the run instead, whose script chooses the faults: one of the [`exams`], a [`service`] run
+//! or a [`recovery`] run.
 //!
 //! The modules form layers. The [`world`] uses no other part of the crate. Above it are [`actions`], which change the
 //! world, and [`timeline`], which records each step with its time. [`workloads`] and [`faults`] use these three.

@@ -18,6 +18,7 @@ use crate::actions::{Action, DiskErrorRates};
 use crate::world::clock::{self, by};
 use crate::world::cluster::MemberMachine;
 use crate::world::dice::Dice;
+use crate::world::settings;
 use crate::world::{wakes, whose};
 
 /// The fault's name.
@@ -63,7 +64,10 @@ impl Fault for Marks {
             let (weak, rests, chosen) = (Arc::downgrade(stage), Arc::clone(&is_resting), self.chosen);
             let (choice, mut odds) = (dice.bits(), dice.fork("odds"));
             mark::listen(Some(Box::new(move |name, count| {
-                if odds.below(count + ODDS) >= ODDS || !Dice::new(choice, name).percent(chosen) {
+                if name.starts_with(settings::VARIED)
+                    || odds.below(count + ODDS) >= ODDS
+                    || !Dice::new(choice, name).percent(chosen)
+                {
                     return;
                 }
                 let Some(stage) = weak.upgrade().filter(|stage| !stage.is_over()) else { return };

@@ -61,7 +61,7 @@ pub struct Stage {
     /// Set on the stage of a preset: true once its clients may begin. A `watch` channel would wake them in an order
     /// that the seed does not decide.
     are_clients_in: OnceLock<(AtomicBool, Notify)>,
-    pace: OnceLock<Pace>,
+    pace: Mutex<Pace>,
     ends: Mutex<SimTime>,
     strikes: Mutex<Vec<(SimTime, &'static str)>>,
 }
@@ -100,7 +100,7 @@ impl Stage {
             budget,
             minority,
             are_clients_in,
-            pace: OnceLock::new(),
+            pace: Mutex::default(),
             ends,
             strikes,
         })
@@ -141,7 +141,7 @@ impl Stage {
 
     /// Starts `faults`. The handles complete when the stage is over, and each fault has repaired what it broke.
     pub(crate) fn let_strike(self: &Arc<Self>, faults: Vec<Box<dyn Fault>>, pace: Pace) -> Vec<JoinHandle<()>> {
-        self.pace.get_or_init(|| pace);
+        *lock(&self.pace) = pace;
         let start = |fault: Box<dyn Fault>| {
             let (stage, dice) = (Arc::clone(self), self.world.dice(&format!("fault {}", fault.name())));
             self.world.new_node(fault.name()).spawn(async move { fault.run(&stage, dice).await })
@@ -150,7 +150,12 @@ impl Stage {
     }
 
     fn pace(&self) -> Pace {
-        self.pace.get().copied().unwrap_or_default()
+        *lock(&self.pace)
+    }
+
+    /// From now on faults strike as in a long run, so that clients get their answers.
+    pub(crate) fn slow_down(&self) {
+        *lock(&self.pace) = Pace::default();
     }
 
     /// Waits for the next strike of a fault that comes about once in `mean` in a long run. True if the stage goes on.

@@ -145,6 +145,9 @@ const RUNS_FOR_CALLS: u64 = 1500;
 /// A sweep of at least this many runs must have reached every mark, and combined every fault with every workload.
 pub const RUNS_FOR_ALL: u64 = 10_000;
 
+/// One short run may have few answered calls, but a sweep must have this many for each run.
+const ACKED_MEAN_MIN: u64 = 150;
+
 /// Exceptions may leave no less than this percentage of the cases of a condition to be judged.
 const JUDGED_PERCENT_MIN: u64 = 50;
 
@@ -237,6 +240,9 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
     }
     if tally.runs >= RUNS_FOR_KINDS && tally.kinds_mean() < 4.0 {
         unmet.push(format!("a run met {:.1} kinds of faults in the mean; 4 must", tally.kinds_mean()));
+    }
+    if tally.runs >= RUNS_FOR_KINDS && tally.acked < ACKED_MEAN_MIN * tally.runs {
+        unmet.push(format!("a run had {} answered calls in the mean; {ACKED_MEAN_MIN} must", tally.acked / tally.runs));
     }
     if tally.runs >= RUNS_FOR_CALLS {
         let descriptors = FileDescriptorSet::decode(quorate_proto::DESCRIPTORS).expect("the crate has made it itself");

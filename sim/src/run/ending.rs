@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use crate::checkers::{MemberHash, Violation};
 use crate::faults::membership::Operator;
 use crate::faults::{lost_data, versions};
@@ -32,6 +34,14 @@ pub(super) fn heal_machines(world: &World, cluster: &Arc<Cluster>, machines: &[A
             cluster.kill(machine, Death::PowerFailure);
         }
         cluster.start(machine);
+    }
+}
+
+/// Stops one member after another. With a desired state each would wait for the others, so they all stop at once.
+pub(super) async fn stop_all(cluster: &Cluster) {
+    let at_once = if cluster.machines[0].has_desired_state() { cluster.machines.len() } else { 1 };
+    for machines in cluster.machines.chunks(at_once) {
+        join_all(machines.iter().map(|machine| cluster.stop(machine))).await;
     }
 }
 

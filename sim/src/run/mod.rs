@@ -302,9 +302,7 @@ async fn play(
     let disk_limits = keepers.filter_map(|of| Some((of.member()?.id().0, cluster.fears_for_room(&of)))).collect();
 
     world.tell("the run ends, and stops all members");
-    for machine in &cluster.machines {
-        cluster.stop(machine).await;
-    }
+    ending::stop_all(&cluster).await;
     let mut all_came_back = true;
     let mut tellings = Vec::new();
     if let Some((applied, told)) = told {
@@ -315,9 +313,7 @@ async fn play(
             let again = again.await;
             all_came_back = again.is_some() || !cluster.complaints().is_empty();
             tellings.extend(again.into_iter().flatten());
-            for machine in &cluster.machines {
-                cluster.stop(machine).await;
-            }
+            ending::stop_all(&cluster).await;
         }
     }
     let archive = match archive_auditor {
@@ -416,7 +412,7 @@ async fn play(
         violations.insert(0, Violation { checker: EXPECT, what });
     }
     // If a member has failed for good, that has ended the run early and is the real violation.
-    if acked < plan.length.operations && evidence.complaints.is_empty() {
+    if acked < plan.length.operations && !plan.length.may_fall_short && evidence.complaints.is_empty() {
         let what = format!("only {acked} operations were answered in {healed_at}");
         violations.push(Violation { checker: "vacuity", what });
     }
@@ -467,7 +463,11 @@ async fn play_long_enough(options: &Options, length: Length, stage: &Stage, reco
         stage.budget.divide(&stage.cluster);
         let played = clock::now().since(SimTime::default());
         let eventful = is_eventful(options, stage) || played >= 2 * wanted;
-        let enough = played >= wanted && recorder.answered() >= length.operations && eventful;
+        let has_calls = recorder.answered() >= length.operations || (length.may_fall_short && played >= 2 * wanted);
+        let enough = played >= wanted && has_calls && eventful;
+        if played >= wanted {
+            stage.slow_down();
+        }
         if enough || played >= wanted * OVERTIME as u32 || !stage.cluster.complaints().is_empty() {
             return;
         }

@@ -23,10 +23,12 @@ pub struct Length {
     pub seconds: u64,
     /// Acknowledged operations.
     pub operations: u64,
+    /// True if the run ends after twice its seconds even with too few operations. A soak then demands them on average.
+    pub may_fall_short: bool,
 }
 
-const SHORT: Length = Length { seconds: 15, operations: 150 };
-const LONG: Length = Length { seconds: 60, operations: 1000 };
+const SHORT: Length = Length { seconds: 15, operations: 150, may_fall_short: true };
+const LONG: Length = Length { seconds: 60, operations: 1000, may_fall_short: false };
 
 /// Everything about a run that is decided before it begins.
 pub struct Plan {
@@ -125,6 +127,7 @@ impl Plan {
         let length = Length {
             seconds: options.seconds.unwrap_or(usual.seconds),
             operations: options.operations.unwrap_or(usual.operations),
+            may_fall_short: usual.may_fall_short && options.operations.is_none(),
         };
         let mut haste = Dice::new(options.seed, "pace");
         let pace = match is_long {

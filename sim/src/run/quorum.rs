@@ -166,6 +166,7 @@ async fn serves(
     // With `--fast-failover=false` a member that is cut off or behind keeps its clients, as in etcd.
     let must_tell = stage.cluster.settings(watched, &[]).fast_failover
         || server_for(stage, watched, core) == Some(watched.client_address());
+    let must_tell = must_tell && !only_hears_the_leader(stage, watched, core);
     let is_judged = judges!("quorum_serves: watches", must_tell && stream.is_some() && written.is_some());
     let Some((mut stream, revision)) = stream.zip(written).filter(|_| is_judged) else { return };
     // A frozen process or a machine without power can end nothing.
@@ -176,6 +177,14 @@ async fn serves(
             None => {}
         }
     }
+}
+
+/// Such a member has a leader, and can ask no peer for the proof that it is behind. So it keeps its streams, as in etcd.
+fn only_hears_the_leader(stage: &Stage, member: &MemberMachine, core: &[Arc<MemberMachine>]) -> bool {
+    let net = &stage.world.net;
+    let mut peers = core.iter().map(|peer| peer.machine);
+    stage.cluster.leader().is_some_and(|leader| net.carries(leader, member.machine))
+        && peers.all(|peer| net.is_cut(member.machine, peer))
 }
 
 /// Tries without limit to open a watch that requires a leader.

@@ -90,6 +90,7 @@ pub struct ShardResult {
     totals: Counts,
     seconds: f64,
     by_depth: BTreeMap<String, (f64, f64)>,
+    by_kind: BTreeMap<String, (u64, u64, f64)>,
     strikes: Counts,
     pairs: Vec<(String, String, u64)>,
     ruled_out: Vec<String>,
@@ -139,6 +140,7 @@ impl ShardResult {
             totals: totals(&mut tally.clone()).map(|(name, value)| (name.to_owned(), *value)).into(),
             seconds: tally.seconds,
             by_depth: owned(&tally.by_depth),
+            by_kind: owned(&tally.by_kind),
             strikes: owned(&tally.strikes),
             pairs: tally
                 .pairs
@@ -165,6 +167,10 @@ impl ShardResult {
             *total += self.totals.get(name).unwrap_or(&0);
         }
         tally.seconds += self.seconds;
+        for (kind, (runs, crashes, real)) in self.by_kind {
+            let sum = tally.by_kind.entry(lasting(kind)).or_default();
+            *sum = (sum.0 + runs, sum.1 + crashes, sum.2 + real);
+        }
         for (depth, (simulated, real)) in self.by_depth {
             let sum = tally.by_depth.entry(lasting(depth)).or_default();
             *sum = (sum.0 + simulated, sum.1 + real);

@@ -181,6 +181,9 @@ impl Tally {
         rows.push(("fields of requests that were set".to_owned(), format!("{set} of {}", fields::ALL.len())));
         rows.extend(self.missing_fields().take(FIELDS_SHOWN).map(|field| (format!("field {field}"), "0".to_owned())));
         rows.push(("settings that never varied".to_owned(), self.unvaried_settings().count().to_string()));
+        rows.extend(
+            self.unvaried_settings().take(FIELDS_SHOWN).map(|field| (format!("setting {field}"), "0".to_owned())),
+        );
         for (what, (judged, all)) in self.shares() {
             rows.push((format!("judged by {what}"), format!("{} % of {all}", 100 * judged / all)));
         }

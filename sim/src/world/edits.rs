@@ -10,6 +10,9 @@ use crate::world::clock;
 /// The time between two edits.
 pub(super) const EVERY: Duration = Duration::from_secs(4);
 
+/// The beginning of the error about a file with a mistake. No member starts with such a file.
+pub(super) const MISTAKE: &str = "the operator's mistake";
+
 /// A desired state that always allows each machine of a random run.
 #[derive(Debug)]
 pub struct EditedState;
@@ -19,6 +22,7 @@ impl DesiredSource for EditedState {
         let edits = clock::now().as_nanos() / EVERY.as_nanos() as u64;
         let last = ["", r#", "unborn""#, ", mistake"][edits as usize % 3];
         DesiredState::parse(format!(r#"{{"members": ["m1", "m2", "m3", "m4", "m5", "m6", "m7"{last}]}}"#))
+            .map_err(|error| format!("{MISTAKE}: {error}"))
     }
 
     fn archive(&self) -> String {

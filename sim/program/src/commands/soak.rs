@@ -104,6 +104,13 @@ fn play(matches: &ArgMatches, is_stopped: impl Fn() -> bool + Sync) -> Tally {
 /// Prints the table of a soak, and its speeds.
 pub fn print_sum(tally: &Tally) {
     print!("{}", tally.table());
+    for (kind, (runs, crashes, real)) in &tally.by_kind {
+        println!(
+            "{kind} runs: {:.2} s each, {:.1} crashes a second of one core",
+            real / *runs as f64,
+            *crashes as f64 / real
+        );
+    }
     for (depth, speed) in tally.speeds() {
         println!("simulated seconds a second of one core, depth {depth}  {speed:.0}");
     }
@@ -140,7 +147,6 @@ fn conclude(matches: &ArgMatches, tally: &Tally, is_interrupted: bool) -> Result
     Ok(results.is_good())
 }
 
-/// With `--lost-data` seeds play no exams and presets.
 fn has_all_faults(matches: &ArgMatches) -> bool {
     !matches.contains_id("fault") && !matches.get_flag("lost-data")
 }

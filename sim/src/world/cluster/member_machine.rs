@@ -11,6 +11,10 @@ use crate::world::loss::DeclaredLoss;
 use crate::world::{clock, lock};
 
 impl MemberMachine {
+    pub(crate) fn has_desired_state(&self) -> bool {
+        self.limits.settings.desired.is_some()
+    }
+
     /// The address at which the member serves clients.
     pub fn client_address(&self) -> Address {
         Address::Tcp(self.address)

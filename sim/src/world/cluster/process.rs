@@ -22,7 +22,7 @@ use crate::world::release::{Installed, Minor};
 use crate::world::runtime::SimRuntime;
 use crate::world::settings::{self, Setting};
 use crate::world::tools::NO_ROOM;
-use crate::world::{clock, lock, restored, tls};
+use crate::world::{clock, edits, lock, restored, tls};
 
 /// Runs process `number` of `machine` until its member stops or fails to start.
 pub(super) async fn live(
@@ -186,6 +186,7 @@ async fn refused(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>, number: u
         StartFailure::Member(StartError::Archive(_)) if !machine.has_run() => {
             cluster.ended(machine, number, &how, true).await
         }
+        _ if how.contains(edits::MISTAKE) => cluster.ended(machine, number, &how, true).await,
         _ => cluster.exited(machine, number, how).await,
     }
 }

@@ -134,9 +134,11 @@ impl Cluster {
     /// Stops the member on `machine` as SIGTERM does: it hands leadership over while it still serves, and then ends. If
     /// it does not end in time, it is killed, and a complaint is recorded. False if it had to be killed.
     pub async fn stop(&self, machine: &MemberMachine) -> bool {
-        let end = self.stop_within(machine, STOPS_WITHIN).await;
+        // With a desired state, a member stays for up to 153 s while the quorum needs it.
+        let limit = STOPS_WITHIN + Duration::from_secs(if machine.has_desired_state() { 153 } else { 0 });
+        let end = self.stop_within(machine, limit).await;
         if end == StopOutcome::Hung {
-            self.complain(format!("{} does not stop within {STOPS_WITHIN:?} of being asked", machine.name));
+            self.complain(format!("{} does not stop within {limit:?} of being asked", machine.name));
         }
         end != StopOutcome::Hung
     }

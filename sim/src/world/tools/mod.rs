@@ -36,8 +36,9 @@ pub const NO_ROOM: &str = "not enough room";
 
 /// The words with which the first command of a chore may refuse. The member then starts on its old files. A simulated member
 /// can be of a later release than the tools.
-const REFUSALS: [&str; 4] = [
+const REFUSALS: [&str; 5] = [
     NO_ROOM,
+    "the log ends with an entry that etcd cannot read",
     "of the v2 API, which etcd would not have",
     "does not contain any entry yet",
     "the snapshot is of version 3.8",

@@ -23,6 +23,8 @@ use crate::wire::Presence;
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
+pub(crate) const UNREADABLE: &str = "cannot read the desired state; the last one stays";
+
 /// Runs for ever. Sets `ready` once the member is `published`, and no client can get in without a login that is desired.
 pub async fn pursue(parts: &Parts, published: watch::Receiver<bool>, ready: watch::Sender<bool>) {
     let (core, worker) = (&parts.core, parts.core.rt.worker("desired-state"));
@@ -32,7 +34,7 @@ pub async fn pursue(parts: &Parts, published: watch::Receiver<bool>, ready: watc
         loop {
             let source = Arc::clone(source);
             let Ok(read) = spawn::run_on(&*worker, move || source.read()).await else { return };
-            tell("cannot read the desired state; the last one stays", read.as_ref().err(), &mut told);
+            tell(UNREADABLE, read.as_ref().err(), &mut told);
             if let Some(state) = read.ok().filter(|state| Some(state) != parts.desired.borrow().as_ref()) {
                 tracing::info!(members = ?state.members, has_users = state.users.is_some(), "read the desired state");
                 parts.intent.send_modify(|intent| (intent.digest, intent.password_holders) = digests(&state));
@@ -64,7 +66,7 @@ pub async fn pursue(parts: &Parts, published: watch::Receiver<bool>, ready: watc
 }
 
 /// Logs a reason that is new.
-fn tell(message: &str, reason: Option<&String>, told: &mut Option<String>) {
+pub(crate) fn tell(message: &str, reason: Option<&String>, told: &mut Option<String>) {
     if reason.is_some() && reason != told.as_ref() {
         tracing::warn!(reason, "{message}");
     }

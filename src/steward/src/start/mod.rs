@@ -81,6 +81,7 @@ async fn prepare(mender: &Mender<'_>, failed: Option<StartError>) -> Result<Opti
         mender,
         is_told_to_force: disk::is_told_to_force(&mender.config, desired.as_ref(), &volume.record),
         desired,
+        desired_error: None,
         volume,
         around: None,
         at_own_address: Resident::Unknown,
@@ -124,6 +125,8 @@ impl From<Refusal> for Failure {
 struct Starting<'a> {
     mender: &'a Mender<'a>,
     desired: Option<DesiredState>,
+    /// Why the file could not be read at the last look.
+    desired_error: Option<String>,
     volume: Volume,
     /// As it was when the volume was read.
     is_told_to_force: bool,
@@ -302,7 +305,9 @@ impl Starting<'_> {
         let rt = self.mender.rt;
         self.rounds.next(rt, &refusals).await.map_err(Refusal::Never)?;
         self.archive.take_if(|(at, found)| found.is_ok() || rt.mono_now() - *at >= ARCHIVE_PAUSE);
-        self.desired = self.mender.desired().await.map_err(Refusal::Never)?;
+        let read = self.mender.desired().await;
+        crate::desired::tell(crate::desired::UNREADABLE, read.as_ref().err(), &mut self.desired_error);
+        self.desired = read.unwrap_or(self.desired.take());
         Ok(Step::Decide)
     }
 
