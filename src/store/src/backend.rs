@@ -12,6 +12,7 @@ use redb::{Builder, Database, StorageBackend};
 
 use crate::cached_read::{self, CachedReads};
 use crate::error::{FileName, StoreError, guarded};
+use crate::own_pages::{self, KnownPages};
 use crate::trim::PageSet;
 
 /// The number of reads that are remembered, to find the offset of damage.
@@ -34,6 +35,7 @@ pub(crate) fn open_database(
     options: &BackendOptions,
 ) -> Result<OpenDatabase, StoreError> {
     let file = disk.open(path, mode).map_err(|error| StoreError::io(path, "opening", error))?;
+    let mut known = KnownPages::default();
     if mode != OpenMode::CreateNew {
         let len_bytes = file.len_bytes().map_err(|error| StoreError::io(path, "reading the length", error))?;
         if len_bytes == 0 {
@@ -41,11 +43,13 @@ pub(crate) fn open_database(
             // lost.
             return Err(StoreError::damaged(path, "the file is empty"));
         }
+        known = own_pages::verify(&*file, path, len_bytes)?;
     }
     let file = DatabaseFile::new(file);
+    let backend = Backend { file: Arc::clone(&file), known: known.into(), unsafe_no_fsync: options.unsafe_no_fsync };
     let database = Builder::new()
         .set_cache_size(options.cache_bytes)
-        .create_with_backend(Backend { file: Arc::clone(&file), unsafe_no_fsync: options.unsafe_no_fsync })
+        .create_with_backend(backend)
         .map_err(|error| StoreError::database(path, "opening the database", error))?;
     Ok(OpenDatabase { database: Some(database), file, name: path.into(), readers: Arc::default() })
 }
@@ -106,7 +110,7 @@ impl Drop for OpenDatabase {
     fn drop(&mut self) {
         let database = self.database.take();
         let closed = guarded(&self.name, "closing the database", move || {
-            drop(database);
+            own_pages::committing(|| drop(database));
             Ok(())
         });
         if let Err(error) = closed {
@@ -188,6 +192,7 @@ impl fmt::Debug for DatabaseFile {
 #[derive(Debug)]
 struct Backend {
     file: Arc<DatabaseFile>,
+    known: Mutex<KnownPages>,
     unsafe_no_fsync: bool,
 }
 
@@ -203,7 +208,8 @@ impl StorageBackend for Backend {
         }
         reads.push_back((offset, out.len()));
         drop(reads);
-        self.file.cached.read(&*self.file.file, out, offset)
+        self.file.cached.read(&*self.file.file, out, offset)?;
+        if own_pages::is_committing() { locked(&self.known).check(offset, out) } else { Ok(()) }
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -224,6 +230,7 @@ impl StorageBackend for Backend {
         if let Some(written) = &mut *locked(&self.file.written) {
             written.add(offset..offset + data.len() as u64);
         }
+        locked(&self.known).note(offset, data);
         self.file.file.write_all_at(data, offset)
     }
 }

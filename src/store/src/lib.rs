@@ -67,6 +67,7 @@ mod notes;
 mod open;
 mod operations;
 mod options;
+mod own_pages;
 mod packing;
 mod pending;
 mod pieces;

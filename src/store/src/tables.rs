@@ -21,7 +21,7 @@ use crate::membership::Membership;
 use crate::mvcc::encode::KeyValueRef;
 use crate::packing::{self, PreparedRow};
 use crate::pending::KeyValueRow;
-use crate::{pieces, sum};
+use crate::{own_pages, pieces, sum};
 
 pub(crate) use crate::rows::{KEY, NARROW};
 pub(crate) const LEASE: TableDefinition<'static, u64, &[u8]> = TableDefinition::new(LEASE_TABLE);
@@ -53,7 +53,7 @@ pub(crate) fn put_meta(
 
 /// Commits a write transaction.
 pub(crate) fn commit(transaction: WriteTransaction, file: &FileName) -> Result<(), StoreError> {
-    transaction.commit().map_err(|error| StoreError::database(file, "committing", error))
+    own_pages::committing(|| transaction.commit()).map_err(|error| StoreError::database(file, "committing", error))
 }
 
 /// Creates the tables `key`, `narrow`, `lease` and `meta` in a new file.

@@ -96,7 +96,7 @@ func TestAddedLearnerIsPromotedOnRequest(t *testing.T) {
 	}
 }
 
-// Over this damage redb panics twice, and Rust aborts the process.
+// Over this damage redb would panic twice, and Rust would abort the process.
 func TestDamageInTheListOfFreedPages(t *testing.T) {
 	const pageBytes, listBytes = 4096, 2 + 200*8
 	c := cluster.New(t, nil, q, q, q)
@@ -119,7 +119,7 @@ func TestDamageInTheListOfFreedPages(t *testing.T) {
 	c.Must(m.Spawn())
 	_, err = c.Leader().Client().Put(t.Context(), "a write", "")
 	c.Must(err)
-	awaitLine(t, c, m, began, "quorate.redb: redb panicked over the content of the file")
+	awaitLine(t, c, m, began, "the checksums of its pages are wrong: redb's own tables")
 	awaitSound(t, c)
 	if equalHashes(t, c); id(t, c, m) != oldID {
 		t.Errorf("%s has lost its id", m)

@@ -193,6 +193,64 @@ fn a_flipped_bit_never_changes_the_state_unnoticed() {
     assert!(refused > 500 && harmless > 500, "{refused} {harmless}");
 }
 
+/// The offsets of the bytes that are not zero in the pages that list freed pages. A leaf has its kind, the number of its
+/// entries, the end of each value, and then the keys; here keys have 16 bytes, and a value has room for 200 or 400 pages.
+fn in_lists_of_freed_pages(image: &[u8]) -> Vec<usize> {
+    let is_in_a_list = |at: &usize| {
+        let page = &image[at - at % 4096..];
+        let (count, end) = (u16::from_le_bytes([page[2], page[3]]), u16::from_le_bytes([page[4], page[5]]));
+        page[0] == 1 && [200, 400].iter().any(|pages| u32::from(end) == 4 + u32::from(count) * 20 + 2 + 8 * pages)
+    };
+    let offsets: Vec<usize> =
+        (0..image.len()).filter(|at| !matches!(image[*at], 0 | 255)).filter(is_in_a_list).collect();
+    assert!(!offsets.is_empty());
+    offsets
+}
+
+fn flush_a_put(bench: &mut TestBench) -> Result<(), StoreError> {
+    let put = PutRequest { key: "x".into(), value: "y".into(), ..PutRequest::default() };
+    bench.apply(entry(|request| request.put = Some(put)));
+    bench.run_jobs().map(drop)
+}
+
+/// Over such damage redb panics twice in one commit, which aborts the process.
+#[test]
+fn damage_in_a_list_of_freed_pages_is_found_at_the_start() {
+    let (disk, options) = closed(filled());
+    let image = disk.contents(Path::new(FILE));
+    let mut refused = 0;
+    for offset in in_lists_of_freed_pages(&image) {
+        disk.set_contents(Path::new(FILE), image.clone());
+        disk.flip(Path::new(FILE), offset, 0x40);
+        // A store that opens commits when it is dropped.
+        if let Err(error) = Store::open_on(&disk, Path::new(FILE), options.clone()) {
+            let place = format!("redb's own tables, at offset {}", offset - offset % 4096);
+            assert!(error.is_damage() && error.to_string().contains(&place), "{error}");
+            refused += 1;
+        }
+    }
+    assert!(refused > 0);
+}
+
+#[test]
+fn damage_in_a_list_of_freed_pages_of_an_open_store_fails_the_flush() {
+    let uncached = || {
+        let mut bench = TestBench::new(StoreOptions { cache_bytes: 0, ..StoreOptions::default() });
+        (0..3).for_each(|_| flush_a_put(&mut bench).expect("undamaged"));
+        bench
+    };
+    let mut refused = 0;
+    for offset in in_lists_of_freed_pages(&uncached().disk.contents(Path::new(FILE))) {
+        let mut bench = uncached();
+        bench.disk.flip(Path::new(FILE), offset, 0x40);
+        if let Err(error) = flush_a_put(&mut bench) {
+            assert!(error.is_damage() && error.to_string().contains("has changed"), "{error}");
+            refused += 1;
+        }
+    }
+    assert!(refused > 0);
+}
+
 #[test]
 fn a_damaged_value_is_reported_and_other_rows_stay_readable() {
     let bench = filled();
