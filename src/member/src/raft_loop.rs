@@ -669,8 +669,9 @@ impl RaftLoop {
     /// Finishes the write that is under way, and writes the last commit index.
     async fn close_log(mut self) {
         if !self.log.is_idle() {
+            self.log.stop_waiting_for_room();
             let written = self.log.written().await;
-            if !self.on_written(written) {
+            if written.as_ref().is_ok_and(|write| write.is_given_up) || !self.on_written(written) {
                 return;
             }
         }

@@ -12,9 +12,9 @@
 //!    room for all of them.
 //! 3. A flush begins only when the disk has room for it ([`DiskRoom::wait_for_job`]). Until then the rows stay in
 //!    memory and are read there. A compaction deletes only as many rows at a time as there is room for
-//!    ([`shrinking_job_bytes`]), and the space is given back as it goes. The log always has its next segment allocated.
-//!    So a disk that fills up faster than the alarm can be raised does no harm at first. If a write fails all the same,
-//!    the member stops; it must be started again when there is room.
+//!    ([`shrinking_job_bytes`]), and the space is given back as it goes. A write of the log waits for room, too
+//!    (`log_writer`). So a disk that is full before this member has noticed does no harm. If another writer takes the
+//!    room in the last moment, the write fails and the member stops.
 //! 4. The log takes no more than a part of its volume ([`log_bytes_max`]), whatever the size of its entries. If less
 //!    than the reserve is free, the log deletes all entries that the database durably holds.
 //! 5. A defragmentation or a backup begins only when the disk has room for the copy ([`DiskRoom::check_copy`]). As long

@@ -40,6 +40,13 @@ impl NextWrite {
     pub fn is_due(&self) -> bool {
         self.syncs() || !self.entries.is_empty()
     }
+
+    /// How many bytes must be freed before this write fits into `wal`. Blocking.
+    pub fn lacking_bytes(&self, wal: &Wal) -> u64 {
+        let has_snapshot = self.snapshot_record.is_some() || self.install.is_some();
+        let appends = has_snapshot || self.hard_state.is_some() || !self.entries.is_empty();
+        if appends { wal.lacking_bytes(&self.entries) } else { 0 }
+    }
 }
 
 /// Writes `next` to the log. Blocking.

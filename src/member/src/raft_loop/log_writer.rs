@@ -3,9 +3,12 @@
 //!
 //! So a batch grows with the load: when a write comes back, everything that has gathered goes into the next one, with
 //! one sync.
+//!
+//! A write begins only when the volume has room for it. Until then it counts as under way, as on a hanging disk.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use quorate_proto::raftpb;
@@ -26,6 +29,9 @@ const SHORT_WRITE: Duration = Duration::from_micros(400);
 
 /// A longer write with its sync is logged, as in etcd.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
+
+/// The time between two attempts of a write that lacks room.
+const ROOM_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Owns the log, and runs one write of it at a time.
 pub struct LogWriter {
@@ -48,6 +54,8 @@ pub struct LogWriter {
     writes_count: u64,
     /// `writes_count` when [`LogWriter::watch_for_quiet`] was last called.
     writes_before_quiet: u64,
+    /// Set by [`LogWriter::stop_waiting_for_room`].
+    gives_up: Arc<AtomicBool>,
 }
 
 enum LogWriteState {
@@ -64,6 +72,8 @@ struct LastWrite {
 /// A write that has ended.
 pub struct FinishedWrite {
     pub result: Result<(), WalError>,
+    /// True if the member stops, and nothing was written because there was no room.
+    pub is_given_up: bool,
     /// Each `ReadyWork` up to this number is durable now.
     pub number: u64,
     pub cost: WriteCost,
@@ -93,6 +103,7 @@ impl LogWriter {
             writing_since: None,
             writes_count: 0,
             writes_before_quiet: 0,
+            gives_up: Arc::default(),
         }
     }
 
@@ -141,7 +152,7 @@ impl LogWriter {
     /// Starts the next write, unless one is under way. Returns the number of the newest `ReadyWork` that the write
     /// makes durable. `sends_heartbeats` says that the raft loop's thread must not wait for the disk.
     pub fn start(&mut self, sends_heartbeats: bool) -> Option<u64> {
-        let mut wal = match self.state.take().expect("never left empty") {
+        let wal = match self.state.take().expect("never left empty") {
             LogWriteState::Idle(wal) => wal,
             writing @ LogWriteState::Writing(_) => {
                 self.state = Some(writing);
@@ -161,17 +172,16 @@ impl LogWriter {
         self.writes_count += 1;
         let syncs = next.syncs();
         let installed = next.install.as_ref().map(|metadata| (LogIndex(metadata.index()), Term(metadata.term())));
-        let job = move || {
-            let result = log_write::write(&mut wal, next);
-            let (cost, release_to) = (wal.take_cost(), result.as_ref().copied().unwrap_or_default());
-            (wal, FinishedWrite { result: result.map(drop), number, cost, syncs, release_to, messages, installed })
-        };
         let (worker, to_apply) = (Arc::clone(&self.worker), self.to_apply.clone());
+        let (rt, gives_up) = (self.rt.clone(), Arc::clone(&self.gives_up));
         self.writing_since = Some(self.rt.mono_now());
         self.state = Some(LogWriteState::Writing(Box::pin(async move {
-            let (wal, finished) =
-                if is_short { spawn::run_short_on(&*worker, job).await } else { spawn::run_on(&*worker, job).await }?;
-            if let (Some((index, _)), Ok(())) = (finished.installed, &finished.result) {
+            let (mut wal, result) = write_when_it_fits(&rt, &*worker, wal, next, is_short, &gives_up).await?;
+            let (is_given_up, cost) = (result.is_none(), wal.take_cost());
+            let result = result.unwrap_or(Ok(LogIndex(0)));
+            let (release_to, result) = (result.as_ref().copied().unwrap_or_default(), result.map(drop));
+            let finished = FinishedWrite { result, is_given_up, number, cost, syncs, release_to, messages, installed };
+            if let (Some((index, _)), Ok(()), false) = (installed, &finished.result, is_given_up) {
                 let (reply, switched) = oneshot::channel();
                 let _ = to_apply.send(RaftToApply::Install { index, reply });
                 // An error means that the store failed, and the member stops.
@@ -180,6 +190,11 @@ impl LogWriter {
             Ok((wal, finished))
         })));
         Some(number)
+    }
+
+    /// Lets a write that lacks room end, because the member stops.
+    pub(crate) fn stop_waiting_for_room(&self) {
+        self.gives_up.store(true, Ordering::Relaxed);
     }
 
     /// True if the log is idle and a commit index waits for the next write.
@@ -219,6 +234,37 @@ impl LogWriter {
                 tracing::warn!(error = %error, "the last write of the log failed");
             }
         }
+    }
+}
+
+/// Writes `next` on `worker` as soon as the volume has room for it. The result is `None` if `gives_up` is set before.
+async fn write_when_it_fits(
+    rt: &Rt,
+    worker: &dyn Worker,
+    mut wal: Box<Wal>,
+    mut next: NextWrite,
+    is_short: bool,
+    gives_up: &AtomicBool,
+) -> Result<(Box<Wal>, Option<Result<LogIndex, WalError>>), WorkerGone> {
+    let mut has_waited = false;
+    loop {
+        let job = move || {
+            let lacking_bytes = next.lacking_bytes(&wal);
+            let result = (lacking_bytes == 0).then(|| log_write::write(&mut wal, std::mem::take(&mut next)));
+            (wal, next, lacking_bytes, result)
+        };
+        let (lacking_bytes, result);
+        (wal, next, lacking_bytes, result) = match is_short && !has_waited {
+            true => spawn::run_short_on(worker, job).await?,
+            false => spawn::run_on(worker, job).await?,
+        };
+        if result.is_some() || gives_up.load(Ordering::Relaxed) {
+            return Ok((wal, result));
+        }
+        if !std::mem::replace(&mut has_waited, true) {
+            tracing::warn!(lacking_bytes, "no room on the disk: the log will be written when there is room");
+        }
+        rt.sleep(ROOM_INTERVAL).await;
     }
 }
 

@@ -296,7 +296,7 @@ impl<'a> SegmentWalk<'a> {
     }
 }
 
-/// Copies the segment with its torn tail aside, and then overwrites the tail with zeros.
+/// Copies the segment with its torn tail aside, if there is room, and then overwrites the tail with zeros.
 fn cut_tail(
     rt: &Rt,
     dir: &Path,
@@ -308,9 +308,13 @@ fn cut_tail(
     mark!("wal_torn_tail_cut");
     let end = torn.offset_bytes + torn.lost_bytes;
     let broken = name.broken_path(dir);
-    copy_prefix(rt, tail, &broken, end, options).map_err(WalError::io("write", &broken))?;
-    if !options.unsafe_no_fsync {
-        rt.sync_dir(dir).map_err(WalError::unsynced(dir))?;
+    // The torn bytes were never acknowledged. Their copy must not keep a member on a full volume from starting.
+    let is_copied = rt.free_space_bytes(dir).unwrap_or(u64::MAX) / 2 >= end;
+    if is_copied {
+        copy_prefix(rt, tail, &broken, end, options).map_err(WalError::io("write", &broken))?;
+        if !options.unsafe_no_fsync {
+            rt.sync_dir(dir).map_err(WalError::unsynced(dir))?;
+        }
     }
     segment::fill_zeros(tail, torn.offset_bytes, end, false)
         .map_err(WalError::io("clear the torn tail of", &torn.file))?;
@@ -318,7 +322,7 @@ fn cut_tail(
         file = %torn.file.display(),
         offset_bytes = torn.offset_bytes,
         lost_bytes = torn.lost_bytes,
-        copy = %broken.display(),
+        copy = is_copied.then(|| tracing::field::display(broken.display())),
         "repaired WAL"
     );
     Ok(())

@@ -339,6 +339,14 @@ impl Preallocator {
         finished.is_some()
     }
 
+    /// The free space that it takes to write `records_bytes` into the file that [`Preallocator::take`] would return.
+    pub(super) fn needed_bytes(&self, records_bytes: u64) -> u64 {
+        match &*self.shared.finished.lock().unwrap_or_else(PoisonError::into_inner) {
+            Some(Some(prepared)) => records_bytes.saturating_sub(prepared.len_bytes),
+            _ => records_bytes.max(SHORT_SEGMENT_BYTES_MIN.min(self.segment_bytes)),
+        }
+    }
+
     /// Returns a file full of zeros. If the worker has no file ready, the calling thread makes one.
     pub(super) fn take(&mut self) -> Result<PreparedFile, WalError> {
         let finished = self.shared.finished.lock().unwrap_or_else(PoisonError::into_inner).take();

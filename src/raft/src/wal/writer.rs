@@ -23,6 +23,12 @@ use super::{Batch, FilePosition, Recovered, SnapshotPosition, WalError, WalOptio
 /// An upper bound of the bytes of a state record.
 const STATE_BYTES_MAX: u64 = 128;
 
+/// Enough for what accompanies entries: records of states and snapshots, and the header of a segment.
+const SMALL_RECORDS_BYTES: u64 = 1 << 10;
+
+/// File systems hand out space in blocks of this size.
+const BLOCK_BYTES: u64 = 4 << 10;
+
 /// From this mean size of its entries on, a segment is followed by one without written zeros.
 const LARGE_ENTRY_BYTES: u64 = 4 << 10;
 
@@ -43,6 +49,8 @@ pub struct Wal {
     tail: Box<dyn File>,
     /// The size that the last segment may reach.
     tail_bytes_max: u64,
+    /// The length that the last segment had when it was begun or opened. Records up to here need no free space.
+    tail_allocated_bytes: u64,
     /// Where the next record goes.
     offset_bytes: u64,
     /// True if the last segment has records after its header. If it has none, a new segment would not give more room.
@@ -121,6 +129,7 @@ impl Wal {
             segments: vec![segment],
             tail,
             tail_bytes_max: options.segment_bytes,
+            tail_allocated_bytes: options.segment_bytes,
             offset_bytes,
             tail_is_used: !first.entries.is_empty(),
             durable: durable_end(name, offset_bytes, options),
@@ -149,6 +158,7 @@ impl Wal {
         let preallocator =
             Preallocator::new(rt.clone(), dir.to_path_buf(), options.segment_bytes, !options.unsafe_no_fsync);
         preallocator.remove_leftovers()?;
+        let tail_allocated_bytes = tail.len_bytes().map_err(WalError::io("measure", &name.path(dir)))?;
         Ok(Wal {
             rt,
             dir: dir.to_path_buf(),
@@ -160,6 +170,7 @@ impl Wal {
             segments,
             tail,
             tail_bytes_max: options.segment_bytes,
+            tail_allocated_bytes,
             offset_bytes,
             tail_is_used: true,
             durable: durable_end(name, offset_bytes, options),
@@ -201,6 +212,22 @@ impl Wal {
         &self.hard_state
     }
 
+    /// How many bytes must be freed on the volume before `entries` can be appended, with a hard state and a snapshot
+    /// record. A write that fails ends the log, so ask first. 0 if the free space cannot be measured.
+    pub fn lacking_bytes(&self, entries: &[raftpb::Entry]) -> u64 {
+        let records_bytes = entries_bytes_max(entries) + SMALL_RECORDS_BYTES;
+        let end_bytes = self.offset_bytes + records_bytes;
+        let needed_bytes = match self.is_cut_before(end_bytes) {
+            true => self.preallocator.needed_bytes(records_bytes),
+            false => end_bytes.saturating_sub(self.tail_allocated_bytes.max(self.offset_bytes)),
+        };
+        if needed_bytes == 0 {
+            return 0;
+        }
+        let free_bytes = self.rt.free_space_bytes(&self.dir).unwrap_or(u64::MAX);
+        needed_bytes.next_multiple_of(BLOCK_BYTES).saturating_sub(free_bytes)
+    }
+
     /// Appends a batch with one write and, if the batch asks for it, one sync. A batch with neither entries nor hard
     /// state only syncs.
     ///
@@ -211,8 +238,7 @@ impl Wal {
         self.change(|wal| {
             let mut written_at = None;
             if !batch.entries.is_empty() || batch.hard_state.is_some() {
-                let room_bytes = batch.entries.iter().map(|entry| record_bytes_max(entry.encoded_len())).sum();
-                wal.make_room(room_bytes)?;
+                wal.make_room(entries_bytes_max(&batch.entries))?;
                 wal.encoder.clear();
                 for entry in &batch.entries {
                     wal.encoder.push(RecordType::Entry, entry);
@@ -313,12 +339,17 @@ impl Wal {
         let entries = self.last_index.next().0.saturating_sub(self.tail_name().index.0).max(1);
         self.preallocator.writes_zeros =
             self.offset_bytes / entries < tunable!("log-large-entry-bytes", LARGE_ENTRY_BYTES);
-        if self.tail_is_used && end_bytes > self.tail_bytes_max {
+        if self.is_cut_before(end_bytes) {
             self.cut()?;
         } else if end_bytes > self.tail_bytes_max / 2 {
             self.preallocator.order_share(4.0 * end_bytes as f64 / self.tail_bytes_max as f64 - 2.0);
         }
         Ok(())
+    }
+
+    /// True if records that would end at `end_bytes` of the last segment go to a new one.
+    fn is_cut_before(&self, end_bytes: u64) -> bool {
+        self.tail_is_used && end_bytes > self.tail_bytes_max
     }
 
     /// Adds a state record to the batch and writes it. Returns the time at which the write ended, which is the start
@@ -377,7 +408,7 @@ impl Wal {
         }
 
         let prepared = self.preallocator.take()?;
-        self.tail_bytes_max = prepared.len_bytes;
+        (self.tail_bytes_max, self.tail_allocated_bytes) = (prepared.len_bytes, prepared.len_bytes);
         let name = SegmentName { seq: self.tail_name().seq + 1, index: self.last_index.next() };
         self.encoder.clear();
         self.encoder.push_chain();
@@ -463,6 +494,10 @@ fn durable_end(name: SegmentName, offset_bytes: u64, options: WalOptions) -> Fil
         true => FilePosition::default(),
         false => FilePosition { segment_seq: name.seq, offset_bytes },
     }
+}
+
+fn entries_bytes_max(entries: &[raftpb::Entry]) -> u64 {
+    entries.iter().map(|entry| record_bytes_max(entry.encoded_len())).sum()
 }
 
 fn record_bytes_max(data_bytes: usize) -> u64 {

@@ -175,6 +175,40 @@ fn segments_leave_most_of_a_nearly_full_disk_to_the_database() {
 }
 
 #[test]
+fn only_entries_beyond_the_allocated_space_lack_room() {
+    let (disk, options) = (TestDisk::default(), WalOptions { segment_bytes: 100_000, ..small() });
+    let lacks = |wal: &Wal, bytes| wal.lacking_bytes(&[entry(2, 1, vec![7; bytes])]) > 0;
+    let mut wal = create(&disk, options);
+    append(&mut wal, 1, 1..=1);
+    disk.report_free_bytes(60_000);
+    assert!(!lacks(&wal, 90_000) && lacks(&wal, 110_000));
+
+    // A stop in the middle of a cut leaves a last segment that ends with its records.
+    let (path, end) = (tail_path(&disk), wal.end().offset_bytes as usize);
+    drop(wal);
+    disk.put(&path, disk.contents(&path).unwrap()[..end].to_vec());
+    let (wal, _) = open(&disk, options).unwrap();
+    assert!(!lacks(&wal, 50_000) && lacks(&wal, 90_000));
+    disk.report_free_bytes(200_000);
+    assert!(!lacks(&wal, 110_000));
+}
+
+#[test]
+fn a_torn_batch_is_cut_off_without_a_copy_on_a_full_disk() {
+    let disk = TestDisk::default();
+    let mut wal = create(&disk, small());
+    append(&mut wal, 1, 1..=3);
+    let end = wal.end();
+    append(&mut wal, 1, 4..=4);
+    drop(wal);
+    let path = tail_path(&disk);
+    disk.flip_bit(&path, end.offset_bytes as usize + 20, 3);
+    disk.report_free_bytes(0);
+    assert_eq!(indices(&open(&disk, small()).unwrap().1), [1, 2, 3]);
+    assert_eq!(disk.contents(&path.with_extension("wal.broken")), None);
+}
+
+#[test]
 fn a_batch_larger_than_a_segment_gets_one_of_its_own() {
     let disk = TestDisk::default();
     let mut wal = create(&disk, small());
