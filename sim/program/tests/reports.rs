@@ -66,8 +66,27 @@ fn the_lanes_have_the_roles_faults_and_calls_of_the_run() {
     let lanes = &page.timeline.lanes;
     assert!(lanes.iter().flat_map(|lane| &lane.bands).any(|band| band.role == Role::Leader && band.term >= Some(2)));
     assert!(lanes[..3].iter().all(|lane| lane.commit.last().unwrap().1 > 3 && lane.applied.last().unwrap().1 > 3));
-    let mut answered = lanes.iter().flat_map(|lane| &lane.events).filter(|event| event.kind == Kind::Answered);
-    assert!(answered.any(|call| call.text.starts_with("put x = \"1") && call.text.ends_with("→ OK, revision 2")));
+    let put =
+        lane(&page, "writer 1").events.iter().find(|call| call.text.starts_with("writer 1 puts x = \"1")).unwrap();
+    assert!(put.kind == Kind::Answered && put.text.ends_with("\" and succeeds at revision 2"), "{}", put.text);
+    for (name, sentence) in [
+        ("m1", "m1 is killed"),
+        ("m2", "m2 can no longer send to m3"),
+        ("m2", "the disk of m2 takes 300% of its usual time"),
+        ("world", "all links work again"),
+        ("world", "the scenario says “put x = 1”"),
+    ] {
+        assert!(lane(&page, name).events.iter().any(|event| event.text == sentence), "{sentence}");
+    }
+}
+
+#[test]
+fn clients_are_named_by_what_they_do() {
+    let page = page::play(&options_of("cluster: 1 member\nload: 2 locks, 1 watch\n\nat 10s wait\n", 0));
+    for (name, words) in [("lock holder 2", "lock holder 2 waits for the lock "), ("watcher 1", "watcher 1 watches ")] {
+        assert!(lane(&page, name).events.iter().any(|event| event.text.starts_with(words)), "{words}");
+    }
+    assert!(page.timeline.lanes.iter().all(|lane| !lane.name.starts_with("client")));
 }
 
 #[test]

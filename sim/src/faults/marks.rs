@@ -76,7 +76,14 @@ impl Fault for Marks {
                 if ![Delay, CacheMisses].contains(&harm) && rests.swap(true, Ordering::Relaxed) {
                     return;
                 }
-                stage.world.tell(format!("{harm:?} of {} at the mark {name}", machine.name));
+                let what = match harm {
+                    Delay => "is delayed",
+                    CacheMisses => "loses its page cache",
+                    DiskErrors => "gets disk errors",
+                    Kill => "is killed",
+                    PowerFailure => "loses its power",
+                };
+                stage.world.tell(format!("{} {what} at the mark {name}", machine.name));
                 stage.strike(NAME);
                 let time = Duration::from_micros(odds.magnitude(100, 2_000_000));
                 let rates = DiskErrorRates { reads: 300_000, writes: 300_000, syncs: 300_000 };

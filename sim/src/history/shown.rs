@@ -1,4 +1,6 @@
-//! The recorded calls as their clients saw them, each in a few words.
+//! The recorded calls as their clients saw them, each as a sentence without its subject.
+
+mod services;
 
 use std::fmt::Debug;
 
@@ -6,7 +8,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_proto::mvccpb::KeyValue;
 
-use super::{KvAnswer, KvRequest, Operation, Outcome, Recorder};
+use super::watch::WatchHistory;
+use super::{KvAnswer, KvRequest, Operation, Outcome, Recorder, revision_of};
 use crate::world::clock::SimTime;
 use crate::world::lock;
 
@@ -16,10 +19,10 @@ const BYTES_SHOWN: usize = 24;
 /// The keys of an answer are named if there are at most this many.
 const KEYS_SHOWN: usize = 4;
 
-/// Requests and answers of other services than KV are cut after this many characters.
-const MESSAGE_SHOWN: usize = 120;
+/// Lists of names are cut after this many characters.
+const LIST_SHOWN: usize = 120;
 
-/// A call of any service.
+/// A call of any service, or the opening of a watch.
 #[derive(Clone, Debug)]
 pub struct ShownCall {
     /// The number of the client.
@@ -30,44 +33,71 @@ pub struct ShownCall {
     pub end: SimTime,
     /// The outcome, without the answer.
     pub outcome: Outcome<()>,
-    /// True for a call of the KV service that only a cluster with a quorum answers.
-    pub needs_quorum: bool,
-    /// The request and the outcome: `put k1 = "a" → revision 5`.
+    /// What a client is called that makes such calls: `writer`. `None` for a login, which any client makes.
+    pub role: Option<&'static str>,
+    /// What the client did, and what came of it: `puts k1 = "a" and succeeds at revision 5`.
     pub words: String,
-    /// The call as checkers cite it: see [`Operation::describe`].
-    pub citation: String,
+    /// The call as checkers cite it: see [`Operation::describe`]. `None` for a watch.
+    pub citation: Option<String>,
+}
+
+/// A request that can be put into words, with its answer.
+trait Worded<A> {
+    /// See [`ShownCall::role`].
+    fn role(&self) -> Option<&'static str>;
+    /// What the client does: `reads k1`.
+    fn deed(&self) -> String;
+    /// What comes of it: `finds nothing`.
+    fn result(answer: &A) -> String;
 }
 
 impl Recorder {
     /// All calls, also those whose effect was declared lost, in the order in which they began.
     pub fn shown(&self) -> Vec<ShownCall> {
-        fn plain<Q: Debug, A: Debug>(calls: &[Operation<Q, A>]) -> impl Iterator<Item = ShownCall> {
-            calls.iter().map(|call| shown(call, brief, brief))
-        }
         let state = lock(&self.state);
-        let kv = state.operations.iter().map(|call| ShownCall {
-            needs_quorum: !matches!(&call.request, KvRequest::Range(range) if range.serializable),
-            ..shown(call, request_words, answer_words)
-        });
-        let others = plain(&state.leases).chain(plain(&state.locks)).chain(plain(&state.elections));
-        let others = others.chain(plain(&state.alarms)).chain(plain(&state.operators)).chain(plain(&state.auth));
-        let mut calls: Vec<_> = kv.chain(others).chain(plain(&state.v2)).collect();
+        let calls = shown(&state.operations).chain(shown(&state.leases)).chain(shown(&state.locks));
+        let calls = calls.chain(shown(&state.elections)).chain(shown(&state.alarms)).chain(shown(&state.operators));
+        let calls = calls.chain(shown(&state.auth)).chain(shown(&state.v2));
+        let mut calls: Vec<_> = calls.chain(state.watches.iter().map(shown_watch)).collect();
         calls.sort_by_key(|call| call.start);
         calls
     }
 }
 
-fn shown<Q: Debug, A: Debug>(call: &Operation<Q, A>, request: fn(&Q) -> String, answer: fn(&A) -> String) -> ShownCall {
-    let (outcome, result) = match &call.outcome {
-        Outcome::Answered(answered) => (Outcome::Answered(()), answer(answered)),
-        Outcome::Refused { code, message } => {
-            (Outcome::Refused { code: *code, message: message.clone() }, format!("refused: {message}"))
+fn shown<Q: Worded<A> + Debug, A: Debug>(calls: &[Operation<Q, A>]) -> impl Iterator<Item = ShownCall> {
+    calls.iter().map(|call| {
+        let (outcome, result) = match &call.outcome {
+            Outcome::Answered(answer) => (Outcome::Answered(()), Q::result(answer)),
+            Outcome::Refused { code, message } => {
+                (Outcome::Refused { code: *code, message: message.clone() }, format!("is refused: {message}"))
+            }
+            Outcome::Unknown => (Outcome::Unknown, "gets no answer".to_owned()),
+        };
+        let words = format!("{} and {result}", call.request.deed());
+        let (client, start, end) = (call.client, call.start, call.end);
+        ShownCall { client, start, end, outcome, role: call.request.role(), words, citation: Some(call.describe()) }
+    })
+}
+
+/// A watch is drawn only until its first response, or it would cover all later calls of its client.
+fn shown_watch(watch: &WatchHistory) -> ShownCall {
+    let (end, outcome, result) = match watch.responses.first() {
+        None => (watch.start, Outcome::Unknown, "gets no answer".to_owned()),
+        Some((at, first)) if first.canceled => {
+            let message = first.cancel_reason.clone();
+            (*at, Outcome::Refused { code: 0, message: message.clone() }, format!("is refused: {message}"))
         }
-        Outcome::Unknown => (Outcome::Unknown, "no answer".to_owned()),
+        Some((at, _)) => {
+            let last = watch.responses.iter().map(|(_, response)| revision_of(response.header.as_ref())).max();
+            let changes = counted(watch.events().count(), "change");
+            (*at, Outcome::Answered(()), format!("hears of {changes} until revision {}", last.unwrap_or(0)))
+        }
     };
-    let words = format!("{} → {result}", request(&call.request));
-    let (client, start, end) = (call.client, call.start, call.end);
-    ShownCall { client, start, end, outcome, needs_quorum: false, words, citation: call.describe() }
+    let request = &watch.request;
+    let from =
+        if request.start_revision > 0 { format!(" from revision {}", request.start_revision) } else { "".into() };
+    let words = format!("watches {}{from} and {result}", keys(&request.key, &request.range_end));
+    ShownCall { client: watch.client, start: watch.start, end, outcome, role: Some("watcher"), words, citation: None }
 }
 
 /// `text`, or its first `characters` and an ellipsis.
@@ -75,23 +105,7 @@ pub fn cut(text: &str, characters: usize) -> String {
     text.char_indices().nth(characters).map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
-/// A message as its variant and its fields: `KeepAlive id: 7, ttl: 0`. Its header is long and seldom matters.
-fn brief<M: Debug>(message: &M) -> String {
-    let mut text = format!("{message:?}");
-    if let Some((before, rest)) = text.split_once("header: Some(")
-        && let Some((_, after)) = rest.split_once("})")
-    {
-        text = [before, after.trim_start_matches(", ")].concat();
-    }
-    if let Some((variant, rest)) = text.split_once('(').filter(|(variant, _)| !variant.contains(' '))
-        && let Some((_, fields)) = rest.strip_suffix(" })").and_then(|inner| inner.split_once(" {"))
-    {
-        text = format!("{variant} {}", fields.trim());
-    }
-    cut(text.trim_end(), MESSAGE_SHOWN)
-}
-
-fn text(bytes: &Bytes) -> String {
+fn text(bytes: &[u8]) -> String {
     cut(&bytes[..bytes.len().min(BYTES_SHOWN + 1)].escape_ascii().to_string(), BYTES_SHOWN)
 }
 
@@ -104,50 +118,72 @@ fn value(bytes: &Bytes) -> String {
     }
 }
 
-fn keys(key: &Bytes, end: &Bytes) -> String {
-    match (&key[..], &end[..]) {
+fn keys(key: &[u8], end: &[u8]) -> String {
+    match (key, end) {
         (_, b"") => text(key),
         (b"\0", b"\0") => "all keys".to_owned(),
-        (_, b"\0") => format!("{}..", text(key)),
-        _ => format!("{}..{}", text(key), text(end)),
+        (_, b"\0") => format!("the keys from {} on", text(key)),
+        _ => format!("the keys from {} to before {}", text(key), text(end)),
     }
 }
 
-fn request_words(request: &KvRequest) -> String {
-    match request {
-        KvRequest::Range(range) => {
-            let local = if range.serializable { "local " } else { "" };
-            let old = if range.revision > 0 { format!(" of revision {}", range.revision) } else { String::new() };
-            format!("{local}get {}{old}", keys(&range.key, &range.range_end))
-        }
-        KvRequest::Put(put) => format!("put {} = \"{}\"", text(&put.key), value(&put.value)),
-        KvRequest::Delete(delete) => format!("delete {}", keys(&delete.key, &delete.range_end)),
-        KvRequest::Txn(txn) if txn.compare.is_empty() => "transaction".to_owned(),
-        KvRequest::Txn(txn) => {
-            let compared: Vec<_> = txn.compare.iter().map(|compare| keys(&compare.key, &compare.range_end)).collect();
-            format!("transaction that compares {}", cut(&compared.join(", "), MESSAGE_SHOWN))
-        }
-        KvRequest::Compact(compact) => format!("compact at {}", compact.revision),
+fn counted(count: usize, thing: &str) -> String {
+    match count {
+        0 => format!("no {thing}"),
+        1 => format!("1 {thing}"),
+        _ => format!("{count} {thing}s"),
     }
 }
 
-fn answer_words(answer: &KvAnswer) -> String {
-    let what = match answer {
-        KvAnswer::Range(range) => match &range.kvs[..] {
-            [] if range.count == 0 => "nothing".to_owned(),
-            [row] if range.count == 1 => match KeyValue::decode(row.clone()) {
-                Ok(row) => format!("{} = \"{}\"", text(&row.key), value(&row.value)),
-                Err(_) => "a damaged row".to_owned(),
-            },
-            rows if rows.len() as i64 == range.count && rows.len() <= KEYS_SHOWN => {
-                let keys = rows.iter().map(|row| text(&KeyValue::decode(row.clone()).unwrap_or_default().key));
-                format!("only {}", keys.collect::<Vec<_>>().join(", "))
+fn listed(names: impl Iterator<Item = String>) -> String {
+    cut(&names.collect::<Vec<_>>().join(", "), LIST_SHOWN)
+}
+
+impl Worded<KvAnswer> for KvRequest {
+    fn role(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::Range(_) => "reader",
+            Self::Put(_) | Self::Delete(_) | Self::Txn(_) => "writer",
+            Self::Compact(_) => "compactor",
+        })
+    }
+
+    fn deed(&self) -> String {
+        match self {
+            Self::Range(range) => {
+                let local = if range.serializable { " locally" } else { "" };
+                let old = if range.revision > 0 { format!(" as of revision {}", range.revision) } else { "".into() };
+                format!("reads {}{local}{old}", keys(&range.key, &range.range_end))
             }
-            _ => format!("{} keys", range.count),
-        },
-        KvAnswer::Delete(delete) => format!("{} deleted", delete.deleted),
-        KvAnswer::Txn(txn) if !txn.succeeded => "a comparison failed".to_owned(),
-        KvAnswer::Put(_) | KvAnswer::Txn(_) | KvAnswer::Compact(_) => "OK".to_owned(),
-    };
-    format!("{what}, revision {}", answer.revision())
+            Self::Put(put) => format!("puts {} = \"{}\"", text(&put.key), value(&put.value)),
+            Self::Delete(delete) => format!("deletes {}", keys(&delete.key, &delete.range_end)),
+            Self::Txn(txn) if txn.compare.is_empty() => "runs a transaction".to_owned(),
+            Self::Txn(txn) => {
+                let compared = listed(txn.compare.iter().map(|compare| keys(&compare.key, &compare.range_end)));
+                format!("runs a transaction that compares {compared}")
+            }
+            Self::Compact(compact) => format!("compacts up to revision {}", compact.revision),
+        }
+    }
+
+    fn result(answer: &KvAnswer) -> String {
+        let what = match answer {
+            KvAnswer::Range(range) => match &range.kvs[..] {
+                [] if range.count == 0 => "finds nothing".to_owned(),
+                [row] if range.count == 1 => match KeyValue::decode(row.clone()) {
+                    Ok(row) => format!("finds {} = \"{}\"", text(&row.key), value(&row.value)),
+                    Err(_) => "finds a damaged row".to_owned(),
+                },
+                rows if rows.len() as i64 == range.count && rows.len() <= KEYS_SHOWN => {
+                    let keys = rows.iter().map(|row| text(&KeyValue::decode(row.clone()).unwrap_or_default().key));
+                    format!("finds only {}", listed(keys))
+                }
+                _ => format!("finds {}", counted(range.count as usize, "key")),
+            },
+            KvAnswer::Delete(delete) => format!("removes {}", counted(delete.deleted as usize, "key")),
+            KvAnswer::Txn(txn) if !txn.succeeded => "sees a comparison fail".to_owned(),
+            KvAnswer::Put(_) | KvAnswer::Txn(_) | KvAnswer::Compact(_) => "succeeds".to_owned(),
+        };
+        format!("{what} at revision {}", answer.revision())
+    }
 }

@@ -138,7 +138,7 @@ async fn play(
     let machines = (0..client_count).map(client_machine).collect();
     let recorder = Recorder::new(world.trace.clone());
     if let Some(observer) = observer {
-        observer.watch(&cluster, &recorder, log);
+        observer.watch(&cluster, &recorder, log, &plan.clients);
     }
     let stage = Stage::new(Arc::clone(&world), Arc::clone(&cluster), machines, recorder.clone(), deeds);
     if script.is_some() {

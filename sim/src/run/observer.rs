@@ -9,6 +9,7 @@ use quorate_runtime::witness;
 use crate::history::Recorder;
 use crate::history::shown::ShownCall;
 use crate::log::{LogCollector, LogLine};
+use crate::workloads::Workload;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{Cluster, MemberMachine, machine_name};
 use crate::world::net::MachineId;
@@ -19,6 +20,8 @@ use crate::world::{lock, whose};
 pub struct Observed {
     /// The machines on which a process has run.
     pub(super) members: BTreeMap<MachineId, MemberCourse>,
+    /// The workload of each client that has one.
+    pub(super) workloads: BTreeMap<u64, &'static str>,
     pub(super) calls: Vec<ShownCall>,
     pub(super) log: Vec<LogLine>,
     /// When the first report of a member contradicted Raft's rules, and on which machine.
@@ -58,7 +61,15 @@ struct ObserverState {
 
 impl Observer {
     /// Begins to watch. Call it inside the simulation, before a member's task has run.
-    pub fn watch(self, cluster: &Arc<Cluster>, recorder: &Recorder, log: &LogCollector) {
+    pub fn watch(
+        self,
+        cluster: &Arc<Cluster>,
+        recorder: &Recorder,
+        log: &LogCollector,
+        clients: &[Option<Box<dyn Workload>>],
+    ) {
+        let workloads = (0..).zip(clients).filter_map(|(number, workload)| Some((number, workload.as_ref()?.name())));
+        lock(&self.0).seen.workloads = workloads.collect();
         log.keep_all();
         lock(&self.0).records = Some((recorder.clone(), log.clone()));
         // The thread keeps the closure until it ends, and the cluster must be dropped inside the simulation.

@@ -57,7 +57,7 @@ pub(super) async fn judge(
         return None;
     }
     let names = Vec::from_iter(core.iter().map(|machine| &machine.name));
-    stage.world.tell(format!("only {names:?} are healed"));
+    stage.world.tell(format!("only {} are healed", names.join(", ")));
     ending::heal_machines(&stage.world, cluster, &core);
     let healthy = Vec::from_iter(core.iter().map(|of| of.machine).chain(stage.client_machines.iter().copied()));
     healthy.iter().for_each(|from| healthy.iter().for_each(|to| stage.world.net.mend(*from, *to)));

@@ -38,6 +38,7 @@ use crate::world::settings::Setting;
 
 pub use calls::TimelineCaller;
 pub use parse::parse;
+pub(crate) use parse::read_deed;
 pub use read::ScenarioError;
 
 /// A scenario file.

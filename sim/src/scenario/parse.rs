@@ -85,6 +85,12 @@ pub fn parse(path: &str, source: &str) -> Result<Scenario, ScenarioError> {
     }
 }
 
+/// The deed that `text` is, if it is one. The story of a run has deeds among its sentences.
+pub(crate) fn read_deed(text: &str) -> Option<Deed> {
+    let mut words = LineWords::of(1, 1, text).ok()?;
+    Deed::read(&mut words).ok().filter(|_| words.is_empty())
+}
+
 const KEYS: [&str; 10] = ["title", "source", "then", "cluster", "option", "limit", "load", "budget", "bug", "seed"];
 
 fn header_key(number: usize, text: &str) -> Result<&'static str, ScenarioError> {

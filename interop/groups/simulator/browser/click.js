@@ -10,6 +10,9 @@ const [executablePath, folder, markup] = process.argv.slice(2);
 /** The processor time that the scripts may need for one step of a zoom or a move: 30 of them in a second. */
 const STEP_MS_MAX = 33;
 
+/** The tip of a call: the name of its client, and a sentence that begins with this name. */
+const CALL_TIP = /^(?!client)([a-z ]+ \d+), .*\n\1 .* and /;
+
 // With these flags Chromium makes no connection of its own, and looks up no name.
 const args = [
   "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update",
@@ -82,14 +85,14 @@ async function tipAt(places) {
 await open("demo.html");
 await check("it says what went wrong, and opens with the evidence in view", async () => {
   assert.equal(await page.innerText("h1"), "An acknowledged write was lost.");
-  assert.match((await page.locator("#rows .proof").allInnerTexts()).join("\n"), /evidence 1\s+put [^]*evidence 2\s+get /);
+  assert.match((await page.locator("#rows .proof").allInnerTexts()).join("\n"), /evidence 1\s+[a-z ]+ \d+ puts [^]*evidence 2\s+[a-z ]+ \d+ reads /);
   assert.match(await page.innerText("#rows"), /m1 loses its power/);
   // The texts beside the marks have this colour too, and no tip.
   for (const { x, y } of (await placesOf("proof")).toReversed()) {
     await page.mouse.move(x, y);
     if (await page.isVisible("#tip")) break;
   }
-  assert.match(await page.innerText("#tip:visible"), /^client .*\n.* → /);
+  assert.match(await page.innerText("#tip:visible"), CALL_TIP);
 });
 for (const colorScheme of /** @type {const} */ (["dark", "light"])) {
   await check(`it follows the reader's ${colorScheme} scheme`, async () => {
@@ -126,7 +129,7 @@ await check("keys and buttons zoom and move, and lead back", async () => {
 await check("the pointer shows faults, roles, calls and indexes", async () => {
   assert.match(await tipAt(await placesOf("fault")), /at 10\.0\d+ s for 2 s\ncut off from m/);
   assert.match(await tipAt(await placesOf("down")), /^m\d, .*\ndown$/);
-  assert.match(await tipAt(await placesOf("answered")), /^client .*\n.* → /);
+  assert.match(await tipAt(await placesOf("answered")), CALL_TIP);
   assert.match(await tipAt(await placesOf("commit")), /\d+ entries committed, \d+ entries applied/);
 });
 await check("the wheel zooms, a drag moves, and a click selects", async () => {
@@ -145,13 +148,13 @@ await check("the wheel zooms, a drag moves, and a click selects", async () => {
   assert.equal(Math.sign(zoomed.from - (await view()).from), Math.sign(by));
   const [call] = (await placesOf("answered")).slice(-1);
   await page.mouse.click(call.x, call.y);
-  assert.match(await page.innerText("#rows .selected"), /client \d+\s+call /);
+  assert.match(await page.innerText("#rows .selected"), /[a-z] \d+\s+call /);
 });
 await check("the search finds one call among all, and goes there", async () => {
   await viewAfter("m");
-  await page.keyboard.type("/put NEEDLE →");
+  await page.keyboard.type("/puts NEEDLE succeeds");
   await page.keyboard.press("Enter");
-  assert.match(await page.innerText("#rows .selected"), /put needle = "<\/script><img/);
+  assert.match(await page.innerText("#rows .selected"), /writer \d+ puts needle = "<\/script><img/);
   assert.ok((await view()).from < 10);
   await page.keyboard.press("Escape");
   await page.keyboard.press("n");

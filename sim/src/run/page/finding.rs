@@ -2,6 +2,7 @@
 
 use quorate_report::Moment;
 
+use super::clients::ClientNames;
 use super::times::{healed_at, micros};
 use crate::checkers::{EXPECT, NO_PANIC, PROGRESS, Violation};
 use crate::history::shown::cut;
@@ -72,17 +73,17 @@ pub(super) struct Finding {
 }
 
 impl Finding {
-    pub fn of(violation: &Violation, report: &Report, observed: &Observed) -> Self {
+    pub fn of(violation: &Violation, report: &Report, observed: &Observed, names: &ClientNames) -> Self {
         let (mut words, mut calls, mut times) = (violation.what.clone(), Vec::new(), Vec::new());
         for (index, call) in observed.calls.iter().enumerate() {
-            if violation.what.contains(&call.citation) {
-                let short = format!("“{}” (client {} at {})", call.words, call.client, call.start);
-                words = words.replace(&call.citation, &short);
+            if let Some(citation) = call.citation.as_ref().filter(|citation| violation.what.contains(*citation)) {
+                let short = format!("“{}” (at {})", names.sentence(call), call.start);
+                words = words.replace(citation, &short);
                 calls.push(index);
                 times.extend([call.start, call.end]);
             }
         }
-        let words = observed.with_names(&words);
+        let words = observed.with_names(&names.put_into(&words));
         let place = place(violation, report, observed);
         times.extend(place.map(|(at, _)| at));
         if times.is_empty() {

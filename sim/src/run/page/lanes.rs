@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use quorate_report::{Band, Event, Kind, Lane, Role};
 
+use super::clients::ClientNames;
 use super::finding::Finding;
 use super::times::micros;
-use super::troubles;
+use super::{story, troubles};
 use crate::history::Outcome;
 use crate::history::shown::cut;
 use crate::run::observer::MemberCourse;
@@ -18,25 +19,13 @@ use crate::world::net::MachineId;
 /// Log lines and sentences are cut after this many characters.
 const LINE_SHOWN: usize = 400;
 
-/// The story's words for the end of a process, and plainer ones.
-const DEATHS: [(&str, &str); 3] =
-    [("dies: PowerFailure", "loses its power"), ("dies: Kill", "is killed"), ("dies: Exit", "exits")];
-
-/// A sentence of the story, for a reader who does not know the words of scenarios.
-fn plain(sentence: &str) -> String {
-    match sentence.strip_prefix("crash ").and_then(|rest| rest.split_once(" after ")) {
-        Some((machine, calls)) => format!("the power of {machine} is set to fail after {calls}"),
-        None => DEATHS.iter().fold(sentence.to_owned(), |text, (old, new)| text.replace(old, new)),
-    }
-}
-
 /// The first member that `sentence` names.
 pub(super) fn member_in(sentence: &str, observed: &Observed) -> Option<MachineId> {
     let mut named = sentence.split(|letter: char| !letter.is_alphanumeric()).filter_map(machine_number);
     named.find(|machine| observed.members.contains_key(machine))
 }
 
-pub(super) fn all(report: &Report, observed: &Observed, finding: Option<&Finding>) -> Vec<Lane> {
+pub(super) fn all(report: &Report, observed: &Observed, names: &ClientNames, finding: Option<&Finding>) -> Vec<Lane> {
     let ends = report.story.iter().map(|(at, _)| *at).chain(observed.calls.iter().map(|call| call.end));
     let end = ends.chain(observed.log.last().map(|line| line.at)).max().unwrap_or_default();
     // The key `None` is the lane of the world.
@@ -52,8 +41,8 @@ pub(super) fn all(report: &Report, observed: &Observed, finding: Option<&Finding
             cut(&observed.with_names(text), LINE_SHOWN),
         ));
     };
-    for (at, sentence) in report.story.iter().filter(|(_, sentence)| !sentence.starts_with("COMPLAINT")) {
-        add(member_in(sentence, observed), *at, Kind::Action, &plain(sentence));
+    for (at, sentence) in story::of(report, names) {
+        add(member_in(&sentence, observed), at, Kind::Action, &sentence);
     }
     for line in &observed.log {
         add(line.machine, line.at, if line.is_warning { Kind::Warning } else { Kind::Info }, &line.text);
@@ -61,11 +50,11 @@ pub(super) fn all(report: &Report, observed: &Observed, finding: Option<&Finding
     if let Some(Finding { place: Some((at, machine)), words, .. }) = finding {
         add(*machine, *at, Kind::Proof, words);
     }
-    for (machine, span) in troubles::all(report, observed) {
+    for (machine, span) in troubles::all(report, observed, names) {
         lanes.entry(machine).and_modify(|lane| lane.spans.push(span));
     }
     let world = lanes.remove(&None);
-    lanes.into_values().chain(world).chain(of_clients(observed, finding)).collect()
+    lanes.into_values().chain(world).chain(of_clients(observed, names, finding)).collect()
 }
 
 fn named(name: &str, detail: &str) -> Lane {
@@ -92,7 +81,11 @@ fn of_member(machine: MachineId, course: &MemberCourse, report: &Report, end: Si
     }
 }
 
-fn of_clients(observed: &Observed, finding: Option<&Finding>) -> impl Iterator<Item = Lane> + use<> {
+fn of_clients(
+    observed: &Observed,
+    names: &ClientNames,
+    finding: Option<&Finding>,
+) -> impl Iterator<Item = Lane> + use<> {
     let mut lanes = BTreeMap::new();
     for (index, call) in observed.calls.iter().enumerate() {
         let kind = match call.outcome {
@@ -101,8 +94,11 @@ fn of_clients(observed: &Observed, finding: Option<&Finding>) -> impl Iterator<I
             Outcome::Refused { .. } => Kind::Refused,
             Outcome::Unknown => Kind::Unknown,
         };
-        let lane = lanes.entry(call.client).or_insert_with(|| named(&format!("client {}", call.client), ""));
-        lane.events.push(Event { from: micros(call.start), to: micros(call.end), kind, text: call.words.clone() });
+        // The whole report of a check, at the end of the page, has only the number.
+        let new_lane = || named(&names.name(call.client), &format!("client {}", call.client));
+        let (lane, text) =
+            (lanes.entry(call.client).or_insert_with(new_lane), observed.with_names(&names.sentence(call)));
+        lane.events.push(Event { from: micros(call.start), to: micros(call.end), kind, text });
     }
     lanes.into_values()
 }

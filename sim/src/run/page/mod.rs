@@ -1,12 +1,15 @@
 //! The page of a run: what went wrong in words, and a lane for each member and client.
 
+mod clients;
 mod finding;
 mod lanes;
+mod story;
 mod times;
 mod troubles;
 
 use quorate_report::{Body, Clock, Page, Section, Timeline, Verdict};
 
+use self::clients::ClientNames;
 use self::finding::Finding;
 pub use self::finding::headline;
 use super::{Observed, Options, Report, run_observed};
@@ -21,8 +24,9 @@ pub fn play(options: &Options) -> Page {
 
 /// The page of a run that had these `options`.
 pub fn of(options: &Options, report: &Report, observed: &Observed) -> Page {
-    let finding = report.violations.first().map(|violation| Finding::of(violation, report, observed));
-    let lanes = lanes::all(report, observed, finding.as_ref());
+    let names = ClientNames::of(observed);
+    let finding = report.violations.first().map(|violation| Finding::of(violation, report, observed, &names));
+    let lanes = lanes::all(report, observed, &names, finding.as_ref());
     let title = match &options.scenario {
         Some(scenario) => format!("{} (simulated, seed {})", scenario.title, report.seed),
         None => format!("Simulated run, seed {}", report.seed),

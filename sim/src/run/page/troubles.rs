@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_report::Span;
 
+use super::clients::ClientNames;
+use super::story::name_of;
 use super::times::{healed_at, micros};
 use crate::actions::{Action, DiskErrorRates};
 use crate::run::{Observed, Report};
@@ -33,14 +35,14 @@ struct Troubles {
 }
 
 /// The faults that lasted, each with its machine. A fault of the whole network has none.
-pub(super) fn all(report: &Report, observed: &Observed) -> Vec<(Option<MachineId>, Span)> {
+pub(super) fn all(report: &Report, observed: &Observed, names: &ClientNames) -> Vec<(Option<MachineId>, Span)> {
     let mut troubles = Troubles::default();
     for (at, deed) in &report.deeds {
         let Deed::Act(action) = deed else { continue };
         troubles.now = *at;
         // A record names each machine by its number.
         let action = action.aimed(|who| if let MachineSelector::Machine(machine) = who { *machine } else { 0 });
-        troubles.follow(&action, observed);
+        troubles.follow(&action, observed, names);
     }
     troubles.now = healed_at(report);
     for (machine, affected) in troubles.open.keys().copied().collect::<Vec<_>>() {
@@ -50,7 +52,7 @@ pub(super) fn all(report: &Report, observed: &Observed) -> Vec<(Option<MachineId
 }
 
 impl Troubles {
-    fn follow(&mut self, action: &Action, observed: &Observed) {
+    fn follow(&mut self, action: &Action, observed: &Observed, names: &ClientNames) {
         let (machine, affected, text) = match *action {
             Action::Pause(machine) => (machine, Affected::Process, Some("frozen".to_owned())),
             Action::Resume(machine) | Action::Kill(machine) | Action::Crash(machine) => {
@@ -83,11 +85,11 @@ impl Troubles {
             }
             Action::Cut { from, to } => {
                 self.cuts.insert((from, to));
-                return self.follow_cuts(observed);
+                return self.follow_cuts(observed, names);
             }
             Action::MendAll => {
                 self.cuts.clear();
-                return self.follow_cuts(observed);
+                return self.follow_cuts(observed, names);
             }
             // The story shows the other actions as events.
             _ => return,
@@ -95,7 +97,7 @@ impl Troubles {
         self.set(Some(machine), affected, text);
     }
 
-    fn follow_cuts(&mut self, observed: &Observed) {
+    fn follow_cuts(&mut self, observed: &Observed, clients: &ClientNames) {
         let is_shown =
             |other: &MachineId| observed.members.contains_key(other) || machine_name(*other).starts_with('c');
         let others: BTreeSet<_> = self.cuts.iter().flat_map(|&(from, to)| [from, to]).filter(is_shown).collect();
@@ -106,12 +108,7 @@ impl Troubles {
                 let is_so = |&other: &MachineId| {
                     (self.cuts.contains(&(machine, other)), self.cuts.contains(&(other, machine))) == *directions
                 };
-                let names: Vec<_> = others
-                    .iter()
-                    .copied()
-                    .filter(is_so)
-                    .map(|other| machine_name(other).replace('c', "client "))
-                    .collect();
+                let names: Vec<_> = others.iter().copied().filter(is_so).map(|other| name_of(other, clients)).collect();
                 (!names.is_empty()).then(|| format!("{words} {}", names.join(", ")))
             });
             let text = parts.collect::<Vec<_>>().join("; ");
