@@ -56,7 +56,7 @@ pub(super) async fn judge(
     {
         return None;
     }
-    let names = Vec::from_iter(core.iter().map(|machine| &machine.name));
+    let names = Vec::from_iter(core.iter().map(|machine| machine.name.as_str()));
     stage.world.tell(format!("only {} are healed", names.join(", ")));
     ending::heal_machines(&stage.world, cluster, &core);
     let healthy = Vec::from_iter(core.iter().map(|of| of.machine).chain(stage.client_machines.iter().copied()));

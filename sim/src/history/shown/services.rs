@@ -1,8 +1,10 @@
 //! The words for the calls of all services but KV.
 
+use prost::Message as _;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmResponse};
+use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::v3electionpb::LeaderKey;
 
 use super::{Worded, counted, keys, listed, text, value};
@@ -81,10 +83,9 @@ impl Worded<ElectionAnswer> for ElectionRequest {
     fn result(answer: &ElectionAnswer) -> String {
         match answer {
             ElectionAnswer::Campaign(_) => "is elected".to_owned(),
-            ElectionAnswer::Leader(told) => told
-                .kv
-                .as_ref()
-                .map_or_else(|| "hears of nobody".to_owned(), |kv| format!("hears \"{}\"", value(&kv.value))),
+            ElectionAnswer::Leader(told) => {
+                format!("hears \"{}\"", value(&KeyValue::decode(told.kv.clone()).unwrap_or_default().value))
+            }
             ElectionAnswer::Proclaim(_) | ElectionAnswer::Resign(_) => "succeeds".to_owned(),
         }
     }
