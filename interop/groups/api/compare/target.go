@@ -49,7 +49,8 @@ func single(t *testing.T, flags ...string) Pair {
 	}, flags...)
 	theirs, _ := daemon.StartEtcd37With(t, flags...)
 	ours := daemon.New(t)
-	ours.Flags = flags
+	// After a minute a scrub would add an entry to the log, and the index in Status would differ.
+	ours.Flags = append(flags, "--scrub-interval=0")
 	ours.Start(t)
 	var pair Pair
 	for number, server := range []struct{ name, endpoint string }{{"etcd", theirs}, {"quorate", ours.Endpoint}} {

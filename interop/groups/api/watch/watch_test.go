@@ -267,8 +267,9 @@ func with(request *etcdserverpb.WatchCreateRequest, filters ...etcdserverpb.Watc
 
 // compare runs the steps on both servers, compares the answers, and returns their number.
 func compare(t *testing.T, servers [2]*server, steps []step) int {
-	answers := 0
-	for number, each := range steps {
+	answers, repeated := 0, -1
+	for number := 0; number < len(steps); number++ {
+		each := steps[number]
 		var streams []*stream
 		for _, s := range servers {
 			each.do(t, s)
@@ -293,6 +294,13 @@ func compare(t *testing.T, servers [2]*server, steps []step) int {
 			}
 		}
 		answers += len(ours)
+		// etcd does not split events that are ready before it has sent the response `created`. That race is rare.
+		isFragment := func(answer string) bool { return strings.Contains(answer, "fragment=true") }
+		if repeated != number && strings.HasPrefix(each.name, "create") && slices.ContainsFunc(ours, isFragment) && !slices.ContainsFunc(theirs, isFragment) {
+			repeated = number
+			number--
+			continue
+		}
 		if !slices.Equal(theirs, ours) {
 			t.Fatalf("step %d, %s:\netcd:\n  %s\nquorate:\n  %s", number, each.name, strings.Join(theirs, "\n  "), strings.Join(ours, "\n  "))
 		}
