@@ -104,7 +104,7 @@ impl Fault for CrashInCall {
         Box::pin(async move {
             while stage.next_crash(&mut dice, self.every).await {
                 let machine = &dice.pick(&stage.cluster.members()).clone();
-                let calls = dice.below(self.calls_max);
+                let calls = dice.below(self.calls_max) / u64::from(stage.pace().others);
                 if !machine.is_running() || !self.crash(stage, machine, calls).await {
                     continue;
                 }

@@ -44,7 +44,7 @@ impl Fault for Kill {
                 let death = if dice.percent(self.power) { Action::Crash(machine) } else { Action::Kill(machine) };
                 if stage.act(&death) {
                     stage.strike("kill");
-                    stage.pause(Duration::from_millis(dice.between(1, self.down_ms_max))).await;
+                    stage.pause(Duration::from_millis(dice.between(1, self.down_ms_max)) / stage.pace().others).await;
                     stage.act(&Action::Start(machine));
                 }
             }

@@ -71,7 +71,7 @@ pub struct Stage {
 pub struct Pace {
     /// For `kill` and `crash_in_call`.
     pub crashes: u32,
-    /// For all other faults.
+    /// For all other faults. A killed member also returns so much sooner.
     pub others: u32,
 }
 

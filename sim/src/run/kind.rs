@@ -29,9 +29,9 @@ pub enum Kind {
 
 /// The percentage of seeds for each kind.
 const SHARES: [(Kind, u64); 7] = [
-    (Kind::Short, 79),
-    (Kind::Long, 7),
-    (Kind::Exam, 7),
+    (Kind::Short, 83),
+    (Kind::Long, 4),
+    (Kind::Exam, 6),
     (Kind::Outages, 2),
     (Kind::Recovery, 1),
     (Kind::Volumes, 2),

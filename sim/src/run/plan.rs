@@ -178,6 +178,7 @@ impl Plan {
             let wanted = match *name {
                 lost_data::NAME => options.loses_data || (dice.percent(LOST_DATA_PERCENT) && !options.unsafe_no_fsync),
                 "crash_in_call" => dice.percent(90),
+                "kill" => dice.percent(if is_long { 50 } else { 90 }),
                 "partition" => dice.percent(50) || has_short_logs,
                 _ => dice.percent(50),
             };

@@ -52,6 +52,9 @@ fn sentence(action: &Action<String>) -> String {
         Action::Resume(who) => format!("{who} goes on"),
         Action::Cut { from, to } => format!("{from} can no longer send to {to}"),
         Action::MendAll => "all links work again".to_owned(),
+        Action::Distances(most) => {
+            format!("each link gets a latency of its own, up to {}", Span(most.as_nanos() as u64))
+        }
         Action::Network(knobs) if *knobs == NetKnobs::default() => "the network is back to normal".to_owned(),
         Action::Network(knobs) => format!(
             "the network now has a latency of {}, and loses {} of its packets",

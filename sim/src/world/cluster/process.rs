@@ -65,7 +65,7 @@ pub(super) async fn live(
     config.discovery = cluster.discovery_url.get().map(|url| Discovery::Url { url: url.clone(), proxy: String::new() });
     match machine.limits.has_tls.then(|| tls::of_member(&rt, cluster.world.has_client_certificates())) {
         Some(Ok(tls)) => {
-            config.tls = tls;
+            (config.tls, config.member.has_verified_peers) = (tls, true);
             rt.spawn(Box::pin(tls::keep_renewing(Rt::clone(&rt))));
         }
         Some(Err(error)) => return cluster.ended(&machine, number, &format!("cannot use TLS: {error}"), true).await,
