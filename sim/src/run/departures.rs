@@ -56,8 +56,9 @@ impl Course {
         let is_current = |member: &quorate_member::Member| {
             member.read_age().is_some_and(|age| age < member.config().election_timeout() / 2)
         };
-        self.behind_for =
-            if member.as_ref().is_some_and(is_current) { Duration::ZERO } else { self.behind_for + LOOK_EVERY };
+        // A member may end its streams and catch up between two looks.
+        let was_behind_for = self.behind_for + LOOK_EVERY;
+        self.behind_for = if member.as_ref().is_some_and(is_current) { Duration::ZERO } else { was_behind_for };
         let Some(member) = member.filter(quorate_member::Member::is_bypassed) else {
             self.departure = None;
             return;
@@ -67,7 +68,7 @@ impl Course {
                 machine: machine.machine,
                 during: clock::now()..clock::now(),
                 is_aside: member.stepped_aside().is_some(),
-                behind_for: member.is_out_of_touch().then_some(self.behind_for),
+                behind_for: member.is_out_of_touch().then_some(was_behind_for),
                 peer_silent_for: self.peers.values().map(|ages| ages[0].max(ages[1])).min().unwrap_or(Duration::MAX),
                 request_timeout: member.config().request_timeout(),
             });

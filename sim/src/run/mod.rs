@@ -257,9 +257,12 @@ async fn play(
             clients.push(client);
         }
         // The checker `watch` gives a stream that was never opened again the whole recovery limit.
-        if clients.iter().any(SimClient::keeps_watching) {
+        let lingers = clients.iter().any(SimClient::keeps_watching);
+        if lingers {
             by(deadline, farewell(&mut auditor)).await;
-            join_all(clients.iter_mut().map(|client| client.listen_on(patience))).await;
+        }
+        join_all(clients.iter_mut().map(|client| client.listen_on(patience))).await;
+        if lingers {
             deadline = clock::now().plus(patience);
         }
         by(deadline, audit(&mut auditor)).await.unwrap_or(healed_at)

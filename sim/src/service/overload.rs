@@ -32,7 +32,6 @@ struct Calls {
     load: Load,
     /// True if clients tell the member when they give up.
     states_deadlines: bool,
-    count: Cell<u64>,
     dice: RefCell<Dice>,
 }
 
@@ -52,8 +51,7 @@ pub async fn overload(scene: &Scene, load: Load) {
     let calls = Calls {
         load,
         states_deadlines: dice.percent(40),
-        count: Cell::new(0),
-        dice: scene.world.dice("keys of writes").into(),
+        dice: scene.world.dice("keys of calls").into(),
     };
     let loading = async {
         let patient = if load == Load::Writes { 2 } else { 8 };
@@ -136,8 +134,8 @@ impl Calls {
                 let compare = keys.into_iter().flat_map(|key| slow_txn(key, 1).compare).collect();
                 return kv.txn(self.request(pb::TxnRequest { compare, ..slow_txn(0, 1) }, timeout)).await.is_ok();
             }
-            // The calls go round all keys, which no cache holds.
-            let first = self.count.replace(self.count.get() + 1) * RANGE_KEYS % SMALL_KEYS;
+            // No cache holds all keys. Neighbouring ranges would share pages, and be cheaper in order than under overload.
+            let first = self.dice.borrow_mut().below(SMALL_KEYS / RANGE_KEYS) * RANGE_KEYS;
             let (key, range_end) = (small_key(first), small_key(first + RANGE_KEYS));
             kv.range(self.request(pb::RangeRequest { key, range_end, ..Default::default() }, timeout)).await.is_ok()
         };

@@ -77,6 +77,13 @@ impl Knowledge {
     }
 }
 
+/// The connection of a watch stream, and the machine and the number of the process to which it leads.
+struct Watched {
+    _connection: Connection,
+    to: Arc<MemberMachine>,
+    process: u64,
+}
+
 /// One client of a run, on a machine of its own.
 pub struct SimClient {
     /// The number of the client.
@@ -94,9 +101,9 @@ pub struct SimClient {
     rt: Rt,
     link: Option<MemberLink>,
     /// The connection of the newest watch stream. It is kept open here.
-    watched: Option<Connection>,
+    watched: Option<Watched>,
     /// A watch stream that outlasts the faults, with its connection.
-    kept: Option<(OpenStream, Option<Connection>)>,
+    kept: Option<(OpenStream, Watched)>,
     pinned: Option<Address>,
     /// True if the client chooses another member when the pinned member cannot be reached.
     is_free_to_go: bool,
@@ -396,6 +403,8 @@ impl SimClient {
     /// Opens a watch stream to a member. `None` if the member does not answer in time.
     pub(crate) async fn watch_stream(&mut self, require_leader: bool) -> Option<WatchStream> {
         let link = self.connect().await;
+        let to = Arc::clone(self.stage.cluster.machine(self.linked_to));
+        let process = to.starts();
         let opening = async {
             let connection = link.connection(&self.rt).await?;
             let stream = WatchStream::open(&connection.signed(), require_leader).await.ok()?;
@@ -403,7 +412,7 @@ impl SimClient {
         };
         match within(self.options.timeout, opening).await.flatten() {
             Some((connection, stream)) => {
-                self.watched = Some(connection);
+                self.watched = Some(Watched { _connection: connection, to, process });
                 Some(stream)
             }
             None => {
@@ -415,18 +424,23 @@ impl SimClient {
 
     /// Keeps the newest watch stream open for [`SimClient::listen_on`].
     pub(super) fn keep_watching(&mut self, stream: OpenStream) {
-        self.kept = Some((stream, self.watched.take()));
+        self.kept = self.watched.take().map(|watched| (stream, watched));
     }
 
+    /// True if the client has kept a stream to a process that is still a member. A machine without power tells its clients nothing.
     pub(crate) fn keeps_watching(&self) -> bool {
-        self.kept.is_some()
+        let serves =
+            |Watched { to, process, .. }: &Watched| to.is_running() && !to.is_spare() && to.starts() == *process;
+        self.kept.as_ref().is_some_and(|(_, watched)| serves(watched))
     }
 
     /// Reads the kept stream for `time`, and closes it.
     pub(crate) async fn listen_on(&mut self, time: Duration) {
-        if let Some((mut stream, _connection)) = self.kept.take() {
-            stream.ping();
-            stream.listen(self, time).await;
+        let is_alive = self.keeps_watching();
+        if let Some((mut stream, _watched)) = self.kept.take() {
+            if is_alive {
+                stream.listen(self, time).await;
+            }
             stream.close(self);
         }
     }

@@ -210,11 +210,6 @@ impl OpenStream {
         self.stream.cancel(id);
     }
 
-    /// Sends a request without effect. Only a client that sends something learns that its member's machine has restarted.
-    pub(super) fn ping(&mut self) {
-        self.stream.cancel(i64::MAX);
-    }
-
     /// Reads responses for `time`. False if the stream broke.
     pub(super) async fn listen(&mut self, client: &SimClient, time: Duration) -> bool {
         let until = clock::sleep(time);

@@ -107,8 +107,10 @@ impl WorkerPool {
             let result = job();
             Box::new(move || {
                 pool.idle.lock().unwrap_or_else(PoisonError::into_inner).push(own);
+                if reply.is_closed() {
+                    return place.give_up();
+                }
                 drop(place);
-                // The caller may have gone away.
                 let _ = reply.send(result);
             })
         }));
@@ -135,5 +137,19 @@ mod tests {
         machine.deliver_reports();
         assert_eq!(pool.idle.lock().unwrap().len(), 1);
         assert_eq!(pool.run(|| 2).now_or_never(), Some(Ok(2)));
+    }
+
+    #[test]
+    fn after_a_job_whose_caller_has_gone_the_newest_one_runs() {
+        let machine = TestDisk::default();
+        let pool = WorkerPool::new(&machine.rt(), "test", 1);
+        machine.hold_reports(true);
+        assert_eq!(pool.run(|| 0).now_or_never(), None);
+        let [mut oldest, mut newest] = [1, 2].map(|number| Box::pin(pool.run(move || number)));
+        assert_eq!(((&mut oldest).now_or_never(), (&mut newest).now_or_never()), (None, None));
+
+        machine.hold_reports(false);
+        machine.deliver_reports();
+        assert_eq!(newest.now_or_never(), Some(Ok(2)));
     }
 }
