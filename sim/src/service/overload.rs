@@ -48,11 +48,7 @@ pub async fn overload(scene: &Scene, load: Load) {
     }
     let mut dice = scene.world.dice("overload");
     let (term, timeout) = (scene.term(), Duration::from_millis(dice.between(1500, 3000)));
-    let calls = Calls {
-        load,
-        states_deadlines: dice.percent(40),
-        dice: scene.world.dice("keys of calls").into(),
-    };
+    let calls = Calls { load, states_deadlines: dice.percent(40), dice: scene.world.dice("keys of calls").into() };
     let loading = async {
         let patient = if load == Load::Writes { 2 } else { 8 };
         let capacity = answers_per_sec(scene, &calls, patient, MEASURES, MEASURES).await;

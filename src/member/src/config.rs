@@ -401,6 +401,7 @@ impl MemberConfig {
             max_learners: self.max_learners,
             lease_ttl_min_secs: self.lease_ttl_min_secs(),
             unsafe_no_fsync: self.unsafe_no_fsync,
+            salvages: false,
         }
     }
 

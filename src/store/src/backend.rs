@@ -25,6 +25,8 @@ pub(crate) struct BackendOptions {
     pub(crate) cache_bytes: usize,
     /// Skips all syncs: a crash may lose or damage the whole database.
     pub(crate) unsafe_no_fsync: bool,
+    /// See [`StoreOptions::salvages`](crate::StoreOptions::salvages).
+    pub(crate) salvages: bool,
 }
 
 /// Opens the database at `path`. `mode` says whether a new file is created.
@@ -43,7 +45,9 @@ pub(crate) fn open_database(
             // lost.
             return Err(StoreError::damaged(path, "the file is empty"));
         }
-        known = own_pages::verify(&*file, path, len_bytes)?;
+        if !options.salvages {
+            known = own_pages::verify(&*file, path, len_bytes)?;
+        }
     }
     let file = DatabaseFile::new(file);
     let backend = Backend { file: Arc::clone(&file), known: known.into(), unsafe_no_fsync: options.unsafe_no_fsync };

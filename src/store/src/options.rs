@@ -32,6 +32,8 @@ pub struct StoreOptions {
     pub lease_ttl_min_secs: i64,
     /// Skips all syncs: a crash may lose or damage the whole database.
     pub unsafe_no_fsync: bool,
+    /// Opens a file even if redb's own tables are damaged, so that a defragmentation can copy its rows.
+    pub salvages: bool,
 }
 
 impl Default for StoreOptions {
@@ -49,6 +51,7 @@ impl Default for StoreOptions {
             max_learners: 1,
             lease_ttl_min_secs: 2,
             unsafe_no_fsync: false,
+            salvages: false,
         }
     }
 }
@@ -62,6 +65,10 @@ impl StoreOptions {
 
     /// The options for opening the database. Its page cache gets the memory that the row cache leaves.
     pub(crate) fn backend(&self) -> BackendOptions {
-        BackendOptions { cache_bytes: self.cache_bytes - self.row_cache_bytes(), unsafe_no_fsync: self.unsafe_no_fsync }
+        BackendOptions {
+            cache_bytes: self.cache_bytes - self.row_cache_bytes(),
+            unsafe_no_fsync: self.unsafe_no_fsync,
+            salvages: self.salvages,
+        }
     }
 }

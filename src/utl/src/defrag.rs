@@ -36,7 +36,7 @@ async fn defragment(rt: &Rt, data_dir: &Path, patience: Patience) -> Outcome {
         ))
         .advise("Make room on the volume first. The database is as it was"));
     }
-    let mut store = Store::open(rt, &path, StoreOptions::default())?;
+    let mut store = Store::open(rt, &path, StoreOptions { salvages: true, ..StoreOptions::default() })?;
     store.defragment();
     run_jobs(rt, &mut store)?;
     store.defragmented().unwrap_or_else(|| unreachable!("all jobs have ended"))?;

@@ -4,7 +4,8 @@
 //! So a batch grows with the load: when a write comes back, everything that has gathered goes into the next one, with
 //! one sync.
 //!
-//! A write begins only when the volume has room for it. Until then it counts as under way, as on a hanging disk.
+//! A write begins only when the volume has room for it. Until then it counts as under way, as on a hanging disk. Only a member
+//! that has stepped aside may wait for long, because deletions and alarms wait behind that write.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -54,8 +55,16 @@ pub struct LogWriter {
     writes_count: u64,
     /// `writes_count` when [`LogWriter::watch_for_quiet`] was last called.
     writes_before_quiet: u64,
-    /// Set by [`LogWriter::stop_waiting_for_room`].
-    gives_up: Arc<AtomicBool>,
+    wait_for_room: Arc<WaitForRoom>,
+}
+
+/// The ways in which a write that lacks room ends.
+#[derive(Default)]
+struct WaitForRoom {
+    /// The member stops, and nothing is written.
+    is_given_up: AtomicBool,
+    /// The write begins all the same. If it fails, the member stops, and its next start does not have those entries.
+    is_over: AtomicBool,
 }
 
 enum LogWriteState {
@@ -103,7 +112,7 @@ impl LogWriter {
             writing_since: None,
             writes_count: 0,
             writes_before_quiet: 0,
-            gives_up: Arc::default(),
+            wait_for_room: Arc::default(),
         }
     }
 
@@ -175,10 +184,10 @@ impl LogWriter {
         let syncs = next.syncs();
         let installed = next.install.as_ref().map(|metadata| (LogIndex(metadata.index()), Term(metadata.term())));
         let (worker, to_apply) = (Arc::clone(&self.worker), self.to_apply.clone());
-        let (rt, gives_up) = (self.rt.clone(), Arc::clone(&self.gives_up));
+        let (rt, wait) = (self.rt.clone(), Arc::clone(&self.wait_for_room));
         self.writing_since = Some(self.rt.mono_now());
         self.state = Some(LogWriteState::Writing(Box::pin(async move {
-            let (mut wal, result) = write_when_it_fits(&rt, &*worker, wal, next, is_short, &gives_up).await?;
+            let (mut wal, result) = write_when_it_fits(&rt, &*worker, wal, next, is_short, &wait).await?;
             let (is_given_up, cost) = (result.is_none(), wal.take_cost());
             let result = result.unwrap_or(Ok(LogIndex(0)));
             let (release_to, result) = (result.as_ref().copied().unwrap_or_default(), result.map(drop));
@@ -196,7 +205,12 @@ impl LogWriter {
 
     /// Lets a write that lacks room end, because the member stops.
     pub(crate) fn stop_waiting_for_room(&self) {
-        self.gives_up.store(true, Ordering::Relaxed);
+        self.wait_for_room.is_given_up.store(true, Ordering::Relaxed);
+    }
+
+    /// Says whether the write under way may still wait for room.
+    pub(crate) fn let_wait_for_room(&self, may_wait: bool) {
+        self.wait_for_room.is_over.store(!may_wait, Ordering::Relaxed);
     }
 
     /// True if the log is idle and a commit index waits for the next write.
@@ -239,20 +253,21 @@ impl LogWriter {
     }
 }
 
-/// Writes `next` on `worker` as soon as the volume has room for it. The result is `None` if `gives_up` is set before.
+/// Writes `next` on `worker` as soon as the volume has room for it. The result is `None` if it is given up before.
 async fn write_when_it_fits(
     rt: &Rt,
     worker: &dyn Worker,
     mut wal: Box<Wal>,
     mut next: NextWrite,
     is_short: bool,
-    gives_up: &AtomicBool,
+    wait: &WaitForRoom,
 ) -> Result<(Box<Wal>, Option<Result<LogIndex, WalError>>), WorkerGone> {
     let mut has_waited = false;
     loop {
+        let is_over = has_waited && wait.is_over.load(Ordering::Relaxed);
         let job = move || {
             let lacking_bytes = next.lacking_bytes(&wal);
-            let result = (lacking_bytes == 0).then(|| log_write::write(&mut wal, std::mem::take(&mut next)));
+            let result = (lacking_bytes == 0 || is_over).then(|| log_write::write(&mut wal, std::mem::take(&mut next)));
             (wal, next, lacking_bytes, result)
         };
         let (lacking_bytes, result);
@@ -260,7 +275,7 @@ async fn write_when_it_fits(
             true => spawn::run_short_on(worker, job).await?,
             false => spawn::run_on(worker, job).await?,
         };
-        if result.is_some() || gives_up.load(Ordering::Relaxed) {
+        if result.is_some() || wait.is_given_up.load(Ordering::Relaxed) {
             return Ok((wal, result));
         }
         if !std::mem::replace(&mut has_waited, true) {

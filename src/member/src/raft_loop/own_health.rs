@@ -150,6 +150,7 @@ impl RaftLoop {
             self.node.stand_aside(is_aside);
             self.context.metrics.stepped_aside.set(is_aside.into());
         }
+        self.log.let_wait_for_room(is_aside || symptoms.write_age < limits.request_timeout);
         let is_stalled = symptoms.backlog.stall >= limits.election;
         if is_stalled && !self.record.was_stalled {
             let stalled_ms = symptoms.backlog.stall.as_millis();

@@ -233,6 +233,26 @@ fn damage_in_a_list_of_freed_pages_is_found_at_the_start() {
 }
 
 #[test]
+fn a_defragmentation_salvages_the_rows_beside_a_damaged_list_of_freed_pages() {
+    let bench = filled();
+    let (rows, now) = (read_all(&bench.store).unwrap(), bench.now);
+    let ((disk, options), path) = (closed(bench), Path::new(FILE));
+    let image = disk.contents(path);
+    let is_refused = |offset: &usize| {
+        disk.set_contents(path, image.clone());
+        disk.flip(path, *offset, 0x01);
+        Store::open_on(&disk, path, options.clone()).is_err()
+    };
+    in_lists_of_freed_pages(&image).into_iter().rfind(is_refused).unwrap();
+
+    let store = Store::open_on(&disk, path, StoreOptions { salvages: true, ..options.clone() }).unwrap();
+    let mut bench = TestBench { disk, options, store, now };
+    bench.store.defragment();
+    bench.run_jobs().unwrap();
+    assert_eq!(read_all(&bench.reopen().unwrap().store).unwrap(), rows);
+}
+
+#[test]
 fn damage_in_a_list_of_freed_pages_of_an_open_store_fails_the_flush() {
     let uncached = || {
         let mut bench = TestBench::new(StoreOptions { cache_bytes: 0, ..StoreOptions::default() });
