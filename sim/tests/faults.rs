@@ -57,10 +57,9 @@ fn a_survivor_that_cannot_go_on_alone_is_reported() {
     assert!(!struck.is_empty(), "it did not strike within {SEEDS_MAX} seeds");
     let with_bug = |options: &Options| run(&Options { bug: Some("forced-in-memory-only"), ..options.clone() });
     let reports: Vec<_> = struck.iter().map(with_bug).collect();
-    let dropping =
-        |options: &Options| run(&Options { bug: Some("forced-start-drops-committed-entries"), ..options.clone() });
+    let dropping = |seed| run(&Options { seed, bug: Some("forced-start-drops-committed-entries"), ..lost.clone() });
     let is_noticed = |report: Report| report.violations.iter().any(|violation| violation.checker == "raft_safety");
-    assert!(struck.iter().map(dropping).any(is_noticed), "a survivor may discard committed entries");
+    assert!((0..SEEDS_MAX).map(dropping).any(is_noticed), "a survivor may discard committed entries");
     for report in reports {
         let complaint = report.violations.iter().find(|violation| violation.checker == "member_health");
         let what = complaint.unwrap_or_else(|| panic!("no checker reports that the survivor is not alone:\n{report}"));

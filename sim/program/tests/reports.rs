@@ -67,7 +67,7 @@ fn the_lanes_have_the_roles_faults_and_calls_of_the_run() {
     assert!(lanes.iter().flat_map(|lane| &lane.bands).any(|band| band.role == Role::Leader && band.term >= Some(2)));
     assert!(lanes[..3].iter().all(|lane| lane.commit.last().unwrap().1 > 3 && lane.applied.last().unwrap().1 > 3));
     let put =
-        lane(&page, "writer 1").events.iter().find(|call| call.text.starts_with("writer 1 puts x = \"1")).unwrap();
+        lane(&page, "writer 2").events.iter().find(|call| call.text.starts_with("writer 2 puts x = \"1")).unwrap();
     assert!(put.kind == Kind::Answered && put.text.ends_with("\" and succeeds at revision 2"), "{}", put.text);
     for (name, sentence) in [
         ("m1", "m1 is killed"),

@@ -513,7 +513,10 @@ impl SimClient {
     /// Calls the v2 functions of a random member, and records the request and its outcome. `limit` is the time limit of
     /// a call, or the duration of a watch.
     pub async fn v2(&mut self, request: V2Request, limit: Duration) -> Outcome<V2Answer> {
-        let to = Arc::clone(self.dice.pick(&self.stage.cluster.members()));
+        // As other calls, this one begins only when a member has accepted a connection.
+        self.is_linked().await;
+        let serving = Vec::from_iter(self.stage.cluster.members().into_iter().filter(|of| of.server().is_some()));
+        let to = Arc::clone(self.dice.pick(&if serving.is_empty() { self.stage.cluster.members() } else { serving }));
         let reads_slowly = matches!(request, V2Request::Watch { .. }) && self.dice.percent(20);
         let ticket = self.recorder.begin(self.number, request.clone());
         let (cluster, applied) = (&self.stage.cluster, |of: &MemberMachine| Some(of.member()?.view().applied()));

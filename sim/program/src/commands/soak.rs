@@ -104,15 +104,15 @@ fn play(matches: &ArgMatches, is_stopped: impl Fn() -> bool + Sync) -> Tally {
 /// Prints the table of a soak, and its speeds.
 pub fn print_sum(tally: &Tally) {
     print!("{}", tally.table());
+    for (depth, speed) in tally.speeds() {
+        println!("simulated seconds a second of one core, depth {depth}  {speed:.0}");
+    }
     for (kind, (runs, crashes, real)) in &tally.by_kind {
         println!(
             "{kind} runs: {:.2} s each, {:.1} crashes a second of one core",
             real / *runs as f64,
             *crashes as f64 / real
         );
-    }
-    for (depth, speed) in tally.speeds() {
-        println!("simulated seconds a second of one core, depth {depth}  {speed:.0}");
     }
 }
 
