@@ -1,5 +1,6 @@
-//! The fault `kill`: a member's process is killed, or its machine loses power, at any time and without warning. After a
-//! while the member is started again. The module `run` starts the fault if the plan of the run includes it.
+//! The fault `kill`: a member's process is killed, or its machine loses power, at any time and without warning, also
+//! all members at once. After a while they are started again. The module `run` starts the fault if the plan of the run
+//! includes it.
 //!
 //! Its budget, that is what it may break and what must still hold: a killed process loses nothing that it has written.
 //! A power failure may lose any part of what was not synced. Afterwards the member must start, and every acknowledged
@@ -19,6 +20,8 @@ pub struct Kill {
     every: Duration,
     /// Percent of strikes that are power failures. The others only kill the process.
     power: u64,
+    /// Percent of strikes that hit all members at once.
+    together: u64,
     down_ms_max: u64,
 }
 
@@ -27,6 +30,7 @@ impl Kill {
         Self {
             every: draw_mean_secs(dice, 8, 40),
             power: *dice.pick(&[60, 80, 100]),
+            together: *dice.pick(&[0, 30, 70]),
             down_ms_max: *dice.pick(&[5, 500, 3000, 20_000]),
         }
     }
@@ -40,12 +44,19 @@ impl Fault for Kill {
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             while stage.next_crash(&mut dice, self.every).await {
-                let machine = dice.pick(&stage.cluster.members()).machine;
-                let death = if dice.percent(self.power) { Action::Crash(machine) } else { Action::Kill(machine) };
-                if stage.act(&death) {
+                let members = Vec::from_iter(stage.cluster.members().iter().map(|member| member.machine));
+                let mut struck = if dice.percent(self.together) { members } else { vec![*dice.pick(&members)] };
+                let death = if dice.percent(self.power) { Action::Crash } else { Action::Kill };
+                struck.retain(|machine| stage.act(&death(*machine)));
+                if !struck.is_empty() {
                     stage.strike("kill");
-                    stage.pause(Duration::from_millis(dice.between(1, self.down_ms_max)) / stage.pace().others).await;
-                    stage.act(&Action::Start(machine));
+                }
+                // They return in any order, so a majority may form without the member that knows most.
+                let down_ms_max =
+                    (self.down_ms_max / u64::from(stage.pace().others) / struck.len().max(1) as u64).max(1);
+                while !struck.is_empty() {
+                    stage.pause(Duration::from_millis(dice.between(1, down_ms_max))).await;
+                    stage.act(&Action::Start(struck.swap_remove(dice.below(struck.len() as u64) as usize)));
                 }
             }
         })

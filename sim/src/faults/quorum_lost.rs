@@ -168,7 +168,7 @@ impl Fault for QuorumLost {
     fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if let Some(after) = self.after
-                && stage.pause(after).await
+                && stage.pause(after / stage.pace().others).await
             {
                 self.strike(stage, &mut dice).await;
             }

@@ -76,13 +76,13 @@ const LARGE_VALUE_BYTES_MAX: u64 = 600_000;
 const PODS_PERCENT: u64 = 42;
 
 /// The percentage of runs with authentication, beside those that look like production. So it is for TLS and the archive.
-const USERS_PERCENT: u64 = 15;
+const USERS_PERCENT: u64 = 25;
 
 /// Among runs with authentication, the percentage with clients that change users and roles.
 const USERS_CHANGE_PERCENT: u64 = 75;
 
 /// The percentage of runs whose members write an archive.
-const ARCHIVE_PERCENT: u64 = 5;
+const ARCHIVE_PERCENT: u64 = 12;
 
 /// The percentage of runs with clients of the v2 API.
 const V2_PERCENT: u64 = 30;
@@ -132,7 +132,7 @@ impl Plan {
         let mut haste = Dice::new(options.seed, "pace");
         let pace = match is_long {
             true => Pace::default(),
-            false => Pace { crashes: *haste.pick(&[4, 8, 16]), others: *haste.pick(&[1, 2, 4]) },
+            false => Pace { crashes: *haste.pick(&[4, 16, 32]), others: *haste.pick(&[2, 3, 4]) },
         };
         // The first client always plays `register`, so that every run has writes.
         let mut names = vec![workloads::ALL[0].0];

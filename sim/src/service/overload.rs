@@ -17,8 +17,10 @@ use crate::world::clock::{self, SimTime, by};
 use crate::world::dice::Dice;
 use crate::world::net::MachineId;
 
-const RANGE_KEYS: u64 = 30;
-const READ: Duration = Duration::from_millis(5);
+/// A list measures its rows, and then takes them from the cache. With more keys a flood would empty the scaled cache in between,
+/// and each call would cost twice as much as when the capacity was measured.
+const RANGE_KEYS: u64 = 10;
+const READ: Duration = Duration::from_millis(15);
 const WRITE: Duration = Duration::from_millis(40);
 const MEASURES: Duration = Duration::from_secs(4);
 const LASTS: Duration = Duration::from_secs(12);
