@@ -2,6 +2,7 @@
 //! and compares each member's lag with what the store has.
 //! Afterwards it runs the real `quorateutl` on two copies of the archive: of a random moment, and of the end.
 
+use std::collections::BTreeSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -177,9 +178,15 @@ impl ArchiveAuditor {
             let mut restorable = self.bucket.restorable().into_iter();
             restorable.rfind(|(series, range)| written.contains(series) && range.end().revision >= revision)
         };
-        let shows_it = || {
-            let members = self.cluster.members().into_iter().filter_map(|machine| machine.member());
-            members.map(|member| figures(&member)[0]).all(|lag_secs| lag_secs < SMALL_LAG.as_secs_f64())
+        // Followers look at the archive at different times, so while entries come their lags are not small all at once.
+        let mut have_shown = BTreeSet::new();
+        let mut shows_it = || {
+            let lags =
+                self.cluster.members().into_iter().filter_map(|of| Some((of.machine, figures(&of.member()?)[0])));
+            let lags = Vec::from_iter(lags);
+            have_shown
+                .extend(lags.iter().filter(|(_, secs)| *secs < SMALL_LAG.as_secs_f64()).map(|(machine, _)| *machine));
+            lags.iter().all(|(machine, _)| have_shown.contains(machine))
         };
         let waiting = async {
             let mut has_taken_over = false;
@@ -192,6 +199,11 @@ impl ArchiveAuditor {
             }
         };
         if by(clock::now().plus(CATCH_UP_LIMIT), waiting).await.is_none() && self.cluster.complaints().is_empty() {
+            let lags =
+                self.cluster.members().into_iter().filter_map(|of| Some((of.name.clone(), figures(&of.member()?)[0])));
+            let ends = self.bucket.restorable().into_iter().map(|(series, range)| (series, range.end().revision));
+            let (lags, ends) = (Vec::from_iter(lags), Vec::from_iter(ends));
+            self.world.tell(format!("the members show the archive lags {lags:?}, and the series end at {ends:?}"));
             self.lacking.get_or_init(|| revision);
         }
     }

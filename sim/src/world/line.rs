@@ -1,5 +1,6 @@
 //! Notes a call that waits in a member's process while later calls of the same kind are served. The checker `turns` judges
-//! these notes. Only a leader is judged, because a follower may lose a call that it passes on.
+//! these notes. Only a leader is judged, because a follower may lose a call that it passes on. Nor is a process with busy
+//! processors, which may hold up the call's own task for seconds.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -31,7 +32,7 @@ pub struct Place {
 }
 
 fn leads_in(machine: &MemberMachine) -> Option<Term> {
-    let member = machine.member()?;
+    let member = machine.member().filter(|_| !machine.is_on_busy_processors())?;
     let status = member.raft_status();
     (status.leader == Some(member.id())).then_some(status.term)
 }

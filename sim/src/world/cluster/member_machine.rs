@@ -11,6 +11,10 @@ use crate::world::loss::DeclaredLoss;
 use crate::world::{clock, lock};
 
 impl MemberMachine {
+    pub(crate) fn is_on_busy_processors(&self) -> bool {
+        self.limits.busy_percent > 0
+    }
+
     pub(crate) fn has_desired_state(&self) -> bool {
         self.limits.settings.desired.is_some()
     }
