@@ -38,7 +38,7 @@ impl CrashInCall {
         Self {
             every: draw_mean_secs(dice, 4, 12),
             calls_max: *dice.pick(&[3, 20, 200]),
-            again: *dice.pick(&[0, 30, 60]),
+            again: *dice.pick(&[0, 50, 75]),
             down_ms_max: *dice.pick(&[5, 200, 2000]),
         }
     }
@@ -104,12 +104,12 @@ impl Fault for CrashInCall {
         Box::pin(async move {
             while stage.next_crash(&mut dice, self.every).await {
                 let machine = &dice.pick(&stage.cluster.members()).clone();
-                let calls = dice.below(self.calls_max) / u64::from(stage.pace().others);
+                let calls = dice.below(self.calls_max / u64::from(stage.pace().crashes) + 2);
                 if !machine.is_running() || !self.crash(stage, machine, calls).await {
                     continue;
                 }
                 loop {
-                    stage.pause(Duration::from_millis(dice.between(1, self.down_ms_max))).await;
+                    stage.pause(Duration::from_millis(dice.between(1, self.down_ms_max)) / stage.pace().crashes).await;
                     stage.act(&Action::Start(machine.machine));
                     let again = dice.percent(self.again) && !stage.is_over();
                     let calls = dice.magnitude(1, 64) - 1;

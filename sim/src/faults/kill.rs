@@ -30,7 +30,7 @@ impl Kill {
         Self {
             every: draw_mean_secs(dice, 8, 40),
             power: *dice.pick(&[60, 80, 100]),
-            together: *dice.pick(&[0, 30, 70]),
+            together: *dice.pick(&[0, 10, 30]),
             down_ms_max: *dice.pick(&[5, 500, 3000, 20_000]),
         }
     }
