@@ -26,15 +26,12 @@ use std::sync::Arc;
 use futures_util::future::LocalBoxFuture;
 
 use self::bench::Bench;
-use self::verdict::Verdict;
+use self::verdict::{Log, Verdict};
 use crate::checkers::{EXAM, Violation};
 use crate::faults::Stage;
 use crate::log::LogCollector;
 use crate::preset::{Script, Setup};
 use crate::world::World;
-
-/// Returns the lines that members have logged so far.
-pub type Log<'a> = &'a dyn Fn() -> Vec<String>;
 
 /// The script of an exam. It leaves a cluster that can heal. The error says which answer was wrong.
 type OnBench = for<'a> fn(Bench, Log<'a>) -> LocalBoxFuture<'a, Verdict>;

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use tonic::Code;
 
-use super::Log;
 use crate::world::clock::{self, SimTime};
+
+/// Returns the lines that members have logged so far.
+pub type Log<'a> = &'a dyn Fn() -> Vec<String>;
 
 /// The result of a part of an exam. The error says what was wrong.
 pub type Verdict<T = ()> = Result<T, String>;

@@ -2,7 +2,6 @@
 //! and compares each member's lag with what the store has.
 //! Afterwards it runs the real `quorateutl` on two copies of the archive: of a random moment, and of the end.
 
-use std::collections::BTreeSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex, OnceLock};

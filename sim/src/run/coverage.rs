@@ -4,13 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+pub use super::report::FaultAndWorkload;
 use crate::faults;
 use crate::history::CallSpan;
 use crate::workloads;
 use crate::world::clock::SimTime;
-
-/// The names of a fault and of a workload.
-pub type FaultAndWorkload = (&'static str, &'static str);
 
 /// Returns the pairs of a fault and a workload that met in a run. `workloads` has the workload of each client, by its
 /// number.
@@ -54,7 +52,7 @@ pub fn missing(covered: &BTreeMap<FaultAndWorkload, u64>) -> Vec<FaultAndWorkloa
 /// For each feature and each fault: how many of the plans of `seeds` have it together with each fault of [`faults::ALL`].
 pub fn of_plans(seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, Vec<u64>> {
     let mut rows: BTreeMap<_, Vec<u64>> = BTreeMap::new();
-    let random = seeds.map(super::Options::new).filter(|options| super::Kind::of(options).is_random());
+    let random = seeds.map(super::Options::new).filter(|options| options.kind().is_random());
     for plan in random.map(|options| super::Plan::draw(&options)) {
         let drawn = faults::ALL.iter().map(|(name, _)| (*name, plan.faults.iter().any(|fault| fault.name() == *name)));
         for (name, is_on) in plan.features().into_iter().chain(drawn.clone()) {

@@ -28,6 +28,7 @@ mod retention;
 pub mod shards;
 pub mod shrink;
 pub mod soak;
+mod start;
 mod tellings;
 mod thread;
 pub mod what_if;
@@ -61,12 +62,13 @@ use crate::world::disk::DiskCounters;
 use crate::world::{World, restored};
 
 pub use ending::{audit, farewell};
-pub use kind::{Kind, examine};
+pub use kind::Kind;
 pub use observer::Observed;
 pub use options::{Options, OtherWorld};
 pub use plan::{Length, Plan};
 pub use presets::{outages, recovery, service, volumes};
 pub use report::Report;
+pub use start::examine;
 
 /// Once the healed cluster has served a client, the client must get a watch that requires a leader within this time.
 const WATCH_LIMIT: Duration = Duration::from_secs(20);
@@ -93,13 +95,13 @@ const OVERTIME: u64 = 10;
 
 /// Plays one seed. A panic inside the run becomes a violation in the report.
 pub fn run(options: &Options) -> Report {
-    options.world.as_ref().map_or_else(|| kind::run(options, Kind::of(options), None), |world| (world.0)(options))
+    options.world.as_ref().map_or_else(|| start::run(options, options.kind(), None), |world| (world.0)(options))
 }
 
 /// Plays one seed as [`run`] does, with the same trace hash, and also returns what its [`page`] shows.
 pub fn run_observed(options: &Options) -> (Report, Observed) {
     let observer = Observer::default();
-    let report = kind::run(options, Kind::of(options), Some(observer.clone()));
+    let report = start::run(options, options.kind(), Some(observer.clone()));
     (report, observer.finish())
 }
 

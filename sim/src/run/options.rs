@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::kind::Kind;
 use super::report::Report;
 use crate::scenario::Scenario;
 use crate::world::cluster::Depth;
@@ -88,6 +89,12 @@ impl Options {
     /// The options that play `scenario` with `seed`.
     pub fn of_scenario(scenario: Arc<Scenario>, seed: u64) -> Self {
         Self { scenario: Some(scenario), ..Self::new(seed) }
+    }
+
+    /// What the seed plays. It is a random run if these options replace any of its choices.
+    pub fn kind(&self) -> Kind {
+        let Self { seed, bug, keep_trace, .. } = *self;
+        Kind::draw(seed, *self == Self { bug, keep_trace, ..Self::new(seed) })
     }
 
     /// The command line that repeats a run with these options.

@@ -121,7 +121,7 @@ impl Plan {
         if let Some(scenario) = &options.scenario {
             return Self::of_scenario(scenario, options.seed);
         }
-        let is_long = Kind::of(options) == Kind::Long;
+        let is_long = options.kind() == Kind::Long;
         let is_production = is_long && Dice::new(options.seed, "production").percent(PRODUCTION_PERCENT);
         let usual = if is_long { LONG } else { SHORT };
         let length = Length {
@@ -177,8 +177,7 @@ impl Plan {
         for (name, make) in faults::ALL {
             let wanted = match *name {
                 lost_data::NAME => options.loses_data || (dice.percent(LOST_DATA_PERCENT) && !options.unsafe_no_fsync),
-                "crash_in_call" => dice.percent(90),
-                "kill" => dice.percent(if is_long { 50 } else { 90 }),
+                "crash_in_call" => dice.percent(90) || !is_long,
                 "partition" => dice.percent(50) || has_short_logs,
                 _ => dice.percent(50),
             };

@@ -1,6 +1,6 @@
 //! The worlds in which each seed plays only one kind of run.
 
-use super::{Kind, Options, Report, kind, report};
+use super::{Kind, Options, Report, report, start};
 
 /// Lets `report` name the `command` that repeats its run.
 fn repeated_by(command: &str, options: &Options, report: Report) -> Report {
@@ -10,7 +10,7 @@ fn repeated_by(command: &str, options: &Options, report: Report) -> Report {
 }
 
 fn run(options: &Options, kind: Kind) -> Report {
-    repeated_by(kind.name(), options, kind::run(options, kind, None))
+    repeated_by(kind.name(), options, start::run(options, kind, None))
 }
 
 /// Service runs: see [`crate::service`].

@@ -70,11 +70,16 @@ pub(super) async fn judge(
     }));
     let striking = async {
         clock::sleep(WATCHES_OPEN).await;
-        let mut dice = stage.world.dice("lasting faults");
+        let (mut dice, mut hangs) = (stage.world.dice("lasting faults"), false);
         for action in minority.iter().flat_map(|machine| lasting_fault(*machine, &core, &mut dice)) {
             if action.perform(&stage.world, cluster) && matches!(action, Action::DiskRoom(..)) {
                 stage.strike(full_disk::NAME);
             }
+            hangs |= matches!(action, Action::DatabaseHangs(..));
+        }
+        if hangs {
+            // Healing cannot end a disk call that hangs already.
+            clock::sleep(LIMIT).await;
         }
     };
     let failure = quorate_runtime::join!(served, striking).0.into_iter().flatten().next()?;

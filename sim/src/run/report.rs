@@ -8,7 +8,6 @@ use std::time::Duration;
 use quorate_runtime::{bug, mark};
 
 use super::Kind;
-use super::coverage::FaultAndWorkload;
 use crate::checkers::Violation;
 use crate::scenario::Scenario;
 use crate::scenario::budget::Impact;
@@ -18,6 +17,9 @@ use crate::world::clock::SimTime;
 use crate::world::cluster::Depth;
 use crate::world::disk::DiskCounters;
 use crate::world::net::NetCounters;
+
+/// The names of a fault and of a workload.
+pub type FaultAndWorkload = (&'static str, &'static str);
 
 /// The outcome of a run.
 #[derive(Clone, Debug, Default)]

@@ -28,9 +28,9 @@ use crate::history::lease::{LeaseAnswer, LeaseRequest};
 use crate::history::lock::{LockAnswer, LockRequest};
 use crate::history::operator::{OperatorAnswer, OperatorRequest};
 use crate::history::{KvAnswer, KvRequest};
-use crate::workloads::client::within;
 use crate::workloads::connection::{Connection, SharedToken};
 use crate::workloads::{operate, users};
+use crate::world::clock;
 use crate::world::cluster::{Depth, MemberMachine, MemberServices};
 use crate::world::line::Place;
 use crate::world::net::{MachineId, SimNet};
@@ -285,7 +285,7 @@ impl DirectLink {
             Box::pin(async move {
                 let place = kind.map(|kind| line.enter(net, to, from, kind));
                 let answer = match limit {
-                    Some(limit) => within(limit, handle(api, request)).await,
+                    Some(limit) => clock::by(clock::now().plus(limit), handle(api, request)).await,
                     None => Some(handle(api, request).await),
                 };
                 place.filter(|_| matches!(answer, Some(Ok(_)))).into_iter().for_each(Place::served);

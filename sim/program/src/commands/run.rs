@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use clap::{Arg, ArgMatches, Command};
-use quorate_sim::run::{Kind, Options, page, run, run_observed};
+use quorate_sim::run::{Options, page, run, run_observed};
 
 use super::arguments::{amount, number, number_of, options, switch, with_choices};
 use super::output::{self, path, path_of};
@@ -32,9 +32,9 @@ pub fn command() -> Command {
 pub fn execute(matches: &ArgMatches) -> Ending {
     let options = options(matches, number_of(matches, "seed"));
     if matches.get_flag("plan") {
-        println!("kind {}", Kind::of(&options).name());
+        println!("kind {}", options.kind().name());
     }
-    if matches.get_flag("plan") && Kind::of(&options).is_random() {
+    if matches.get_flag("plan") && options.kind().is_random() {
         let plan = quorate_sim::run::Plan::draw(&options);
         let clients: Vec<_> = plan.clients.iter().flatten().map(|workload| workload.name()).collect();
         println!("clients {clients:?}\n{:#?}\n{:#?}", plan.client_options, plan.limits);
