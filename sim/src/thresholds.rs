@@ -61,7 +61,7 @@ pub const ALL: &[Threshold] = &[
     of_member("apply-queue-bytes", 16 << 10, 4 << 20),
     of_member("apply-slice-rows", 1, 50),
     of_member("apply-slice-time", 0, 1000),
-    time("archive-check-interval", 1_000, 10_000),
+    of_all("archive-check-interval", 1_000_000, 10_000_000),
     time("archive-check-pause", 200, 2_000),
     time("archive-chunk-time", 20, 250),
     time("archive-doubt-pause", 500, 4_000),

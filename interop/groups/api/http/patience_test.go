@@ -18,10 +18,10 @@ func TestTimeLimits(t *testing.T) {
 	runOnBoth(t, both(t, nil), func(s *server) {
 		limited := func(path, limit, body string) {
 			s.note("%s", limit)
-			// When the time limit of a stream passes, etcd returns one of two errors, depending on what its gateway notices
-			// first.
-			isStream := path == "/v3/watch" || path == "/v3/election/observe"
-			s.ask(request{method: "POST", path: path, body: body, header: map[string]string{"Grpc-Timeout": limit}, anyText: isStream})
+			// When the time limit of a call that waits passes, etcd returns one of two errors, depending on what its gateway
+			// notices first.
+			waits := path == "/v3/watch" || path == "/v3/election/observe" || path == "/v3/lock/lock"
+			s.ask(request{method: "POST", path: path, body: body, header: map[string]string{"Grpc-Timeout": limit}, anyText: waits})
 		}
 		s.post("/v3/lease/grant", `{"TTL":600,"ID":"9"}`)
 		s.post("/v3/lease/grant", `{"TTL":600,"ID":"10"}`)
