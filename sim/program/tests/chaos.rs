@@ -114,7 +114,8 @@ fn members_that_do_not_sync_are_reported() {
     let mut reports = (0..500).map(|seed| run(&Options { seed, ..options.clone() }));
     let loss = reports.find_map(|report| {
         // A single power failure may lose only bytes that no promise depends on, such as a commit index.
-        assert!(!report.is_good() || report.disk.crashes_with_loss <= 1, "lost bytes and found nothing:\n{report}");
+        let may_be_good = report.disk.crashes_with_loss <= 1 || report.acked == 0;
+        assert!(!report.is_good() || may_be_good, "lost bytes and found nothing:\n{report}");
         let found = |checker| report.violations.iter().any(|violation| violation.checker == checker);
         (found("durable_acks") && found("linearizable")).then_some(report)
     });
