@@ -151,8 +151,9 @@ impl ArchiveAuditor {
         })
     }
 
-    /// Takes the archive over if a member asks for that, and docs/backup.md names the cause: the store has no owner record, or
-    /// the record has no address of today's voters. In every other case the cluster must keep its archive by itself.
+    /// Takes the archive over if a member asks for that, and docs/backup.md names the cause: the store has no owner record, the
+    /// record has no address of today's voters, or a conversion has begun another history. In every other case the cluster must keep its archive
+    /// by itself.
     async fn take_over_if_due(&self) -> bool {
         let mut members = self.cluster.members().into_iter().filter_map(|machine| machine.member());
         let Some(member) = members.find(tools::needs_takeover) else { return false };
@@ -160,7 +161,12 @@ impl ArchiveAuditor {
             Owner::read(&tools::open(&tools::runtime(&self.world), &self.bucket)).await.expect("a mended store");
         let view = member.view();
         let mut urls = view.members().iter().filter(|it| !it.is_learner).flat_map(|voter| &voter.peer_urls);
-        let is_due = owner.is_none_or(|owner| !urls.any(|url| owner.peer_urls.contains(url)));
+        let has_other_history =
+            |owner: &Owner| owner.identity.as_ref().is_some_and(|it| it.history != member.history_id());
+        let is_due = owner.is_none_or(|owner| {
+            !urls.any(|url| owner.peer_urls.contains(url))
+                || (self.cluster.has_converted() && has_other_history(&owner))
+        });
         if is_due {
             tools::take_over(&self.world, &self.bucket, &member).await;
         }
