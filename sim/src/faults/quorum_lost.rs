@@ -99,7 +99,9 @@ impl QuorumLost {
         stage.recorder.declare_lost(kept);
         let has_returned = |id: &MemberId| others_return && !old_ids.contains(id);
         let others = member_ids(survivor).iter().filter(|id| !has_returned(id)).count().saturating_sub(1);
-        if others > 0 {
+        // If the forced start died early, a sole voter serves without it. Its learners then replace their old selves.
+        let is_forced = survivor.member().is_some_and(|member| member.config().force_new_cluster);
+        if others > 0 && (is_forced || !others_return || sound.len() > 1) {
             stage.cluster.complain(format!("{} was to go on alone, and has {others} other members", survivor.name));
         }
         stage.deeds.note(Deed::DeclareLost(MachineSelector::Machine(survivor.machine)));
