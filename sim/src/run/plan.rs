@@ -260,10 +260,6 @@ impl Plan {
         let moves_files = faults.iter().any(|fault| faults::MOVE_FILES.contains(&fault.name()));
         let mut rare = Dice::new(options.seed, "rare settings");
         drawn_settings::draw_rare(&mut limits.settings, has_users, !moves_files && !is_restored, &mut rare);
-        if options.membership {
-            // A desired state would remove the members that the operator must add, while they have no name yet.
-            limits.settings.desired = None;
-        }
         let mut links = Dice::new(options.seed, "distances");
         // etcd's rule: a heartbeat interval is at least a round trip.
         let distance_max = Duration::from_micros(links.magnitude(200, limits.settings.heartbeat_ms * 500));
