@@ -1,34 +1,35 @@
 //! The client that workloads and scenarios use. It has one connection at a time, to one member, and a timeout on each
 //! call. It records every request and its outcome for the checkers.
 
+mod outcome;
+mod streams;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_client::{KeepAliveStream, WatchStream};
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;
 use quorate_runtime::net::Address;
-use quorate_types::Error;
-use tonic::Code;
 
+use self::streams::Watched;
 use crate::checkers::judges;
 use crate::faults::Stage;
 use crate::history::access::{self, Access, Caller, KeyRange, Need, ROOT, Verdict};
 use crate::history::auth::{AuthAnswer, AuthRequest};
-use crate::history::election::{ElectionAnswer, ElectionRequest, NO_LEADER, NOT_LEADER};
+use crate::history::election::{ElectionAnswer, ElectionRequest};
 use crate::history::lease::{LeaseAnswer, LeaseRequest};
 use crate::history::lock::{LockAnswer, LockRequest};
 use crate::history::operator::{AddressedRequest, OperatorAnswer, OperatorRequest};
 use crate::history::v2::{V2Answer, V2Request};
-use crate::history::{KvAnswer, KvRequest, Outcome, Recorder, Service, Ticket, revision_of};
+use crate::history::{KvAnswer, KvRequest, Outcome, Recorder, Ticket, revision_of};
 use crate::workloads::connection::{Connection, SharedToken};
 use crate::workloads::link::{self, MemberLink};
 use crate::workloads::manners::Manners;
 use crate::workloads::packed;
 use crate::workloads::users::UserLogin;
 use crate::workloads::watch::OpenStream;
-use crate::workloads::{fields, v2, values};
+use crate::workloads::{v2, values};
 use crate::world::clock;
 use crate::world::cluster::{Depth, MemberMachine, client_machine};
 use crate::world::dice::Dice;
@@ -75,13 +76,6 @@ impl Knowledge {
     pub fn new(flip_value: Option<u64>) -> Self {
         Self { flip_value, ..Self::default() }
     }
-}
-
-/// The connection of a watch stream, and the machine and the number of the process to which it leads.
-struct Watched {
-    _connection: Connection,
-    to: Arc<MemberMachine>,
-    process: u64,
 }
 
 /// One client of a run, on a machine of its own.
@@ -400,62 +394,6 @@ impl SimClient {
         outcome
     }
 
-    /// Opens a watch stream to a member. `None` if the member does not answer in time.
-    pub(crate) async fn watch_stream(&mut self, require_leader: bool) -> Option<WatchStream> {
-        let link = self.connect().await;
-        let to = Arc::clone(self.stage.cluster.machine(self.linked_to));
-        let process = to.starts();
-        let opening = async {
-            let connection = link.connection(&self.rt).await?;
-            let stream = WatchStream::open(&connection.signed(), require_leader).await.ok()?;
-            Some((connection, stream))
-        };
-        match within(self.options.timeout, opening).await.flatten() {
-            Some((connection, stream)) => {
-                self.watched = Some(Watched { _connection: connection, to, process });
-                Some(stream)
-            }
-            None => {
-                self.link = None;
-                None
-            }
-        }
-    }
-
-    /// Keeps the newest watch stream open for [`SimClient::listen_on`].
-    pub(super) fn keep_watching(&mut self, stream: OpenStream) {
-        self.kept = self.watched.take().map(|watched| (stream, watched));
-    }
-
-    /// True if the client has kept a stream to a process that is still a member. A machine without power tells its clients nothing.
-    pub(crate) fn keeps_watching(&self) -> bool {
-        let serves =
-            |Watched { to, process, .. }: &Watched| to.is_running() && !to.is_spare() && to.starts() == *process;
-        self.kept.as_ref().is_some_and(|(_, watched)| serves(watched))
-    }
-
-    /// Reads the kept stream for `time`, and closes it.
-    pub(crate) async fn listen_on(&mut self, time: Duration) {
-        let is_alive = self.keeps_watching();
-        if let Some((mut stream, _watched)) = self.kept.take() {
-            if is_alive {
-                stream.listen(self, time).await;
-            }
-            stream.close(self);
-        }
-    }
-
-    /// Opens a watch stream that requires a leader, and creates a watch on it. True if the watch was created.
-    pub(crate) async fn watches_with_leader(&mut self) -> bool {
-        let Some(mut stream) = self.watch_stream(true).await else { return false };
-        stream.create(pb::WatchCreateRequest { key: self.key(), ..Default::default() });
-        let Some(Ok(Some(response))) = within(self.options.timeout, stream.next()).await else { return false };
-        if response.canceled {
-            self.hear(&response.cancel_reason);
-        }
-        response.created && !response.canceled
-    }
-
     /// Calls the lease service, and records the request and its outcome.
     pub async fn lease(&mut self, request: LeaseRequest) -> Outcome<LeaseAnswer> {
         loop {
@@ -583,45 +521,6 @@ impl SimClient {
         3 * self.stage.cluster.machines[0].request_timeout()
     }
 
-    /// Opens a keep-alive stream to a member. `None` if the member does not answer in time.
-    pub(crate) async fn keep_alive_stream(&mut self) -> Option<KeepAliveStream> {
-        let link = self.connect().await;
-        let opening = async {
-            let connection = link.connection(&self.rt).await?;
-            KeepAliveStream::open(&connection.signed()).await.ok()
-        };
-        let stream = within(self.options.timeout, opening).await.flatten();
-        if stream.is_none() {
-            self.link = None;
-        }
-        stream
-    }
-
-    /// Sends a renewal of lease `id` on a stream, and records its beginning.
-    pub(crate) fn begin_keep_alive(&mut self, stream: &KeepAliveStream, id: i64) -> Ticket<LeaseRequest> {
-        let request = pb::LeaseKeepAliveRequest { id };
-        fields::note_streamed("LeaseKeepAliveRequest", &request);
-        let ticket = self.recorder.begin(self.number, LeaseRequest::KeepAlive(request));
-        stream.renew(id);
-        ticket
-    }
-
-    /// Waits for the next answer on the stream, and records it as the outcome of `ticket`. Answers come in the order of
-    /// the renewals, so `ticket` must be the earliest renewal without an answer. With `is_broken` no answer will come,
-    /// and the outcome is unknown.
-    pub(crate) async fn end_keep_alive(
-        &mut self,
-        stream: &mut KeepAliveStream,
-        ticket: Ticket<LeaseRequest>,
-        is_broken: bool,
-    ) -> Outcome<LeaseAnswer> {
-        let result = if is_broken { None } else { within(self.options.timeout, stream.next()).await };
-        let ended = || tonic::Status::unavailable("the stream ended without an answer");
-        let answer =
-            result.map(|answer| answer.and_then(|answer| answer.ok_or_else(ended)).map(LeaseAnswer::KeepAlive));
-        self.end_call(ticket, answer)
-    }
-
     /// The connection to the client's member. `None` if the member does not answer in time.
     pub(super) async fn connection(&mut self) -> Option<Connection> {
         let link = self.connect().await;
@@ -700,81 +599,6 @@ impl SimClient {
         self.stage.cluster.complain(complaint);
     }
 
-    /// Records the outcome of a call that began with [`SimClient::begin`]. A `result` of `None` means that no answer
-    /// came.
-    pub(super) fn finish(&mut self, ticket: Ticket, result: Option<Result<KvAnswer, tonic::Status>>) -> Outcome {
-        if let Some(Ok(answer)) = &result {
-            self.recorder.saw_revision(answer.revision());
-        }
-        self.end_call(ticket, result)
-    }
-
-    fn end_call<Q: Service<Answer: Clone + PartialEq>>(
-        &mut self,
-        ticket: Ticket<Q>,
-        result: Option<Result<Q::Answer, tonic::Status>>,
-    ) -> Outcome<Q::Answer> {
-        let outcome = match result {
-            Some(Ok(answer)) => Outcome::Answered(answer),
-            Some(Err(status)) => {
-                self.heard(&status);
-                self.classify::<Q>(&status)
-            }
-            None => {
-                self.last_error = "no answer in time".to_owned();
-                Outcome::Unknown
-            }
-        };
-        if outcome == Outcome::Unknown {
-            // The connection may be half-open. A new one shows whether the member still answers.
-            self.link = None;
-        }
-        self.recorder.end(ticket, outcome.clone());
-        outcome
-    }
-
-    /// Notes why a call was refused. If the client needs a new token, it logs in before its next call.
-    pub(super) fn heard(&mut self, status: &tonic::Status) {
-        self.last_error = status.message().to_owned();
-        self.hear(status.message());
-    }
-
-    /// Passes the error `message` of a call to the client's login. If the error asks for a new token, the old one is
-    /// dropped.
-    pub fn hear(&mut self, message: &str) {
-        self.login.heard(message);
-        self.token.set(self.login.token());
-    }
-
-    fn classify<Q: Service>(&self, status: &tonic::Status) -> Outcome<Q::Answer> {
-        // The same reason on a single stream only drops a response that was read too slowly.
-        if status.message().contains(TOO_MUCH) && !status.message().contains("stream error received") {
-            self.stage
-                .cluster
-                .complain(format!("client {}'s connection was ended for its calls: {status:?}", self.number));
-        }
-        let alarming = matches!(status.code(), Code::DataLoss | Code::Unimplemented | Code::Internal);
-        // A scenario may give a cluster on spare machines different data, so that it raises the CORRUPT alarm.
-        let is_staged = status.message() == Error::Corrupt.message()
-            && self.stage.cluster.machines.iter().any(|it| it.machine == self.linked_to && it.is_spare());
-        let is_called = |machine| [Some(self.linked_to), self.also_linked_to].contains(&Some(machine));
-        let mut called = self.stage.cluster.machines.iter().filter(|it| is_called(it.machine));
-        if alarming && !is_staged && !called.any(|it| it.is_excused() || it.has_excused_answers()) {
-            self.stage.cluster.complain(format!("client {} was told {status:?}", self.number));
-        }
-        let promises_nothing_was_done = REFUSALS
-            .iter()
-            .chain(Q::REFUSALS)
-            .any(|error| error.message() == status.message() && error.code() as i32 == status.code() as i32)
-            || [NO_LEADER, NOT_LEADER].contains(&status.message())
-            || status.metadata().contains_key(quorate_api::LIMITED_PREFIX);
-        if promises_nothing_was_done {
-            Outcome::Refused { code: status.code() as i32, message: status.message().to_owned() }
-        } else {
-            Outcome::Unknown
-        }
-    }
-
     /// Returns a link to a member, after logging in if the client needs a new token. Retries until both have succeeded.
     async fn connect(&mut self) -> MemberLink {
         loop {
@@ -829,25 +653,6 @@ const PACKS_PERCENT: u64 = 10;
 
 /// The percentage of clients that end each request's stream a moment after they have sent the message.
 const ENDS_LATE_PERCENT: u64 = 40;
-
-/// A part of the error that a connection reports if the server has ended it with `ENHANCE_YOUR_CALM`.
-const TOO_MUCH: &str = "excessive load";
-
-/// The errors which promise that nothing was changed, and which the checkers can judge. `NoSpace` is not among them,
-/// because it may answer a write that was applied.
-const REFUSALS: &[Error] = &[
-    Error::EmptyKey,
-    Error::KeyNotFound,
-    Error::ValueProvided,
-    Error::LeaseProvided,
-    Error::TooManyOps,
-    Error::DuplicateKey,
-    Error::Compacted,
-    Error::FutureRev,
-    Error::LeaseNotFound,
-    Error::LeaseExist,
-    Error::LeaseTtlTooLarge,
-];
 
 /// The name of key number `number`.
 pub fn key_name(number: u64) -> Bytes {
