@@ -209,12 +209,23 @@ impl Operator {
                 continue;
             }
             if stage.cluster.machines.iter().any(|machine| machine.is_spare()) {
+                self.lengthen_log().await;
                 let machine = self.pick(true);
                 self.add(&machine, 50).await;
                 clock::sleep(JOINS_WITHIN).await;
             } else {
                 let machine = self.pick(false);
                 self.remove(&machine, Duration::ZERO).await;
+            }
+        }
+    }
+
+    /// Writes more entries than lie between two snapshots. The clients have stopped, and a new member would replay a short log.
+    async fn lengthen_log(&mut self) {
+        let asked = pb::AlarmRequest { action: AlarmAction::Get.into(), ..Default::default() };
+        for _ in 0..=self.stage.cluster.settings(&self.stage.cluster.machines[0], &[]).snapshot_count.min(50) {
+            if self.call(|connection| async move { maintenance(connection).alarm(asked).await }).await.is_none() {
+                return;
             }
         }
     }

@@ -145,6 +145,11 @@ async fn force(stage: &Arc<Stage>, survivor: &Arc<MemberMachine>) -> Option<Decl
         let gives_up = clock::now().plus(PATIENCE + checks * survivor.request_timeout());
         while clock::now() < gives_up {
             if let Some(kept) = survivor.kept_when_forced() {
+                // After a forced start that died early, a sole voter serves without it, and keeps learners that never return.
+                let is_plain = survivor.member().is_some_and(|member| !member.config().force_new_cluster);
+                if is_plain && !stage.cluster.joins_by_itself() && member_ids(survivor).len() > 1 {
+                    break;
+                }
                 return Some(kept);
             }
             if !stage.cluster.complaints().is_empty() {

@@ -14,6 +14,7 @@ use std::sync::{Arc, OnceLock};
 use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{OpenMode, read_file};
+use quorate_runtime::spawn::run_on;
 use quorate_server::tls::{TlsConfig, TlsSide};
 use quorate_tls::{Protocol, TlsDialer, TlsSettings};
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair, PKCS_ED25519};
@@ -66,16 +67,19 @@ pub(super) fn of_member(rt: &Rt, client_cert_auth: bool) -> Result<TlsConfig, St
 /// Replaces the member's certificate file again and again, as a renewal does. Its length changes, and the certificate does not.
 pub(super) async fn keep_renewing(rt: Rt) {
     let (path, new) = (Path::new(CERT_FILE), Path::new("/etc/quorate/member.new"));
+    // On a reactor, a disk that hangs would stop the member for a read that is not its own.
+    let worker = rt.worker("renewal");
     loop {
         rt.sleep(edits::EVERY).await;
-        let renew = || {
+        let rt = Rt::clone(&rt);
+        let renew = move || {
             let file = rt.open(new, OpenMode::OpenOrCreate)?;
             file.set_len(0)?;
             file.write_all_at(&[&read_file(&*rt, path)?[..], b"\n"].concat(), 0)?;
             rt.rename(new, path)
         };
         // A disk that fails keeps the old file.
-        _ = renew();
+        _ = run_on(&*worker, renew).await;
     }
 }
 
