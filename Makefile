@@ -41,7 +41,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 SHORT := mixed utl http watch compare packages maintenance tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls judge-rules
 CLUSTERS := browser sim-manual soak-job top traces v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration player real incidents cures programs doctor bystanders mending moves recovery take-over chaos flaws
 
-.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit hunts sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-compare bench-members bench-catch-up growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs same-trace nightly clean
+.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit hunts sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-catch-up growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs same-trace nightly clean
 
 help: ## print this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
@@ -238,10 +238,8 @@ instructions: debug-server ## check that the main calls take as many instruction
 BEFORE_PROGRAM = $(or $(BEFORE),$(call interop-path,measured_release,"$(PROFILE)"))
 # Each part has a folder of its own, which keeps its JSON and its plots.
 BESIDE = --before "$(BEFORE_PROGRAM)" --rounds 3 --dir $(TARGET)/bench/$(@:bench-%=%)
-# With its defaults, `compare` alone takes longer than a part of `make nightly` may.
-COMPARE = $(BENCH) compare $(BESIDE) --etcd "$(call interop-path,etcd37)" --duration 2s --warmup 500ms --memory-rounds 1 --memory-key-count 300000
 # The parts after `bench-cluster`, which has the rows `nodes` and `nodes-tls`.
-BENCH_PARTS := $(addprefix bench-,storage calls heavy compaction compare members catch-up)
+BENCH_PARTS := $(addprefix bench-,storage calls heavy compaction catch-up)
 
 # If OPTIONS name the rows, one part measures them all.
 bench: ## compare with etcd 3.7 and the previous release, for hours; a part is bench-nodes or bench-calls (BEFORE=path, OPTIONS of `quorate-bench costs`)
@@ -256,14 +254,7 @@ interop-full-judge: measured-before
 
 # A row of `quorate-bench costs`, or a group of rows.
 bench-%: measured-before
-	$(BENCH) costs $(BESIDE) --etcd "$(call interop-path,etcd37)" --kube-apiserver "$(call interop-path,kubernetes_server)/kube-apiserver" --rows $* $(OPTIONS)
-
-bench-compare: measured-before
-	@command -v etcd >/dev/null || { apt-get update && apt-get install -y etcd-server; }
-	$(COMPARE) --etcd-v2 "$$(command -v etcd)"
-
-bench-members: measured-before
-	$(COMPARE) --members 3 --servers quorate,etcd --without-v2
+	$(BENCH) costs $(BESIDE) --etcd "$(call interop-path,etcd37_with_tools)" --etcd-v2 "$(call interop-path,etcd)" --kube-apiserver "$(call interop-path,kubernetes_server)/kube-apiserver" --rows $* $(OPTIONS)
 
 bench-catch-up: measured-before
 	$(BENCH) catch-up $(BESIDE)

@@ -201,6 +201,13 @@ def newest_etcdctl():
     return str(target)
 
 
+def etcd37_with_tools() -> Path:
+    """Returns etcd 3.7, with its etcdctl and its etcdutl in the same directory."""
+    newest_etcdctl()
+    go_build("etcdutl", MIXED, "go.etcd.io/etcd/etcdutl/v3")
+    return etcd37()
+
+
 @functools.cache
 def python_with(client):
     """Returns the Python of a virtual environment with exactly the packages that python/CLIENT.txt pins."""

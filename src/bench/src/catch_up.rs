@@ -19,7 +19,6 @@ use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
 
 use crate::calls;
-use crate::compare::LoadOptions;
 use crate::driver::figure::Goal::{MoreAtMost, TimesAtMost};
 use crate::driver::figure::Other::Own;
 use crate::driver::figure::{Better, Outcome};
@@ -32,6 +31,7 @@ use crate::report::RunResult;
 
 /// Puts in one request while the members are filled.
 const FILL_BATCH: u64 = 100;
+const VALUE_BYTES: usize = 1024;
 
 /// Number of keys, and length of the values, in the entries that the follower misses. Small values keep these entries
 /// cheap.
@@ -51,7 +51,9 @@ const PATIENCE: Duration = Duration::from_secs(600);
 #[derive(Clone, Debug)]
 pub struct CatchUpOptions {
     pub driver: DriverOptions,
-    pub load: LoadOptions,
+    /// The length of each measurement.
+    pub extent: Extent,
+    pub key_count: u64,
     /// Number of log entries that the follower misses.
     pub behind: u64,
     /// Where the follower's data moves before it catches up.
@@ -78,16 +80,16 @@ pub fn run(options: &CatchUpOptions) -> anyhow::Result<()> {
 
 /// `elsewhere` says how the follower is started again.
 fn measure(trial: &mut Trial<'_>, options: &CatchUpOptions, elsewhere: &ServerSetup) -> anyhow::Result<Outcome> {
-    let (kind, load, addresses) = (trial.kind, &options.load, trial.server.addresses.clone());
+    let (kind, addresses) = (trial.kind, trial.server.addresses.clone());
     let leader = leader(&addresses)?;
     let puts = LoadSpec {
         endpoints: vec![addresses[leader]],
         workload: Workload::Put,
-        extent: load.extent.clone(),
+        extent: options.extent.clone(),
         server_pids: vec![trial.server.pids()[leader]],
-        ..load.fill(trial, load.key_count)
+        ..trial.load(options.key_count, &Values::random(VALUE_BYTES))
     };
-    options.driver.say(&format!("putting {} keys with values of {} bytes", load.key_count, load.values.bytes()));
+    options.driver.say(&format!("putting {} keys with values of {VALUE_BYTES} bytes", options.key_count));
     run_accepted(&puts.in_batches(FILL_BATCH, 0))?;
     options.driver.say("measuring the highest rate, then the latency at half of it");
     let highest = generator::run(&puts)?;

@@ -269,7 +269,7 @@ fn compact(server: &MeasuredServer) -> anyhow::Result<(Duration, u64)> {
 fn catch_up(trial: &mut Trial<'_>, key: &str, step: &mut Step<'_>) -> anyhow::Result<()> {
     let (kind, setup, server) = (trial.kind, trial.setup, &mut trial.server);
     let both = ServerSetup { members: 2, ..setup.clone() };
-    let (leader, learner) = (server.addresses[0], both.addresses(kind)[1]);
+    let (leader, learner) = (server.addresses[0], both.addresses()[1]);
     let request = MemberAddRequest { peer_ur_ls: vec![peer_url(learner)], is_learner: true };
     let add = || calls::call(leader, Rpc::MemberAdd, &request, calls::SHORT);
     // An id comes from the URL and the present second, so it may be that of the learner which was just removed.

@@ -1,4 +1,4 @@
-//! Orderly exit after Ctrl-C and SIGTERM. The commands that start or are a server install the handlers.
+//! Orderly exit after Ctrl-C and SIGTERM. The commands that start a server install the handlers.
 //!
 //! The signal only sets a flag. Loops call [`check`], and its error ends the program through the normal return path. So
 //! every value is dropped, and the servers under measurement are stopped.

@@ -1,24 +1,21 @@
 //! `quorate-bench` puts load on etcd v3 servers, and reports throughput, latency, CPU time and memory.
 //!
-//! - `put`, `get`, `serializable-get`, `scan`, `cas`, `txn`, `connect`, `v2-put` and `v2-get` run one workload on a
-//!   running server. `load` fills it first.
-//! - `server echo` and `server floor` are reference servers. They show what the wire and the disk cost without a store.
-//! - `compare` measures quorate, the reference servers and etcd in alternating rounds, and checks the project's goals.
+//! - `put` and `get` run one workload on a running server. `load` fills it first.
 //! - `catch-up` measures how much a follower's catch-up slows down the clients of the leader.
-//! - `costs` measures the disk and the processor that data of Kubernetes' size costs, beside etcd.
+//! - `costs` measures the CPU time, the waiting time and the disk that each feature costs, beside etcd.
 //! - `growth` measures quorate at tenfold steps of its data and of its watchers.
 //! - `instructions` counts the instructions of the main calls, and compares them with the expected counts.
 //!
-//! `compare`, `catch-up`, `costs` and `growth` are lists of rows, which the [`driver`] measures.
+//! `catch-up`, `costs` and `growth` are lists of rows, which the [`driver`] measures.
 //! [`generator`] makes the load, [`process`] reads the server's CPU time and memory, and [`report`] prints the result.
 
 mod calls;
 mod catch_up;
 mod cli;
-mod compare;
 mod costs;
 mod disk;
 mod driver;
+mod embedded;
 mod generator;
 mod growth;
 mod instructions;
@@ -26,7 +23,6 @@ mod interrupt;
 mod process;
 mod progress;
 mod report;
-mod server;
 mod tls;
 
 use std::process::ExitCode;
@@ -55,11 +51,8 @@ fn main() -> ExitCode {
 
 fn perform(subcommand: Subcommand) -> anyhow::Result<()> {
     match subcommand {
-        Subcommand::Run { spec, tls, json } => {
-            let result = match tls {
-                None => generator::run(&spec)?,
-                Some((settings, hosts)) => tls::run(&spec, *settings, hosts)?,
-            };
+        Subcommand::Run { spec, json } => {
+            let result = generator::run(&spec)?;
             if json {
                 println!("{}", serde_json::to_string_pretty(&result)?);
             } else {
@@ -72,8 +65,7 @@ fn perform(subcommand: Subcommand) -> anyhow::Result<()> {
             ensure!(!spec.workload.is_load() || refused == 0, "the server refused {refused} requests of the load");
             Ok(())
         }
-        Subcommand::Serve { server, listen, data_dir, reactors } => server::run(server, listen, &data_dir, reactors),
-        Subcommand::Compare(options) => compare::run(&options),
+        Subcommand::Embedded { data_dir, flags } => embedded::run(&data_dir, &flags),
         Subcommand::CatchUp(options) => catch_up::run(&options),
         Subcommand::Costs(options) => costs::run(&options),
         Subcommand::Growth(options) => growth::run(&options),

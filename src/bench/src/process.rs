@@ -1,5 +1,5 @@
 //! CPU time and memory of processes, read from Linux's `/proc`. The load generator measures the servers and itself with
-//! it, and `compare` measures a restarted server.
+//! it, and the rows measure tools and restarted servers.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -51,6 +51,11 @@ impl UsageMeter {
         Ok(meter)
     }
 
+    /// A measurement that has begun with the processes.
+    pub fn since_birth(pids: &[u32]) -> UsageMeter {
+        UsageMeter { pids: pids.to_vec(), cpu_at_start: Duration::ZERO, memory: Memory::default() }
+    }
+
     /// Reads the memory once. The kernel keeps no peak of anonymous memory, so the caller has to call this often.
     pub fn sample(&mut self) -> anyhow::Result<()> {
         let mut sum = Memory::default();
@@ -74,16 +79,24 @@ fn cpu_times(pids: &[u32]) -> anyhow::Result<Duration> {
 
 /// CPU time of all threads so far, user and system, ended threads included.
 fn cpu_time(pid: u32) -> anyhow::Result<Duration> {
-    cpu_time_in(&read(pid, "stat")?).ok_or_else(|| anyhow!("/proc/{pid}/stat is not as expected"))
+    cpu_time_in(&read(pid, "stat")?, OWN_TIME).ok_or_else(|| anyhow!("/proc/{pid}/stat is not as expected"))
 }
 
-fn cpu_time_in(stat: &str) -> Option<Duration> {
-    // The second field is the program's name in parentheses, which may hold anything; utime and stime are fields 14 and
-    // 15.
+/// CPU time of all children of this process that have ended, and were waited for.
+pub fn children_cpu_time() -> anyhow::Result<Duration> {
+    cpu_time_in(&read(std::process::id(), "stat")?, CHILDRENS_TIME).context("/proc/self/stat is not as expected")
+}
+
+/// The numbers of the fields with the user time. The system time follows it.
+const OWN_TIME: usize = 14;
+const CHILDRENS_TIME: usize = 16;
+
+fn cpu_time_in(stat: &str, field: usize) -> Option<Duration> {
+    // The second field is the program's name in parentheses, which may hold anything.
     let after_name = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default();
     let ticks =
         |index: usize| after_name.split_ascii_whitespace().nth(index - 3).and_then(|ticks| ticks.parse::<u64>().ok());
-    let ticks = ticks(14)? + ticks(15)?;
+    let ticks = ticks(field)? + ticks(field + 1)?;
     Some(Duration::from_secs_f64(ticks as f64 / rustix::param::clock_ticks_per_second() as f64))
 }
 
@@ -120,7 +133,7 @@ fn threads(pids: &[u32]) -> anyhow::Result<BTreeMap<String, ThreadUse>> {
     let of_thread = |pid: u32, id: &str| {
         let status = read(pid, &format!("task/{id}/status")).ok()?;
         let wake_ups = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"))?;
-        let cpu = cpu_time_in(&read(pid, &format!("task/{id}/stat")).ok()?)?;
+        let cpu = cpu_time_in(&read(pid, &format!("task/{id}/stat")).ok()?, OWN_TIME)?;
         Some(ThreadUse { cpu, wake_ups: wake_ups.trim().parse().ok()? })
     };
     let mut threads = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! Runs the load generator over TLS. The TLS flags mean the same as in etcdctl.
+//! The TLS client of the load generator.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,9 +8,6 @@ use anyhow::anyhow;
 use quorate_runtime::net::TlsClient;
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_tls::{TlsDialer, TlsSettings};
-
-use crate::generator::{self, LoadSpec};
-use crate::report::RunResult;
 
 /// The TLS client of a load generator.
 #[derive(Clone)]
@@ -25,17 +22,6 @@ impl fmt::Debug for SecureClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("SecureClient").field("hosts", &self.hosts).finish_non_exhaustive()
     }
-}
-
-/// Runs the load generator over TLS. `hosts` are those of the endpoints.
-pub fn run(spec: &LoadSpec, settings: TlsSettings, hosts: Vec<String>) -> anyhow::Result<RunResult> {
-    // The generator has its own threads. This runtime only reads the certificates.
-    TokioRuntime::run(1, |rt| async move {
-        let dialer =
-            TlsDialer::load(&rt, &rt.worker("tls-files"), &Arc::new(settings)).map_err(|error| anyhow!(error))?;
-        let tls = SecureClient { client: Arc::new(dialer.for_http2()), hosts };
-        generator::run(&LoadSpec { tls: Some(tls), ..spec.clone() })
-    })
 }
 
 /// Runs `measure` with a client for servers on 127.0.0.1 that this program has started. It accepts every certificate.

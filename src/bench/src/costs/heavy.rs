@@ -1,14 +1,12 @@
-//! The rows about a heavy client: what its lists cost, and how long small calls on other connections wait beside it.
+//! The row about a heavy client: how long small calls on other connections wait beside it.
 
 use std::time::Duration;
 
-use anyhow::{Context as _, ensure};
-use bytes::Bytes;
+use anyhow::ensure;
 use prost::Message;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{self as pb, RangeRequest};
-use quorate_proto::mvccpb::KeyValue;
 
 use crate::driver::Trial;
 use crate::driver::figure::Goal::{self, AtMost, RatioAtMost};
@@ -17,17 +15,17 @@ use crate::generator::grpc::{Channel, DialTarget, Rpc};
 use crate::generator::values::Values;
 use crate::generator::workload::{KeySpace, Workload};
 use crate::generator::{self, LoadSpec, all_accepted, run_accepted};
-use crate::process::UsageMeter;
 use crate::{calls, interrupt};
 
 /// The size of each value.
-pub const VALUE_BYTES: usize = 16_000;
+const VALUE_BYTES: usize = 16_000;
 const KEYS: u64 = 20_000;
-const PAGE_KEYS: i64 = 500;
-const PATIENCE: Duration = Duration::from_secs(300);
+/// The longest time for a heavy call.
+pub const PATIENCE: Duration = Duration::from_secs(300);
 const SHORT_WAIT: Goal = AtMost(25.0);
 
-fn everything() -> RangeRequest {
+/// A request for all keys of a load.
+pub fn everything() -> RangeRequest {
     RangeRequest { key: "bench/".into(), range_end: "bench0".into(), ..Default::default() }
 }
 
@@ -39,7 +37,7 @@ fn fill(trial: &Trial<'_>, values: &Values) -> anyhow::Result<u64> {
 }
 
 /// Makes a call whose answers must have at least `least_bytes`. A watch is ended after them.
-fn ask(trial: &Trial<'_>, method: Rpc, request: &impl Message, least_bytes: u64) -> anyhow::Result<()> {
+pub fn ask(trial: &Trial<'_>, method: Rpc, request: &impl Message, least_bytes: u64) -> anyhow::Result<()> {
     let bytes = calls::block_on(PATIENCE, async {
         let mut channel = Channel::connect(DialTarget { address: trial.address(), tls: None }).await?;
         Ok(channel.drain(method, request, if method == Rpc::Watch { least_bytes } else { u64::MAX }).await?)
@@ -48,35 +46,11 @@ fn ask(trial: &Trial<'_>, method: Rpc, request: &impl Message, least_bytes: u64)
     Ok(())
 }
 
-fn list_in_pages(trial: &Trial<'_>) -> anyhow::Result<()> {
-    let mut request = RangeRequest { limit: PAGE_KEYS, ..everything() };
-    loop {
-        let mut page: pb::RangeResponse = calls::call(trial.address(), Rpc::Range, &request, PATIENCE)?;
-        if !page.more {
-            return Ok(());
-        }
-        let last = KeyValue::decode(page.kvs.pop().context("an empty page")?)?;
-        request.key = Bytes::from([&last.key[..], b"\0"].concat());
-        request.revision = request.revision.max(page.header.unwrap_or_default().revision);
-    }
-}
-
-/// The processor time for a list of all keys: the mean of three.
-pub fn list(trial: &Trial<'_>, values: &Values) -> anyhow::Result<Outcome> {
-    let bytes = fill(trial, values)?;
-    let cpu_ms = |work: &dyn Fn() -> anyhow::Result<()>| -> anyhow::Result<f64> {
-        let meter = UsageMeter::start(&trial.server.pids())?;
-        (0..3).try_for_each(|_| work())?;
-        Ok(meter.finish()?.0.as_secs_f64() * 1e3 / 3.0)
-    };
-    Ok(Outcome::default()
-        .with("processor, whole, ms", cpu_ms(&|| ask(trial, Rpc::Range, &everything(), bytes))?, RatioAtMost(0.4))
-        .with(
-            "processor, as a stream, ms",
-            cpu_ms(&|| ask(trial, Rpc::RangeStream, &everything(), bytes))?,
-            RatioAtMost(0.5),
-        )
-        .with("processor, in pages of 500, ms", cpu_ms(&|| list_in_pages(trial))?, RatioAtMost(0.4)))
+/// A watch for the whole history of all keys of a load.
+pub fn watch_from_the_start() -> pb::WatchRequest {
+    let RangeRequest { key, range_end, .. } = everything();
+    let create = pb::WatchCreateRequest { key, range_end, start_revision: 1, ..Default::default() };
+    pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }
 }
 
 /// The worst wait of 200 small gets and 200 small puts a second, during one heavy call after the other.
@@ -102,13 +76,6 @@ pub fn waits(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
     let RangeRequest { key, range_end, .. } = everything();
     let (sort_order, sort_target) = (SortOrder::Descend as i32, SortTarget::Mod as i32);
     let sorted = RangeRequest { limit: 10, sort_order, sort_target, ..everything() };
-    let from_the_first = pb::WatchCreateRequest {
-        key: key.clone(),
-        range_end: range_end.clone(),
-        start_revision: 1,
-        ..Default::default()
-    };
-    let watch = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(from_the_first)) };
     let deletion = pb::DeleteRangeRequest { key, range_end, prev_kv: true };
     beside(["nothing: get, ms", "nothing: put, ms"], SHORT_WAIT, &|| Ok(interrupt::sleep(trial.secs(1.0))?))?;
     beside(["a list: get, ms", "a list: put, ms"], SHORT_WAIT, &|| ask(trial, Rpc::Range, &everything(), bytes))?;
@@ -118,11 +85,11 @@ pub fn waits(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
     beside(["`hashkv`: get, ms", "`hashkv`: put, ms"], SHORT_WAIT, &|| {
         ask(trial, Rpc::HashKv, &pb::HashKvRequest::default(), 1)
     })?;
-    beside(["a snapshot: get, ms", "a snapshot: put, ms"], RatioAtMost(1.0), &|| {
+    beside(["a snapshot: get, ms", "a snapshot: put, ms"], SHORT_WAIT, &|| {
         ask(trial, Rpc::Snapshot, &pb::SnapshotRequest {}, bytes)
     })?;
     beside(["a watch from revision 1: get, ms", "a watch from revision 1: put, ms"], SHORT_WAIT, &|| {
-        ask(trial, Rpc::Watch, &watch, bytes)
+        ask(trial, Rpc::Watch, &watch_from_the_start(), bytes)
     })?;
     beside(["a deletion with `prev_kv`: get, ms", "a deletion with `prev_kv`: put, ms"], RatioAtMost(0.5), &|| {
         ask(trial, Rpc::DeleteRange, &deletion, bytes)

@@ -1,25 +1,23 @@
-//! The rows of `quorate-bench costs`: the disk and the CPU time that data of Kubernetes' size costs, beside etcd.
+//! The rows of `quorate-bench costs`: what each feature costs in CPU time, waiting time and disk, beside etcd.
 
+mod bulk;
 mod compaction;
 mod heavy;
+mod interfaces;
 mod kubernetes;
 mod nodes;
-mod plot;
-mod small;
 mod storage;
+mod table_row;
 
 use std::fs;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, ensure};
 
-pub use self::nodes::STEPS;
-use self::small::{FEW_KEYS, MANY_KEYS, cold_get, cpu_time};
 use crate::disk::DeviceCounts;
 use crate::driver::figure::Outcome;
 use crate::driver::{self, DriverOptions, Row, ServerKind, ServerSetup, Trial};
 use crate::generator::values::Values;
-use crate::generator::workload::Workload::{CompareAndPut, Get, LeaseGrant, Put, Watch};
 
 const POD_BYTES: usize = 16_000;
 const RANDOM_BYTES: usize = 17_000;
@@ -27,9 +25,15 @@ const RANDOM_BYTES: usize = 17_000;
 /// With this many large values, a cache of 64 MiB holds a fifth of them.
 const LARGE_KEYS: u64 = 20_000;
 
-/// The rows that are also drawn. The second one uses TLS.
-const NODES: &str = "nodes";
+/// The rows that use TLS.
 const NODES_TLS: &str = "nodes-tls";
+const SECURE: &str = "secure";
+
+/// The row that needs an etcd with the v2 API.
+const V2: &str = "v2";
+
+/// The row that runs Quorate inside this program. etcd's program is a shell around its embedded server.
+const EMBEDDED: &str = "embedded";
 
 /// The row that needs a kube-apiserver.
 const PODS: &str = "pods";
@@ -44,47 +48,43 @@ pub struct CostsOptions {
     pub kube_apiserver: Option<PathBuf>,
     /// The names of the rows and groups to measure; empty for the default.
     pub rows: Vec<String>,
-    /// The steps of the rows about nodes, in rising order.
-    pub nodes: Vec<u64>,
+    /// The etcd for the row [`V2`].
+    pub etcd_v2: PathBuf,
 }
 
 /// The name of a row, its title, its number of members, and its load.
-type Entry = (&'static str, &'static str, usize, fn(&Trial<'_>, &CostsOptions) -> anyhow::Result<Outcome>);
+type Entry = (&'static str, &'static str, usize, fn(&mut Trial<'_>, &CostsOptions) -> anyhow::Result<Outcome>);
 
 /// All rows in the order of the table. `--rows` also takes the name of a group.
 #[rustfmt::skip]
 const GROUPS: [(&str, &[Entry]); 5] = [
     ("cluster", &[
-        (NODES, "three members under Kubernetes nodes", 3, |trial, options| nodes::carried(trial, &options.nodes)),
-        (NODES_TLS, "three members with TLS under Kubernetes nodes", 3, |trial, options| nodes::carried(trial, &options.nodes)),
+        ("nodes", "three members under Kubernetes nodes", 3, |trial, _| nodes::carried(trial)),
+        (NODES_TLS, "three members with TLS under Kubernetes nodes", 3, |trial, _| nodes::carried(trial)),
     ]),
     ("storage", &[
-        (PODS, "2,500 pods from kube-apiserver, each changed twice", 1, storage::pods),
+        (PODS, "2,500 pods from kube-apiserver, each changed twice", 1, |trial, options| storage::pods(trial, options)),
         ("random", "20,000 random values of 17 kB", 1, |trial, _| storage::random(trial)),
         ("compactions", "2,500 puts of 8 kB a second, with compactions", 1, |trial, _| storage::compactions(trial)),
         ("quiet", "three members, 20 puts of 2 kB a second", 3, |trial, _| storage::quiet(trial)),
         ("deleted", "half of the data deleted and compacted", 1, |trial, _| storage::deleted(trial)),
     ]),
     ("calls", &[
-        ("put", "put, 256 B", 1, |trial, _| cpu_time(trial, FEW_KEYS, Put, 0.32)),
-        ("get", "get, 256 B", 1, |trial, _| cpu_time(trial, FEW_KEYS, Get, 0.32)),
-        ("cas", "compare-and-put, 256 B", 1, |trial, _| cpu_time(trial, FEW_KEYS, CompareAndPut, 0.32)),
-        ("lease", "lease grant", 1, |trial, _| cpu_time(trial, FEW_KEYS, LeaseGrant, 0.35)),
-        ("watch", "watch event, 256 B", 1, |trial, _| cpu_time(trial, FEW_KEYS, Watch { watchers: 100 }, 0.3)),
-        ("get-three", "linearizable get, 256 B, three members", 3, |trial, _| cpu_time(trial, FEW_KEYS, Get, 0.35)),
-        ("get-many", "get of 100,000 keys", 1, |trial, _| cpu_time(trial, MANY_KEYS, Get, 0.25)),
-        ("cas-many", "compare-and-put of 100,000 keys", 1, |trial, _| cpu_time(trial, MANY_KEYS, CompareAndPut, 0.3)),
-        ("get-many-three", "get of 100,000 keys, three members", 3, |trial, _| cpu_time(trial, MANY_KEYS, Get, 0.4)),
-        ("cold-pod", "get of a pod of 16 kB that is not in the cache", 1, |trial, _| cold_get(trial, &Values::pods(POD_BYTES))),
-        ("cold-random", "get of 17 random kB that are not in the cache", 1, |trial, _| {
-            cold_get(trial, &Values::random(RANDOM_BYTES))
-        }),
+        ("grpc", "gRPC", 1, |trial, _| interfaces::grpc(trial)),
+        ("grpc-three", "gRPC, three members", 3, |trial, _| interfaces::grpc(trial)),
+        ("cold-pod", "a pod of 16 kB that is not in the cache", 1, |trial, _| interfaces::cold(trial, &Values::pods(POD_BYTES))),
+        ("json", "the JSON gateway", 1, |trial, _| interfaces::json(trial)),
+        (SECURE, "TLS and authentication", 1, |trial, _| interfaces::secure(trial)),
+        ("users", "adding users and roles", 1, |trial, _| interfaces::users(trial)),
+        (V2, "the v2 API", 1, |trial, _| interfaces::v2(trial)),
+        ("proxies", "the proxies", 1, |trial, _| interfaces::proxies(trial)),
+        (EMBEDDED, "the embedded server", 1, |trial, _| interfaces::embedded(trial)),
+        ("tools", "the command line", 1, |trial, _| interfaces::tools(trial)),
     ]),
     ("heavy", &[
-        ("list-pods", "list of 20,000 pods of 16 kB", 1, |trial, _| heavy::list(trial, &Values::pods(heavy::VALUE_BYTES))),
-        ("list-random", "list of 20,000 random values of 16 kB", 1, |trial, _| {
-            heavy::list(trial, &Values::random(heavy::VALUE_BYTES))
-        }),
+        ("bulk", "300,000 random values of 1 kB", 1, |trial, _| bulk::measure(trial, 300_000, &Values::random(1000))),
+        ("bulk-small", "200,000 random values of 100 B", 1, |trial, _| bulk::measure(trial, 200_000, &Values::random(100))),
+        ("bulk-pods", "20,000 pods of 16 kB", 1, |trial, _| bulk::measure(trial, LARGE_KEYS, &Values::pods(POD_BYTES))),
         ("waits", "worst wait of small calls beside a call on 320 MB", 1, |trial, _| heavy::waits(trial)),
     ]),
     ("large", &[(COMPACTION, "9,375 pods of 16 kB changed, in up to 15 GB", 1, |trial, _| compaction::measure(trial))]),
@@ -95,7 +95,7 @@ pub fn row_names() -> impl Iterator<Item = &'static str> {
     GROUPS.iter().flat_map(|(_, entries)| entries.iter().map(|entry| entry.0)).chain(GROUPS.map(|(group, _)| group))
 }
 
-/// Measures the rows, draws the plots and prints the table.
+/// Measures the rows and prints the table.
 pub fn run(options: &CostsOptions) -> anyhow::Result<()> {
     let (dir, mut notes) = (&options.driver.setup.dir, Vec::new());
     let is_named = |name: &str| options.rows.iter().any(|named| named == name);
@@ -115,15 +115,6 @@ pub fn run(options: &CostsOptions) -> anyhow::Result<()> {
     }
     notes.iter().for_each(|note| eprintln!("{note}"));
     let mut report = driver::measure(&options.driver, &rows)?;
-    for name in [NODES, NODES_TLS] {
-        let lines: Vec<_> = report.lines.iter().filter(|line| line.row == name).cloned().collect();
-        if !lines.is_empty() {
-            let path = dir.join(format!("{name}.svg"));
-            let written = fs::write(&path, plot::svg(&options.nodes, &report.servers(), &lines));
-            written.with_context(|| format!("cannot write {}", path.display()))?;
-            notes.push(format!("The plot of `{name}` is {}.", path.display()));
-        }
-    }
     report.notes.extend(notes);
     report.publish("costs", &options.driver, |report| serde_json::to_string_pretty(report))
 }
@@ -135,5 +126,8 @@ fn row<'a>(&(name, title, members, measure): &Entry, options: &'a CostsOptions) 
         // The row makes its rounds itself.
         return Row { setup, is_for: ServerKind::is_quorate, rounds: 1, ..row };
     }
-    Row { setup: ServerSetup { members, ..row.setup }, has_tls: name == NODES_TLS, may_be_paced: true, ..row }
+    let etcd = if name == V2 { options.etcd_v2.clone() } else { row.setup.etcd.clone() };
+    let setup = ServerSetup { members, has_v2: name == V2, is_embedded: name == EMBEDDED, etcd, ..row.setup };
+    let is_for = if name == EMBEDDED { |kind| kind != ServerKind::Before } else { row.is_for };
+    Row { setup, is_for, has_tls: [NODES_TLS, SECURE].contains(&name), ..row }
 }

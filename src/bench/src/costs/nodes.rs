@@ -1,7 +1,9 @@
-//! The rows about the size of a Kubernetes cluster: three members get the load of more and more nodes, until they are too slow.
+//! The rows about the size of a Kubernetes cluster: three members get the load of more and more nodes. A
+//! bisection finds the most that they sustain.
 //!
 //! Each member has an API server, which makes a third of the calls and watches all but the events with `prev_kv`.
 
+use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
@@ -24,16 +26,18 @@ use crate::process::{ThreadMeter, ThreadUse, UsageMeter};
 use crate::report::{RunResult, rounded};
 use crate::{calls, disk};
 
-/// The default numbers of nodes.
-pub const STEPS: &str = "2500,5000,10000,15000,20000,30000,40000,50000,70000,100000";
-/// At these steps the costs are shown, too.
+/// The first two steps. Their costs are shown, too.
 const COSTED_STEPS: [u64; 2] = [5000, 10_000];
 
+/// The search ends when a step that is carried and one that is not differ by at most this factor.
+const PRECISION: f64 = 1.2;
+/// The search stays within these numbers of nodes.
+const NODES_MIN: u64 = 500;
+const NODES_MAX: u64 = 160_000;
+
 /// A step is carried if its p99 is below this, no call is refused, and the watchers keep up.
-pub const P99_MS_MAX: f64 = 50.0;
+const P99_MS_MAX: f64 = 50.0;
 const WATCH_LAG_MAX: Duration = Duration::from_secs(1);
-/// One slow step may be chance.
-const FAILED_STEPS_MAX: usize = 2;
 
 const STEP_SECS: f64 = 20.0;
 /// A costed step has as many calls as fill one WAL segment of 64 MB. Quorate fills each segment with zeros ahead of time, and a
@@ -74,54 +78,68 @@ impl Step {
         }
     }
 
+    fn is_carried(&self) -> bool {
+        self.p99_ms() < P99_MS_MAX && self.trouble().is_none()
+    }
+
     fn p99_ms(&self) -> f64 {
         self.run.latency.p99_us / 1e3
     }
 }
 
-/// The name of the figure with the p99 of a step.
-pub fn p99_figure(nodes: u64) -> String {
-    format!("p99 at {} nodes, ms", rounded(nodes as f64))
+/// The number of nodes to try next, between the highest number that was carried and the lowest above it that was not.
+fn next_step(carried: Option<u64>, failed: Option<u64>) -> Option<u64> {
+    let next = match (carried, failed) {
+        (Some(low), Some(high)) if high as f64 <= low as f64 * PRECISION => return None,
+        (Some(low), Some(high)) => (low * high).isqrt(),
+        (Some(low), None) => 2 * low,
+        (None, high) => high? / 2,
+    };
+    Some(next).filter(|next| (NODES_MIN..=NODES_MAX).contains(next))
 }
 
-/// Measures one step after the other. `counts` are their numbers of nodes, in rising order.
-pub fn carried(trial: &Trial<'_>, counts: &[u64]) -> anyhow::Result<Outcome> {
-    let (mut steps, mut notes) = (Vec::new(), Vec::new());
-    let (mut filled, mut highest, mut failed) = (0, None, 0);
-    for full in counts {
-        let nodes = trial.count(*full);
-        let step = match fill(trial, filled, nodes).and_then(|()| measure(trial, nodes, *full)) {
-            Ok(step) => step,
+/// Measures the costed steps, and then searches for the highest number of nodes that is carried.
+pub fn carried(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
+    let (mut steps, mut outcome) = (BTreeMap::<u64, Option<Step>>::new(), Outcome::default());
+    let (mut costed, mut filled) = (COSTED_STEPS.into_iter(), 0);
+    let highest = |steps: &BTreeMap<u64, Option<Step>>| {
+        steps.iter().rfind(|(_, step)| step.as_ref().is_some_and(Step::is_carried)).map(|(nodes, _)| *nodes)
+    };
+    let next = |steps: &BTreeMap<u64, Option<Step>>| {
+        next_step(highest(steps), steps.keys().copied().find(|nodes| Some(*nodes) > highest(steps)))
+    };
+    while let Some(full) = costed.next().or_else(|| next(&steps)) {
+        let nodes = trial.count(full);
+        fill(trial, filled, nodes)?;
+        filled = filled.max(nodes);
+        let step = match measure(trial, nodes, full) {
+            Ok(step) => {
+                let trouble = step.trouble().map(|trouble| format!("; {trouble}")).unwrap_or_default();
+                trial.options.say(&format!("{nodes} nodes: p99 {} ms{trouble}", rounded(step.p99_ms())));
+                let is_limited = step.run.is_generator_the_limit;
+                outcome.notes.extend(is_limited.then(|| format!("at {nodes} nodes the generator is the limit")));
+                Some(step)
+            }
             // An overloaded server may cancel a watch, or not answer at all.
             Err(error) if !steps.is_empty() && !error.is::<InterruptError>() => {
-                notes.push(format!("at {nodes} nodes: {error:#}"));
-                break;
+                outcome.notes.push(format!("at {nodes} nodes: {error:#}"));
+                None
             }
             Err(error) => return Err(error),
         };
-        eprintln!("{nodes} nodes: p99 {} ms", rounded(step.p99_ms()));
-        let is_carried = step.p99_ms() < P99_MS_MAX && step.trouble().is_none();
-        (filled, highest, failed) =
-            if is_carried { (nodes, Some(steps.len()), 0) } else { (nodes, highest, failed + 1) };
-        notes.extend(step.trouble().map(|trouble| format!("at {nodes} nodes {trouble}")));
-        notes.extend(step.run.is_generator_the_limit.then(|| format!("at {nodes} nodes the generator is the limit")));
-        steps.push(step);
-        if failed >= FAILED_STEPS_MAX {
-            break;
-        }
+        steps.insert(full, step);
     }
-    let carried = highest.map_or(0, |place| trial.count(counts[place]));
-    notes.extend((highest == Some(counts.len() - 1)).then(|| "the last step is carried".to_owned()));
-    let mut outcome = Outcome { notes, ..Outcome::default() }.with("nodes carried", carried as f64, RatioAtLeast(5.0));
-    for (place, nodes) in counts.iter().enumerate() {
-        let (step, at) = (steps.get(place), format!("at {} nodes", rounded(*nodes as f64)));
-        outcome = outcome.with(p99_figure(*nodes), step.map(Step::p99_ms), None);
-        if COSTED_STEPS.contains(nodes) {
+    let (highest, step_of) = (highest(&steps), |nodes| steps.get(&nodes)?.as_ref());
+    outcome = outcome.with("nodes carried", highest.map_or(0, |full| trial.count(full)) as f64, RatioAtLeast(5.0));
+    for nodes in std::iter::successors(Some(COSTED_STEPS[0]), |nodes| next_step(Some(*nodes), None)) {
+        let (step, at) = (step_of(nodes), format!("at {} nodes", rounded(nodes as f64)));
+        outcome = outcome.with(format!("p99 {at}, ms"), step.map(Step::p99_ms), None);
+        if COSTED_STEPS.contains(&nodes) {
             outcome = with_sizes(with_costs(outcome, step, &at), step, &at, Better::Lower);
         }
     }
     // A server that carries more needs more there, and is not worse for it.
-    Ok(with_sizes(outcome, highest.map(|place| &steps[place]), "at the highest step carried", Better::Neither))
+    Ok(with_sizes(outcome, highest.and_then(step_of), "at the highest step carried", Better::Neither))
 }
 
 fn with_costs(outcome: Outcome, step: Option<&Step>, at: &str) -> Outcome {
@@ -264,4 +282,22 @@ async fn compact(trial: &Trial<'_>, length: Duration) -> anyhow::Result<Instant>
 async fn put(channel: &mut Channel, key: String) -> anyhow::Result<i64> {
     let answer = channel.call(Rpc::Put, &pb::PutRequest { key: key.into(), ..Default::default() }).await?;
     Ok(pb::PutResponse::decode(answer)?.header.context("an answer without a header")?.revision)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_search_ends_within_a_fifth_below_the_capacity() {
+        for capacity in [700, 4999, 5000, 12_345, 77_000] {
+            let (mut carried, mut failed, mut next) = (None, None, Some(COSTED_STEPS[0]));
+            while let Some(nodes) = next {
+                *(if nodes <= capacity { &mut carried } else { &mut failed }) = Some(nodes);
+                next = next_step(carried, failed);
+            }
+            let found = carried.unwrap();
+            assert!(found <= capacity && found as f64 * PRECISION > capacity as f64, "{found} for {capacity}");
+        }
+    }
 }

@@ -47,7 +47,7 @@ pub fn pods(trial: &Trial<'_>, options: &CostsOptions) -> anyhow::Result<Outcome
 
 pub fn random(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
     let count = trial.count(LARGE_KEYS);
-    let load = LoadSpec { rate_hz: trial.rate_hz, ..trial.load(count, &Values::random(RANDOM_BYTES)) };
+    let load = trial.load(count, &Values::random(RANDOM_BYTES));
     trial.warm_up()?;
     let (run, cost) = trial.cost_of(|| run_accepted(&load))?;
     Ok(Outcome::of(&run)

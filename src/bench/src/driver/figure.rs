@@ -21,8 +21,6 @@ pub enum Goal {
     RatioAtLeast(f64),
     /// At most this many times the other figure.
     TimesAtMost(f64, Other),
-    /// At least this many times the other figure.
-    TimesAtLeast(f64, Other),
     /// At most this much above the other figure.
     MoreAtMost(f64, Other),
 }
@@ -43,14 +41,12 @@ impl Goal {
         match self {
             Self::AtMost(limit) => (limit, None),
             Self::RatioAtMost(limit) | Self::RatioAtLeast(limit) => (limit, Some(Other::Server(ServerKind::Etcd))),
-            Self::TimesAtMost(limit, other) | Self::TimesAtLeast(limit, other) | Self::MoreAtMost(limit, other) => {
-                (limit, Some(other))
-            }
+            Self::TimesAtMost(limit, other) | Self::MoreAtMost(limit, other) => (limit, Some(other)),
         }
     }
 
     pub fn is_lower_bound(self) -> bool {
-        matches!(self, Self::RatioAtLeast(_) | Self::TimesAtLeast(..))
+        matches!(self, Self::RatioAtLeast(_))
     }
 
     /// The goal in words.
@@ -93,6 +89,12 @@ pub struct Figure {
 impl Figure {
     pub fn median(&self) -> Option<f64> {
         median(self.values.clone())
+    }
+
+    /// The lowest and the highest ratio of a round to any round of `other`. `None` with a single round.
+    pub fn spread_of_ratio(&self, other: &Self) -> Option<[f64; 2]> {
+        let spread = [self.values.first()? / other.values.last()?, self.values.last()? / other.values.first()?];
+        Some(spread).filter(|spread| self.values.len() > 1 && spread.iter().all(|ratio| ratio.is_finite()))
     }
 
     /// True if each round is worse than each round of `before`, and the median by more than [`NOISE`].

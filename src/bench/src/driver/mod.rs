@@ -1,4 +1,4 @@
-//! The driver of `compare`, `costs`, `growth` and `catch-up`. Each of these commands is a list of [`Row`]s.
+//! The driver of `costs`, `growth` and `catch-up`. Each of these commands is a list of [`Row`]s.
 //!
 //! 1. For each row and each round, every server starts on an empty directory and gets the row's load. Only one server runs at a
 //!    time, and its data is removed afterwards.
@@ -21,20 +21,15 @@ use std::time::Instant;
 use anyhow::{Context as _, bail};
 use serde_json::json;
 
-use self::figure::{Better, Outcome};
+use self::figure::Outcome;
 pub use self::report::Report;
 use self::report::Sample;
 use self::server::MeasuredServer;
 pub use self::server_kind::ServerKind;
 pub use self::setup::{ServerSetup, peer_url};
-use self::table::Line;
 pub use self::trial::{Cost, Trial};
 use crate::disk::DeviceCounts;
 use crate::interrupt;
-use crate::report::rounded;
-
-/// The fixed rate of [`Row::may_be_paced`], as a share of the slowest server's throughput.
-const FIXED_RATE_SHARE: f64 = 0.7;
 
 /// The options that all commands of the driver have.
 #[derive(Clone, Debug)]
@@ -62,9 +57,6 @@ pub struct Row<'a> {
     /// Whether a server takes part.
     pub is_for: fn(ServerKind) -> bool,
     pub rounds: usize,
-    /// A server that the load generator limits gets smaller batches than the others. If this is true, the row is then measured
-    /// again at a fixed rate that all servers can take, and those figures are judged, except for the throughput.
-    pub may_be_paced: bool,
     pub measure: Box<Measure<'a>>,
 }
 
@@ -76,7 +68,7 @@ impl DriverOptions {
         }
     }
 
-    /// A row for the servers that store keys, with the setup and the rounds of these options.
+    /// A row for all servers, with the setup and the rounds of these options.
     pub fn row<'a>(
         &self,
         name: &'static str,
@@ -88,9 +80,8 @@ impl DriverOptions {
             title,
             setup: self.setup.clone(),
             has_tls: false,
-            is_for: ServerKind::stores,
+            is_for: |_| true,
             rounds: self.rounds,
-            may_be_paced: false,
             measure: Box::new(measure),
         }
     }
@@ -113,39 +104,15 @@ pub fn measure(options: &DriverOptions, rows: &[Row<'_>]) -> anyhow::Result<Repo
     Ok(report)
 }
 
+/// Runs the rounds of `row` until one fails. The report gets the lines of what was measured, also after an error.
 fn measure_row(row: &Row<'_>, options: &DriverOptions, report: &mut Report) -> anyhow::Result<()> {
-    let first_sample = report.samples.len();
-    let (mut lines, mut result) = measure_rounds(row, options, None, report);
-    let unpaced =
-        || report.samples[first_sample..].iter().map(|sample| &sample.run).filter(|run| run.rate_hz.is_none());
-    if result.is_ok() && row.may_be_paced && unpaced().any(|run| run.is_generator_the_limit) {
-        let slowest = unpaced().map(|run| run.per_second).fold(f64::INFINITY, f64::min);
-        let rate_hz = (slowest * FIXED_RATE_SHARE).max(1.0).round();
-        let is_cost = |line: &Line| line.better != Better::Higher;
-        lines.iter_mut().filter(|line| is_cost(line)).for_each(|line| line.goal = None);
-        let paced;
-        (paced, result) = measure_rounds(row, options, Some(rate_hz), report);
-        let rename = |line: Line| Line { figure: format!("{}, at {} a second", line.figure, rounded(rate_hz)), ..line };
-        lines.extend(paced.into_iter().filter(is_cost).map(rename));
-    }
-    report.lines.extend(lines);
-    result
-}
-
-/// Runs the rounds of `row` until one fails. Returns the lines of what was measured, also after an error.
-fn measure_rounds(
-    row: &Row<'_>,
-    options: &DriverOptions,
-    rate_hz: Option<f64>,
-    report: &mut Report,
-) -> (Vec<Line>, anyhow::Result<()>) {
     let servers: Vec<_> = options.servers.iter().copied().filter(|kind| (row.is_for)(*kind)).collect();
     let mut turns = (0..row.rounds)
         .flat_map(|round| servers.iter().cycle().skip(round).take(servers.len()).map(move |kind| (round, *kind)));
     let mut outcomes = BTreeMap::<_, Outcome>::new();
     let result = turns.try_for_each(|(round, server)| {
         let started = Instant::now();
-        let measure = |setup: &ServerSetup| measure_server(row, server, setup, rate_hz, options);
+        let measure = |setup: &ServerSetup| measure_server(row, server, setup, options);
         let outcome = if row.has_tls { row.setup.with_tls(measure) } else { measure(&row.setup) };
         let mut outcome = outcome.context(server.name())?;
         report.samples.extend(outcome.runs.drain(..).map(|run| Sample { row: row.name, server, round, run }));
@@ -162,19 +129,19 @@ fn measure_rounds(
         options.say(&format!("{}, round {} of {}: {name} measured in {secs} s", row.name, round + 1, row.rounds));
         Ok(())
     });
-    (table::lines(row.name, row.title, &outcomes), result)
+    report.lines.extend(table::lines(row.name, row.title, &outcomes));
+    result
 }
 
 fn measure_server(
     row: &Row<'_>,
     kind: ServerKind,
     setup: &ServerSetup,
-    rate_hz: Option<f64>,
     options: &DriverOptions,
 ) -> anyhow::Result<Outcome> {
     setup.remove_data(kind)?;
     let outcome = MeasuredServer::start(kind, setup)
-        .and_then(|server| (row.measure)(&mut Trial { kind, setup, server, options, rate_hz }));
+        .and_then(|server| (row.measure)(&mut Trial { kind, setup, server, options }));
     setup.remove_data(kind)?;
     // Otherwise the file system would free these blocks while the next server is measured.
     DeviceCounts::after_sync(&setup.dir)?;

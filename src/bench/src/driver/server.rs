@@ -18,20 +18,20 @@ use rustix::process::{Pid, Signal, kill_process};
 use super::server_kind::ServerKind;
 use super::setup::{ServerSetup, member_name, peer_url};
 use crate::generator::grpc::{CallError, Channel, DialTarget, Rpc};
-use crate::generator::v2::V2Client;
+use crate::generator::http::HttpClient;
 use crate::interrupt;
 
 /// Longest time that a server may take to start or to stop.
 const PATIENCE: Duration = Duration::from_secs(300);
 
 impl ServerKind {
-    fn program(self, setup: &ServerSetup) -> anyhow::Result<PathBuf> {
-        Ok(match self {
-            Self::Quorate => setup.quorate.clone(),
-            Self::Before => setup.before.clone(),
-            Self::Etcd => setup.etcd.clone(),
-            Self::Echo | Self::Floor => std::env::current_exe()?,
-        })
+    /// The path of the server's program.
+    pub fn program(self, setup: &ServerSetup) -> &Path {
+        match self {
+            Self::Quorate => &setup.quorate,
+            Self::Before => &setup.before,
+            Self::Etcd => &setup.etcd,
+        }
     }
 
     /// Asks the program for its version. Quorate prints its own after that of the etcd which it follows.
@@ -39,10 +39,9 @@ impl ServerKind {
         let (label, wanted) = match self {
             Self::Quorate | Self::Before => ("Quorate Version: ", "quorate"),
             Self::Etcd => ("etcd Version: ", "etcd"),
-            Self::Echo | Self::Floor => return Ok(env!("CARGO_PKG_VERSION").to_owned()),
         };
-        let program = self.program(setup)?;
-        let output = Command::new(&program).arg("--version").output();
+        let program = self.program(setup);
+        let output = Command::new(program).arg("--version").output();
         let output = output.with_context(|| format!("cannot run {}", program.display()))?;
         let said = String::from_utf8_lossy(&output.stdout);
         let version = said.lines().find_map(|line| line.strip_prefix(label));
@@ -50,26 +49,27 @@ impl ServerKind {
     }
 
     /// The command that starts member number `member`.
-    fn command(self, setup: &ServerSetup, member: usize) -> anyhow::Result<Command> {
-        let addresses = setup.addresses(self);
+    fn command(self, setup: &ServerSetup, member: usize) -> Command {
+        let addresses = setup.addresses();
         let client = addresses[member];
-        let mut words = setup.wrapper.iter().map(PathBuf::from).chain([self.program(setup)?]);
+        let mut words = setup.wrapper.iter().map(Path::new).chain([self.program(setup)]);
         let mut command = Command::new(words.next().expect("the program is among the words"));
         command.args(words);
-        if !self.stores() {
-            command.args(["server", self.name(), "--listen", &client.to_string()]);
-            command.arg("--data-dir").arg(setup.data_dir(self));
-            return Ok(command);
+        let is_embedded = setup.is_embedded && self == Self::Quorate;
+        if is_embedded {
+            command = Command::new("/proc/self/exe");
+            command.arg("embedded");
         }
         let scheme = if setup.security.is_some() { "https" } else { "http" };
         let peer_url = |client| peer_url(client).replacen("http", scheme, 1);
         let (client, peer) = (format!("{scheme}://{client}"), peer_url(client));
         let founder = |(member, client): (usize, &SocketAddr)| format!("{}={}", member_name(member), peer_url(*client));
         let founders: Vec<_> = addresses.iter().enumerate().map(founder).collect();
-        command.args(["--name", &member_name(member), "--data-dir"]).arg(setup.member_dir(self, member));
+        command.arg("--data-dir").arg(setup.member_dir(self, member)).args(["--name", &member_name(member)]);
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        command.args(["--initial-cluster", &founders.join(","), "--log-level=error"]);
+        command.args(["--initial-cluster", &founders.join(",")]);
+        command.args((!is_embedded).then_some("--log-level=error"));
         command.arg(format!("--quota-backend-bytes={}", setup.quota_bytes)).args(&setup.flags);
         if let Some(security) = &setup.security {
             command.arg("--cert-file").arg(&security.cert_file).arg("--key-file").arg(&security.key_file);
@@ -87,15 +87,15 @@ impl ServerKind {
                 command.env_remove(name);
             }
         }
-        Ok(command)
+        command
     }
 
     /// Starts member number `member`.
     fn spawn(self, setup: &ServerSetup, member: usize, output: &Path) -> anyhow::Result<Child> {
         // Otherwise the load would go to whichever server has the port.
-        let address = setup.addresses(self)[member];
+        let address = setup.addresses()[member];
         TcpListener::bind(address).with_context(|| format!("cannot use {address}; choose another --base-port"))?;
-        let mut command = self.command(setup, member)?;
+        let mut command = self.command(setup, member);
         // All members append, or one that starts later would be overwritten by the others.
         let log = File::options().append(true).open(output)?;
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
@@ -123,7 +123,7 @@ impl MeasuredServer {
         fs::create_dir_all(&setup.dir).with_context(|| format!("cannot create {}", setup.dir.display()))?;
         let output = setup.dir.join(format!("{}.log", kind.name()));
         File::create(&output).with_context(|| format!("cannot write {}", output.display()))?;
-        let addresses = setup.addresses(kind);
+        let addresses = setup.addresses();
         let endpoints = addresses.iter().map(|address| setup.endpoint(*address)).collect();
         let mut server =
             MeasuredServer { kind, children: Vec::new(), addresses, endpoints, has_v2: setup.has_v2, output };
@@ -208,7 +208,7 @@ impl MeasuredServer {
         let mut found = true;
         for endpoint in &self.endpoints {
             if let Some(key) = key.filter(|_| self.has_v2) {
-                match V2Client::connect(endpoint.address, 0).await?.get(key, true).await {
+                match HttpClient::connect(endpoint.address).await?.v2_get(key, true).await {
                     Err(CallError::Refused { code: 404, .. }) => found = false,
                     result => result?,
                 }

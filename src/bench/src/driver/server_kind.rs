@@ -11,10 +11,6 @@ pub enum ServerKind {
     Quorate,
     /// The second quorate, as `--before` names it.
     Before,
-    /// The reference server that answers at once.
-    Echo,
-    /// The reference server that answers a write once it is on disk.
-    Floor,
     /// etcd, as `--etcd` names it.
     Etcd,
 }
@@ -22,7 +18,7 @@ pub enum ServerKind {
 impl ServerKind {
     /// Finds a kind by its name on the command line.
     pub fn named(name: &str) -> anyhow::Result<Self> {
-        [Self::Quorate, Self::Echo, Self::Floor, Self::Etcd]
+        [Self::Quorate, Self::Etcd]
             .into_iter()
             .find(|kind| kind.name() == name)
             .ok_or_else(|| anyhow!("no server is called {name}"))
@@ -33,8 +29,6 @@ impl ServerKind {
         match self {
             Self::Quorate => "quorate",
             Self::Before => "before",
-            Self::Echo => "echo",
-            Self::Floor => "floor",
             Self::Etcd => "etcd",
         }
     }
@@ -47,10 +41,5 @@ impl ServerKind {
     /// True for both programs of this project.
     pub fn is_quorate(self) -> bool {
         matches!(self, Self::Quorate | Self::Before)
-    }
-
-    /// True if the server stores keys; the reference servers do not.
-    pub fn stores(self) -> bool {
-        self.is_quorate() || self == Self::Etcd
     }
 }

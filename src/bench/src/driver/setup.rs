@@ -30,16 +30,18 @@ pub struct ServerSetup {
     /// The directory for data and logs of all servers.
     pub dir: PathBuf,
     pub base_port: u16,
-    /// Number of members of each server that stores keys.
+    /// Number of members of each server.
     pub members: usize,
-    /// TLS for the servers that store keys; `None` for plain TCP.
+    /// TLS for the servers; `None` for plain TCP.
     pub security: Option<TlsSetup>,
     /// Whether the keys are those of the v2 API.
     pub has_v2: bool,
+    /// Whether Quorate runs as the embedded server, inside this program.
+    pub is_embedded: bool,
     pub quota_bytes: u64,
     /// A program with its arguments, such as `nice`, that turns into the server. Empty for none.
     pub wrapper: Vec<String>,
-    /// More flags for the servers that store keys.
+    /// More flags for the servers.
     pub flags: Vec<String>,
 }
 
@@ -67,10 +69,9 @@ impl ServerSetup {
         })
     }
 
-    /// The client addresses of the members of `server`. Each member's peer port is its client port plus 1.
-    pub fn addresses(&self, server: ServerKind) -> Vec<SocketAddr> {
-        let members = if server.stores() { self.members } else { 1 };
-        (0..members as u16).map(|member| (Ipv4Addr::LOCALHOST, self.base_port + 2 * member).into()).collect()
+    /// The client addresses of the members. Each member's peer port is its client port plus 1.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        (0..self.members as u16).map(|member| (Ipv4Addr::LOCALHOST, self.base_port + 2 * member).into()).collect()
     }
 
     /// The endpoint with this client address.

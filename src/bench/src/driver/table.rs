@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use super::ServerKind::{self, Before, Etcd, Quorate};
-use super::figure::{Better, Figure, Goal, Other, Outcome};
+use super::figure::{Figure, Goal, Other, Outcome};
 use crate::report::{self, rounded};
 
 /// One figure of all servers. A figure with several goals has a line for each.
@@ -17,9 +17,9 @@ pub struct Line {
     /// A time that never came is infinite, which JSON shows as `null`.
     pub values: BTreeMap<ServerKind, f64>,
     pub ratio_to_etcd: Option<f64>,
+    /// See [`Figure::spread_of_ratio`].
+    pub spread_to_etcd: Option<[f64; 2]>,
     pub ratio_to_before: Option<f64>,
-    #[serde(skip)]
-    pub better: Better,
     pub goal: Option<Goal>,
     /// [`Verdict::measured`] of the goal.
     pub measured: Option<f64>,
@@ -65,7 +65,7 @@ pub fn lines(row: &'static str, title: &'static str, outcomes: &BTreeMap<ServerK
         .flat_map(|(kind, outcome)| outcome.notes.iter().map(|note| format!("{}: {note}", kind.title())))
         .collect();
     let mut lines: Vec<Line> = Vec::new();
-    for Figure { name, goals, better, .. } in outcomes.values().flat_map(|outcome| &outcome.figures) {
+    for Figure { name, goals, .. } in outcomes.values().flat_map(|outcome| &outcome.figures) {
         let of = |kind| outcomes.get(&kind)?.figure(name);
         let values: BTreeMap<_, _> = outcomes.keys().filter_map(|kind| Some((*kind, of(*kind)?.median()?))).collect();
         // A figure that no server has reached needs no line.
@@ -82,8 +82,8 @@ pub fn lines(row: &'static str, title: &'static str, outcomes: &BTreeMap<ServerK
             figure: name.clone(),
             values: values.clone(),
             ratio_to_etcd: ratio_to(Etcd),
+            spread_to_etcd: of(Quorate).zip(of(Etcd)).and_then(|(own, etcd)| own.spread_of_ratio(etcd)),
             ratio_to_before: ratio_to(Before),
-            better: *better,
             goal: goals.get(place).copied(),
             measured: None,
             falls_short: None,
@@ -136,11 +136,12 @@ pub fn markdown(servers: &[ServerKind], lines: &[Line]) -> String {
         let mut row = vec![title, line.figure.clone()];
         row.extend(servers.iter().map(|kind| cell(line.values.get(kind).copied())));
         row.extend(is_compared(Before).then(|| cell(line.ratio_to_before)));
-        row.extend(is_compared(Etcd).then(|| cell(line.ratio_to_etcd)));
+        let spread = line.spread_to_etcd.map(|[low, high]| format!(" ({} to {})", rounded(low), rounded(high)));
+        row.extend(is_compared(Etcd).then(|| cell(line.ratio_to_etcd) + &spread.unwrap_or_default()));
         row.push(line.goal.map(Goal::text).unwrap_or_default());
         // These goals bound a number that no column shows.
         let measured = match line.goal.zip(line.measured) {
-            Some((Goal::TimesAtMost(..) | Goal::TimesAtLeast(..), ratio)) => format!(": {} ×", rounded(ratio)),
+            Some((Goal::TimesAtMost(..), ratio)) => format!(": {} ×", rounded(ratio)),
             Some((Goal::MoreAtMost(..), difference)) => format!(": {difference:+.1}"),
             _ => String::new(),
         };
@@ -156,6 +157,7 @@ pub fn markdown(servers: &[ServerKind], lines: &[Line]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::driver::figure::Better;
 
     #[test]
     fn a_figure_is_worse_only_beyond_the_spread_of_its_rounds() {

@@ -1,6 +1,7 @@
 //! One server while one row is measured, and what rows do with it.
 
 use std::net::SocketAddr;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use super::server::MeasuredServer;
@@ -45,14 +46,35 @@ pub struct Trial<'a> {
     pub setup: &'a ServerSetup,
     pub server: MeasuredServer,
     pub options: &'a DriverOptions,
-    /// The rate for a load that otherwise runs as fast as it can.
-    pub rate_hz: Option<f64>,
 }
 
 impl Trial<'_> {
     /// The client address of the first member.
     pub fn address(&self) -> SocketAddr {
         self.server.addresses[0]
+    }
+
+    /// The command-line client that belongs to the server, with the first member as its endpoint.
+    pub fn ctl(&self) -> Command {
+        let mut command = self.tool("ctl");
+        command.args([&format!("--endpoints={}", self.address()), "--command-timeout=300s"]);
+        command
+    }
+
+    /// The tool for files that belongs to the server.
+    pub fn utl(&self) -> Command {
+        self.tool("utl")
+    }
+
+    /// Quorate's tools are a part of its program. Those of etcd must be in the same directory as etcd.
+    fn tool(&self, suffix: &str) -> Command {
+        let program = self.kind.program(self.setup);
+        if !self.kind.is_quorate() {
+            return Command::new(program.with_file_name(format!("etcd{suffix}")));
+        }
+        let mut command = Command::new(program);
+        command.arg(format!("quorate{suffix}"));
+        command
     }
 
     /// Scales a number of keys.

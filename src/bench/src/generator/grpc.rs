@@ -1,5 +1,5 @@
-//! A small gRPC client, directly on h2. The workloads send their requests with it. `compare` and
-//! `catch-up` also use it to set servers up and to ask for their state.
+//! A small gRPC client, directly on h2. The workloads send their requests with it. The rows
+//! also use it to set servers up and to ask for their state.
 //!
 //! The load generator shares the machine with the server that it measures, so its own CPU time distorts the result. The
 //! generated clients start a task and box several futures for each call. Here a call is one HTTP/2 stream in the
@@ -113,10 +113,22 @@ pub enum Rpc {
     Snapshot,
     /// etcdserverpb.KV/RangeStream
     RangeStream,
+    /// etcdserverpb.Maintenance/Defragment
+    Defragment,
+    /// etcdserverpb.Auth/RoleAdd
+    RoleAdd,
+    /// etcdserverpb.Auth/RoleGrantPermission
+    RoleGrantPermission,
+    /// etcdserverpb.Lease/LeaseKeepAlive
+    LeaseKeepAlive,
+    /// v3lockpb.Lock/Lock
+    Lock,
+    /// v3lockpb.Lock/Unlock
+    Unlock,
 }
 
 /// The path of each method, in the order of [`Rpc`].
-const PATHS: [&str; 17] = [
+const PATHS: [&str; 23] = [
     "/etcdserverpb.KV/Range",
     "/etcdserverpb.KV/Put",
     "/etcdserverpb.KV/Txn",
@@ -134,6 +146,12 @@ const PATHS: [&str; 17] = [
     "/etcdserverpb.Maintenance/HashKV",
     "/etcdserverpb.Maintenance/Snapshot",
     "/etcdserverpb.KV/RangeStream",
+    "/etcdserverpb.Maintenance/Defragment",
+    "/etcdserverpb.Auth/RoleAdd",
+    "/etcdserverpb.Auth/RoleGrantPermission",
+    "/etcdserverpb.Lease/LeaseKeepAlive",
+    "/v3lockpb.Lock/Lock",
+    "/v3lockpb.Lock/Unlock",
 ];
 
 /// The parts that are equal in all requests to one server.
@@ -293,7 +311,7 @@ impl Channel {
         Ok(answer)
     }
 
-    /// Begins a call whose answers are a stream, and sends `message` as its only request.
+    /// Begins a call whose answers are a stream, and sends `message` as its first request.
     pub async fn open(&mut self, method: Rpc, message: &impl prost::Message) -> Result<Answers, CallError> {
         let message = self.frame(message);
         std::future::poll_fn(|context| self.sender.poll_ready(context)).await?;
@@ -303,7 +321,12 @@ impl Channel {
         if body.is_end_stream() {
             check_status(&head.headers)?;
         }
-        Ok(Answers { _requests: requests, body, received: Bytes::new() })
+        Ok(Answers { requests, body, received: Bytes::new() })
+    }
+
+    /// Sends another request in the call of `answers`.
+    pub fn send_more(&mut self, answers: &mut Answers, message: &impl prost::Message) -> Result<(), CallError> {
+        Ok(answers.requests.send_data(self.frame(message), false)?)
     }
 
     /// Makes a call and drops its answers, until they end or `enough_bytes` have come. Returns their bytes.
@@ -340,7 +363,7 @@ impl Channel {
 
 /// The answers of a streaming call. Dropping it ends the call.
 pub struct Answers {
-    _requests: h2::SendStream<Bytes>,
+    requests: h2::SendStream<Bytes>,
     body: h2::RecvStream,
     /// What has arrived of the next messages.
     received: Bytes,

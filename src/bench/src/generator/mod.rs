@@ -13,10 +13,10 @@
 //! with an error, because results with fewer connections would not be comparable.
 
 pub mod grpc;
+pub mod http;
 pub mod nodes;
 mod pace;
 pub mod pod;
-pub mod v2;
 pub mod values;
 pub mod workload;
 
@@ -227,7 +227,7 @@ pub fn run(spec: &LoadSpec) -> anyhow::Result<RunResult> {
     let operations = match spec.workload {
         Workload::Load { from, .. } => spec.keys.count - from,
         Workload::V2Load => spec.keys.count,
-        Workload::Watch { watchers } => latencies.len() * watchers,
+        Workload::Watch { watchers } | Workload::SocketWatch { watchers } => latencies.len() * watchers,
         _ => latencies.len(),
     };
     let per_second = operations as f64 / elapsed.as_secs_f64();

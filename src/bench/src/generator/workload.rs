@@ -5,16 +5,18 @@ use std::ops::ControlFlow;
 
 use bytes::{Bytes, BytesMut};
 use quorate_proto::etcdserverpb::{
-    Compare, DeleteRangeRequest, LeaseGrantRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
-    TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse, compare, request_op, watch_request,
+    Compare, DeleteRangeRequest, LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, PutRequest,
+    RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse, WatchCreateRequest, WatchRequest, WatchResponse,
+    compare, request_op, watch_request,
 };
 use quorate_proto::mvccpb::KeyValue;
+use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 
 use super::grpc::{Answers, CallError, Channel, Rpc};
+use super::http::{HttpClient, Socket};
 use super::nodes::{self, NodeCall};
-use super::v2::V2Client;
 use super::values::Values;
 
 /// Digits of a key after its prefix. All keys of a key space have the same length, so they sort by number.
@@ -36,8 +38,6 @@ pub enum Workload {
     Put,
     /// Gets a random key, linearizable.
     Get,
-    /// Gets a random key, serializable.
-    SerializableGet,
     /// Gets the first `limit` keys under the prefix. The answer also has the total count, as the API demands.
     Scan {
         /// Highest number of keys in an answer.
@@ -46,8 +46,6 @@ pub enum Workload {
     /// Updates a random key as Kubernetes controllers do: gets it, and puts it in a transaction if its mod revision is
     /// still the same. Otherwise starts again.
     CompareAndPut,
-    /// Puts a random key in a transaction without comparisons.
-    Txn,
     /// Opens a connection, gets a random key with it, and closes it.
     Connect,
     /// Puts every key of the key space once.
@@ -68,6 +66,19 @@ pub enum Workload {
         /// Number of watchers. Each has a stream, and [`WATCHERS_ON_A_CONNECTION`] share a connection.
         watchers: u64,
     },
+    /// As [`Workload::Watch`], but each watcher has a WebSocket.
+    SocketWatch {
+        /// Number of watchers.
+        watchers: u64,
+    },
+    /// Renews the client's lease, on a stream that stays open.
+    Renew,
+    /// Takes a lock that no other client wants, and releases it.
+    Lock,
+    /// Puts a random key through the JSON gateway.
+    JsonPut,
+    /// Gets a random key through the JSON gateway.
+    JsonGet,
     /// Makes the calls of as many Kubernetes nodes as the key space has keys.
     Nodes,
     /// Puts a random key with the v2 API.
@@ -93,10 +104,13 @@ impl Workload {
         match self {
             Workload::Put => "put",
             Workload::Get => "get",
-            Workload::SerializableGet => "serializable-get",
             Workload::Scan { .. } => "scan",
             Workload::CompareAndPut => "cas",
-            Workload::Txn => "txn",
+            Workload::Renew => "renew",
+            Workload::Lock => "lock",
+            Workload::JsonPut => "json-put",
+            Workload::JsonGet => "json-get",
+            Workload::SocketWatch { .. } => "socket-watch",
             Workload::Connect => "connect",
             Workload::Load { .. } => "load",
             Workload::DeleteHalf => "delete",
@@ -190,8 +204,12 @@ pub struct LoadClient {
     values: Values,
     dice: ChaCha8Rng,
     channel: Channel,
-    /// The connection for the v2 API, once it was needed.
-    v2: Option<V2Client>,
+    /// The connection for HTTP/1.1, once it was needed.
+    http: Option<HttpClient>,
+    /// The client's lease, if its workload needs one, and the stream of its renewals.
+    lease: i64,
+    renewals: Option<Answers>,
+    sockets: Vec<Socket>,
     /// The number of the key that this client's watchers watch.
     watched: u64,
     watchers: Vec<Answers>,
@@ -219,16 +237,25 @@ impl LoadClient {
             values: values.clone(),
             dice,
             channel,
-            v2: None,
+            http: None,
+            lease: 0,
+            renewals: None,
+            sockets: Vec::new(),
             watched: number % keys.count,
             watchers: Vec::new(),
             conflicts: 0,
         };
-        if let Workload::Watch { watchers } = workload {
-            client.add_watchers(watchers).await?;
-        }
-        if workload == Workload::Nodes {
-            nodes::call(0);
+        match workload {
+            Workload::Watch { watchers } => client.add_watchers(watchers).await?,
+            Workload::SocketWatch { watchers } => {
+                for _ in 0..watchers {
+                    let connection = HttpClient::connect(client.channel.address()).await?;
+                    client.sockets.push(connection.watch(&keys.key(client.watched)).await?);
+                }
+            }
+            Workload::Renew | Workload::Lock => client.lease = client.grant().await?,
+            Workload::Nodes => _ = nodes::call(0),
+            _ => {}
         }
         Ok(client)
     }
@@ -256,8 +283,7 @@ impl LoadClient {
                 let number = self.random_number();
                 self.put(number).await
             }
-            Workload::Get => self.get(false).await,
-            Workload::SerializableGet => self.get(true).await,
+            Workload::Get => self.get().await,
             Workload::Scan { limit } => self.scan(limit).await,
             Workload::CompareAndPut => {
                 let number = self.random_number();
@@ -266,25 +292,29 @@ impl LoadClient {
                 }
                 Ok(())
             }
-            Workload::Txn => {
+            Workload::Renew => self.renew().await,
+            Workload::Lock => {
+                let lock = LockRequest { name: format!("lock/{}", self.lease).into(), lease: self.lease };
+                let key = decode::<LockResponse>(self.channel.call(Rpc::Lock, &lock).await?)?.key;
+                self.channel.call(Rpc::Unlock, &UnlockRequest { key }).await.map(drop)
+            }
+            Workload::JsonPut | Workload::JsonGet => {
                 let number = self.random_number();
-                let put = self.put_op(number);
-                self.txn(TxnRequest { success: vec![put], ..Default::default() }).await.map(drop)
+                let value = (self.workload == Workload::JsonPut).then(|| self.values.make(number, &mut self.dice));
+                let key = self.keys.key(number);
+                self.http().await?.json(&key, value.as_deref()).await
             }
             Workload::Connect => {
                 let shared = self.channel.clone();
                 self.channel = shared.connect_again().await.map_err(|error| CallError::Broken(format!("{error:#}")))?;
-                let result = self.get(false).await;
+                let result = self.get().await;
                 self.channel = shared;
                 result
             }
             Workload::Load { batch, order, from } => self.load(batch, order, from, turn).await,
             Workload::DeleteHalf => self.delete_half(turn).await,
-            Workload::LeaseGrant => {
-                let request = LeaseGrantRequest { ttl: LEASE_TTL_SECS, id: 0 };
-                self.channel.call(Rpc::LeaseGrant, &request).await.map(drop)
-            }
-            Workload::Watch { .. } => self.put_and_watch().await,
+            Workload::LeaseGrant => self.grant().await.map(drop),
+            Workload::Watch { .. } | Workload::SocketWatch { .. } => self.put_and_watch().await,
             Workload::Nodes => self.call_for_a_node(turn).await,
             Workload::V2Put => {
                 let number = self.random_number();
@@ -293,7 +323,7 @@ impl LoadClient {
             Workload::V2Get => {
                 let number = self.random_number();
                 let key = self.keys.name(number);
-                match self.v2().await?.get(&key, false).await {
+                match self.http().await?.v2_get(&key, false).await {
                     Err(CallError::Refused { code: 404, .. }) => Err(missing(key.as_bytes())),
                     result => result,
                 }
@@ -329,15 +359,29 @@ impl LoadClient {
     async fn v2_put(&mut self, number: u64) -> Result<(), CallError> {
         let key = self.keys.name(number);
         let value = self.values.make(number, &mut self.dice);
-        self.v2().await?.put(&key, &value).await
+        self.http().await?.v2_put(&key, &value).await
     }
 
-    async fn v2(&mut self) -> Result<&mut V2Client, CallError> {
-        let connection = match self.v2.take() {
+    async fn http(&mut self) -> Result<&mut HttpClient, CallError> {
+        let connection = match self.http.take() {
             Some(connection) => connection,
-            None => V2Client::connect(self.channel.address(), self.values.bytes()).await?,
+            None => HttpClient::connect(self.channel.address()).await?,
         };
-        Ok(self.v2.insert(connection))
+        Ok(self.http.insert(connection))
+    }
+
+    async fn grant(&mut self) -> Result<i64, CallError> {
+        let answer = self.channel.call(Rpc::LeaseGrant, &LeaseGrantRequest { ttl: LEASE_TTL_SECS, id: 0 }).await?;
+        Ok(decode::<LeaseGrantResponse>(answer)?.id)
+    }
+
+    async fn renew(&mut self) -> Result<(), CallError> {
+        let request = LeaseKeepAliveRequest { id: self.lease };
+        let renewals = match &mut self.renewals {
+            Some(renewals) => self.channel.send_more(renewals, &request).map(|()| renewals)?,
+            none => none.insert(self.channel.open(Rpc::LeaseKeepAlive, &request).await?),
+        };
+        renewals.next().await.map(drop)
     }
 
     async fn put(&mut self, number: u64) -> Result<(), CallError> {
@@ -350,9 +394,9 @@ impl LoadClient {
         decode::<RangeResponse>(answer)
     }
 
-    async fn get(&mut self, serializable: bool) -> Result<(), CallError> {
+    async fn get(&mut self) -> Result<(), CallError> {
         let key = self.random_key();
-        let answer = self.range(&RangeRequest { key: key.clone(), serializable, ..Default::default() }).await?;
+        let answer = self.range(&RangeRequest { key: key.clone(), ..Default::default() }).await?;
         if answer.kvs.is_empty() { Err(missing(&key)) } else { Ok(()) }
     }
 
@@ -403,6 +447,9 @@ impl LoadClient {
 
     async fn put_and_watch(&mut self) -> Result<(), CallError> {
         self.put(self.watched).await?;
+        for socket in &mut self.sockets {
+            socket.next_with("events").await?;
+        }
         for watcher in &mut self.watchers {
             let answer = decode::<WatchResponse>(watcher.next().await?)?;
             if answer.events.len() != 1 {

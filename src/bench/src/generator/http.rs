@@ -1,5 +1,5 @@
-//! A client for etcd's v2 API. HTTP/1.1 carries one request at a time, so each client has a connection of its own. The
-//! v2 workloads use it, and `compare` reads a key with it after a restart.
+//! A client for etcd's v2 API, its JSON gateway and its WebSockets. HTTP/1.1 carries one request at a time, so each client
+//! has a connection of its own.
 //!
 //! The client writes its requests itself, and keeps nothing of an answer but its status. It shares the cores with the
 //! server, and a general HTTP client would take nearly as much CPU time as the server that is measured.
@@ -8,9 +8,15 @@ use std::fmt::Display;
 use std::mem::MaybeUninit;
 use std::net::SocketAddr;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures_util::{SinkExt as _, StreamExt as _};
 use httparse::Status::Complete;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::Message;
+use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use super::grpc::CallError;
 
@@ -21,43 +27,75 @@ const HEADERS_MAX: usize = 32;
 const READ_BYTES: usize = 4096;
 
 /// A client's connection.
-pub struct V2Client {
+pub struct HttpClient {
     stream: TcpStream,
-    /// The rest of a get request after its path.
-    get_end: String,
-    /// The rest of a put request after its path, up to the value.
-    put_end: String,
+    /// What follows the path in each request.
+    host: String,
     /// The request, and then its answer.
     buffer: Vec<u8>,
 }
 
+/// The answers of a watch on a WebSocket.
+pub struct Socket(WebSocketStream<TcpStream>);
+
 fn broken(error: impl Display) -> CallError {
-    CallError::Broken(format!("the connection for the v2 API broke: {error}"))
+    CallError::Broken(format!("an HTTP connection broke: {error}"))
 }
 
-impl V2Client {
-    /// Connects to `address`. All puts will have values of the length `value_bytes`.
-    pub async fn connect(address: SocketAddr, value_bytes: usize) -> Result<Self, CallError> {
+impl HttpClient {
+    /// Connects to `address`.
+    pub async fn connect(address: SocketAddr) -> Result<Self, CallError> {
         let stream = TcpStream::connect(address).await.map_err(broken)?;
         stream.set_nodelay(true).map_err(broken)?;
-        let head = format!(" HTTP/1.1\r\nHost: {address}\r\n");
-        let put_end = format!(
-            "{head}Content-Type: application/x-www-form-urlencoded\r\nContent-Length: {}\r\n\r\nvalue=",
-            "value=".len() + value_bytes
-        );
-        Ok(Self { stream, get_end: format!("{head}\r\n"), put_end, buffer: Vec::new() })
+        Ok(Self { stream, host: format!(" HTTP/1.1\r\nHost: {address}\r\n"), buffer: Vec::new() })
     }
 
     /// Stores `value` under `key`, as letters, because values of this API are texts.
-    pub async fn put(&mut self, key: &str, value: &[u8]) -> Result<(), CallError> {
+    pub async fn v2_put(&mut self, key: &str, value: &[u8]) -> Result<(), CallError> {
         let letters = String::from_utf8(value.iter().map(|byte| b'a' + byte % 26).collect()).expect("letters");
-        call(&mut self.stream, &mut self.buffer, &["PUT /v2/keys/", key, &self.put_end, &letters]).await
+        let form = "Content-Type: application/x-www-form-urlencoded\r\n";
+        let length = format!("Content-Length: {}\r\n\r\nvalue=", "value=".len() + value.len());
+        call(&mut self.stream, &mut self.buffer, &["PUT /v2/keys/", key, &self.host, form, &length, &letters]).await
     }
 
     /// Reads `key`, from the member's own state or through a quorum.
-    pub async fn get(&mut self, key: &str, through_quorum: bool) -> Result<(), CallError> {
+    pub async fn v2_get(&mut self, key: &str, through_quorum: bool) -> Result<(), CallError> {
         let query = if through_quorum { "?quorum=true" } else { "" };
-        call(&mut self.stream, &mut self.buffer, &["GET /v2/keys/", key, query, &self.get_end]).await
+        call(&mut self.stream, &mut self.buffer, &["GET /v2/keys/", key, query, &self.host, "\r\n"]).await
+    }
+
+    /// Puts `key` through the JSON gateway, or gets it if there is no `value`.
+    pub async fn json(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), CallError> {
+        let (path, more) = match value {
+            Some(value) => ("POST /v3/kv/put", format!(r#","value":"{}""#, STANDARD.encode(value))),
+            None => ("POST /v3/kv/range", String::new()),
+        };
+        let body = format!(r#"{{"key":"{}"{more}}}"#, STANDARD.encode(key));
+        let length = format!("Content-Length: {}\r\n\r\n", body.len());
+        call(&mut self.stream, &mut self.buffer, &[path, &self.host, &length, &body]).await
+    }
+
+    /// Turns the connection into a WebSocket that watches `key`.
+    pub async fn watch(mut self, key: &[u8]) -> Result<Socket, CallError> {
+        let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+                       Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n";
+        call(&mut self.stream, &mut self.buffer, &["GET /v3/watch", &self.host, upgrade]).await?;
+        // The library zeroes its whole buffer for each read.
+        let config = WebSocketConfig::default().read_buffer_size(READ_BYTES);
+        let mut socket = Socket(WebSocketStream::from_raw_socket(self.stream, Role::Client, Some(config)).await);
+        let create = format!(r#"{{"create_request":{{"key":"{}"}}}}"#, STANDARD.encode(key));
+        socket.0.send(Message::text(create)).await.map_err(broken)?;
+        socket.next_with("created").await.map(|()| socket)
+    }
+}
+
+impl Socket {
+    /// Waits for the next answer, which must have a field with this name.
+    pub async fn next_with(&mut self, field: &str) -> Result<(), CallError> {
+        match self.0.next().await.ok_or_else(|| broken("the server has closed it"))?.map_err(broken)? {
+            Message::Text(answer) if answer.contains(field) => Ok(()),
+            other => Err(CallError::Broken(format!("a watch on a WebSocket got no {field}, but {other:?}"))),
+        }
     }
 }
 
@@ -74,7 +112,7 @@ async fn call(stream: &mut TcpStream, buffer: &mut Vec<u8>, request: &[&str]) ->
         }
         match whole_answer(buffer)? {
             None => {}
-            Some((200 | 201, _)) => return Ok(()),
+            Some((101 | 200 | 201, _)) => return Ok(()),
             Some((status, body)) => {
                 return Err(CallError::Refused { code: status.into(), message: String::from_utf8_lossy(body).into() });
             }
@@ -91,6 +129,7 @@ fn whole_answer(received: &[u8]) -> Result<Option<(u16, &[u8])>, CallError> {
     let body = &received[head_bytes..];
     let is_whole = match answer.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length")) {
         Some(length) => body.len() >= str::from_utf8(length.value).map_err(broken)?.parse().map_err(broken)?,
+        None if answer.code == Some(101) => true,
         // Go's server sends long answers in chunks.
         None => has_last_chunk(body)?,
     };
