@@ -60,7 +60,7 @@ fn cut_at_every_call(chore: Chore) {
             cluster.start(machine);
             settle(&cluster, machine).await;
             let view = machine.member().unwrap().view();
-            let counts = (view.key_count(), view.leases().len(), view.auth().users().len(), view.members().len());
+            let counts = (view.key_count(), view.leases().len(), view.auth().users().size(), view.members().len());
             assert_eq!((counts, machine.has_chores()), ((1, 1, 1, 1), false), "after {calls} calls");
             drop(view);
             cluster.kill(machine, Death::PowerFailure);

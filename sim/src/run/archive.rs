@@ -407,7 +407,7 @@ fn state_of(view: &View) -> Option<ArchivedState> {
     let everything = RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..RangeRequest::default() };
     let pairs = view.range(&everything).ok()?.kvs;
     let (hash, auth) = (view.hash_kv(view.revision()).ok()?, view.auth());
-    let users = (auth.is_enabled(), auth.revision(), auth.users(), auth.roles());
+    let users = (auth.is_enabled(), auth.revision(), Vec::from_iter(auth.users()), Vec::from_iter(auth.roles()));
     Some(ArchivedState {
         revision: view.revision().0,
         keys: pairs.iter().fold(0, |sum, pair| crc32c::crc32c_append(sum, pair)),

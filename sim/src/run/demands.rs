@@ -78,6 +78,7 @@ pub(crate) const MARKS: &[&str] = &[
     "neighbours_repacked",
     "old_rows_become_a_long_run",
     "old_self_removed",
+    "packing_kept_in_a_copy",
     "page_not_in_the_kernels_cache",
     "peer_queue_full",
     "prefix_counted_by_a_write",

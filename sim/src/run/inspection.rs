@@ -60,7 +60,7 @@ fn database(rt: &Rt, dir: &str, view: &View, dice: &mut Dice) -> Verdict {
     let (auth, kinds) = (view.auth(), ["state", "member", "removed", "alarm", "lease", "user", "role"]);
     let [members, removed] = [view.members().len(), view.removed().len()];
     let wanted =
-        [1, members, removed, view.alarms().len(), view.leases().len(), auth.users().len(), auth.roles().len()];
+        [1, members, removed, view.alarms().len(), view.leases().len(), auth.users().size(), auth.roles().size()];
     same(&format!("the number of lines of {kinds:?} in `dump db`"), kinds.map(count), wanted)?;
 
     let mut replayed = BTreeMap::new();

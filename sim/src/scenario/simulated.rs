@@ -52,9 +52,9 @@ impl Simulated {
             Quantity::Leases => member.leases().len() as u64,
             Quantity::LeasedKeys => leased_keys(&member)?,
             Quantity::AuthRevision => member.view().auth().revision(),
-            Quantity::Users => member.view().auth().users().len() as u64,
+            Quantity::Users => member.view().auth().users().size() as u64,
             Quantity::V2Index => member.v2_index(),
-            Quantity::Roles => member.view().auth().roles().len() as u64,
+            Quantity::Roles => member.view().auth().roles().size() as u64,
             Quantity::Alarms => member.view().alarms().len() as u64,
             Quantity::OwnAlarms => {
                 member.view().alarms().iter().filter(|alarm| alarm.member_id == member.id().0).count() as u64

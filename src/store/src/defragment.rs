@@ -15,8 +15,7 @@
 //!    log.
 //! 5. The old file has no name now. It exists until its last view is dropped.
 //!
-//! Each row is verified, counted and packed anew, so the copy has no base of a compacted row. Damaged data end the
-//! defragmentation with an error.
+//! Each row is verified and counted. Damaged data end the defragmentation with an error.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -26,11 +25,12 @@ use redb::{ReadTransaction, ReadableDatabase, ReadableTable, WriteTransaction};
 
 use crate::backend::{BackendOptions, OpenDatabase, open_database};
 use crate::carry_over::Carried;
+use crate::cursor::PieceCursors;
 use crate::error::{FileName, StoreError};
-use crate::format::{self, ROW_OVERHEAD_BYTES, RowKey, StateRecord};
-use crate::pending::KeyValueRow;
+use crate::format::{self, ROW_OVERHEAD_BYTES, RowKey, StateRecord, StoredRow};
+use crate::kept_packing::KeptGroups;
+use crate::packing;
 use crate::row_cache::RowCache;
-use crate::row_scan::ScannedRow;
 use crate::rows::DurableRows;
 use crate::sync::Arc;
 use crate::tables::{self, LEASE, META};
@@ -65,6 +65,7 @@ pub(crate) struct DatabaseCopy {
     rows: u64,
     row_bytes: u64,
     has_packed: bool,
+    groups: KeptGroups,
     /// The copy is given up rather than leave less of the disk free.
     pub(crate) spared_bytes: Option<u64>,
 }
@@ -97,6 +98,7 @@ impl DatabaseCopy {
             rows: 0,
             row_bytes: 0,
             has_packed: false,
+            groups: KeptGroups::new(!options.salvages),
             spared_bytes: None,
         }
     }
@@ -191,6 +193,9 @@ impl DatabaseCopy {
             );
             return Err(StoreError::damaged(path, what));
         }
+        if let Some(base) = self.groups.unfinished() {
+            return Err(rows.damaged(format::BASE_TABLE, base, "counts more rows than there are"));
+        }
         let reading = from.begin_read().map_err(|error| failed(error.into()))?;
         copy_leases(&reading, &transaction).map_err(failed)?;
         if record.has_v2 {
@@ -211,27 +216,28 @@ impl DatabaseCopy {
         transaction: &WriteTransaction,
         to: &FileName,
     ) -> Result<bool, StoreError> {
-        let owned = |row: ScannedRow<'_>| KeyValueRow {
-            revision: row.revision,
-            tombstone: row.tombstone,
-            encoded: row.to_bytes(),
-        };
-        let mut scan = from.scan_after(self.last.as_ref())?;
+        let (mut scan, mut cursors) = (from.scan_after(self.last.as_ref())?, PieceCursors::of_all_rows());
         let (mut slice, mut slice_bytes) = (Vec::new(), 0);
         let is_end = loop {
-            match scan.next(owned)? {
-                Some(_) if slice_bytes >= self.slice_bytes_max => break false,
-                Some(row) => {
+            // The first row of the next slice only shows that there is one.
+            let is_full = slice_bytes >= self.slice_bytes_max;
+            let read = |revision, stored: StoredRow<'_>| {
+                (!is_full).then(|| self.groups.read(from, revision, &stored, &mut cursors)).transpose()
+            };
+            match scan.next_stored(read)?.transpose()? {
+                Some(Some((row, packing))) => {
                     slice_bytes += row.encoded.len() as u64 + ROW_OVERHEAD_BYTES;
                     self.last = Some(format::row_key(row.revision));
-                    slice.push(row);
+                    slice.push((row, packing));
                 }
+                Some(None) => break false,
                 None => break true,
             }
         };
         self.rows += slice.len() as u64;
         self.row_bytes += slice_bytes;
-        self.has_packed |= tables::put_rows(transaction, to, slice.iter())?;
+        let prepared = packing::prepare_imported(&slice, packing::packed_from_revision());
+        self.has_packed |= tables::put_prepared(transaction, to, &prepared)?;
         Ok(is_end)
     }
 }

@@ -39,6 +39,11 @@ pub(crate) fn inline_bytes_max() -> usize {
     tunable!("inline-row-bytes", INLINE_BYTES)
 }
 
+/// See [`BUSY_BASE_FOLLOWERS`].
+pub(crate) fn busy_base_followers() -> u64 {
+    tunable!("busy-base-followers", BUSY_BASE_FOLLOWERS)
+}
+
 /// Rows below this revision are written as in format 3, and carried over later. It is 0, except in the simulator,
 /// which has no older program to write such rows.
 pub(crate) fn packed_from_revision() -> i64 {
@@ -152,7 +157,7 @@ impl PreparedRow<'_> {
     }
 }
 
-/// How another member has stored a large row.
+/// How another database has stored a large row.
 pub(crate) struct Packing {
     pub(crate) stored: Bytes,
     /// The earlier row that is its dictionary.
@@ -210,7 +215,7 @@ pub(crate) fn prepare<'a>(rows: impl Iterator<Item = &'a KeyValueRow>, packed_fr
                     mark!("row_packed_with_a_base");
                     next.base = Some(base.row.revision);
                     base.followers += 1;
-                    if base.followers == tunable!("busy-base-followers", BUSY_BASE_FOLLOWERS) {
+                    if base.followers == busy_base_followers() {
                         base.stored = Some(Cow::Borrowed(&base.row.encoded[..]));
                     }
                 }

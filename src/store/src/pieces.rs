@@ -16,6 +16,7 @@ use bytes::Bytes;
 use quorate_runtime::mark;
 use redb::{ReadOnlyTable, ReadTransaction, ReadableTable, Table, TableDefinition, WriteTransaction};
 
+use crate::cursor::PieceCursors;
 use crate::dense;
 use crate::error::{FileName, StoreError};
 use crate::format::{self, BASE_TABLE, BLOCK_TABLE, PART_TABLE, RowKey};
@@ -238,12 +239,13 @@ impl PieceTables {
         rows: &DurableRows,
         row: RowRevision,
         packed: &PackedRow<'_>,
+        cursors: &mut PieceCursors,
     ) -> Result<Vec<u8>, StoreError> {
         let dictionary = match packed.base.filter(|base| *base != row) {
             Some(base) => self.dictionary(rows, base)?,
             None => Bytes::new(),
         };
-        self.unpack(rows, row, packed, &dictionary)
+        self.unpack(rows, row, packed, &dictionary, cursors)
     }
 
     /// The dictionary of the followers of `base`.
@@ -251,13 +253,23 @@ impl PieceTables {
         if let Some(whole) = rows.in_cache(base) {
             return Ok(whole);
         }
+        self.with_base(rows, base, |record| {
+            let read = || self.unpack(rows, base, &record.packed, &[], &mut PieceCursors::of_some_rows());
+            record.cache_key(base).map_or_else(|| read().map(Bytes::from), |key| rows.cached(key, read))
+        })
+    }
+
+    /// Passes the verified record of `base` to `read`.
+    pub(crate) fn with_base<T>(
+        &self,
+        rows: &DurableRows,
+        base: RowRevision,
+        read: impl FnOnce(BaseRecord<'_>) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
         let key = format::row_key(base);
         let value = self.bases.get(&key).map_err(|error| rows.failed(BASE_TABLE, base, error))?;
         let value = value.ok_or_else(|| rows.damaged(BASE_TABLE, base, "missing"))?;
-        let record =
-            BaseRecord::read(&key, value.value()).ok_or_else(|| rows.mismatch(BASE_TABLE, base, value.value()))?;
-        let read = || self.unpack(rows, base, &record.packed, &[]);
-        record.cache_key(base).map_or_else(|| read().map(Bytes::from), |key| rows.cached(key, read))
+        read(BaseRecord::read(&key, value.value()).ok_or_else(|| rows.mismatch(BASE_TABLE, base, value.value()))?)
     }
 
     fn unpack(
@@ -266,8 +278,9 @@ impl PieceTables {
         row: RowRevision,
         packed: &PackedRow<'_>,
         dictionary: &[u8],
+        cursors: &mut PieceCursors,
     ) -> Result<Vec<u8>, StoreError> {
-        let stored = self.stored_bytes(rows, row, packed)?;
+        let stored = self.stored_bytes(rows, row, packed, cursors)?;
         packed.unpack(stored, dictionary).ok_or_else(|| rows.damaged(format::KEY_TABLE, row, "cannot be decompressed"))
     }
 
@@ -277,11 +290,17 @@ impl PieceTables {
         rows: &DurableRows,
         row: RowRevision,
         packed: &PackedRow<'a>,
+        cursors: &mut PieceCursors,
     ) -> Result<Cow<'a, [u8]>, StoreError> {
         let mut stored = Vec::with_capacity(packed.bytes_in_pieces().min(RESERVED_BYTES_MAX));
         for piece in cut(packed.bytes_in_pieces()) {
-            let (key, table) = (piece.key(row), if piece.is_block { &self.blocks } else { &self.parts });
-            let value = table.get(&key).map_err(|error| rows.failed(piece.table(), row, error))?;
+            let key = piece.key(row);
+            let value = if piece.is_block {
+                cursors.blocks.get(&self.blocks, &key)
+            } else {
+                cursors.parts.get(&self.parts, &key)
+            };
+            let value = value.map_err(|error| rows.failed(piece.table(), row, error))?;
             let value = value.ok_or_else(|| rows.damaged(piece.table(), row, "missing"))?;
             let bytes =
                 format::opened(piece.table(), &key, value.value()).filter(|bytes| bytes.len() == piece.bytes.len());

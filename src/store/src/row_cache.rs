@@ -30,6 +30,7 @@ const NO_ROW: RowRevision = RowRevision::new(i64::MIN, 0);
 /// The cache of rows that were read from the database. Old and new views share it.
 pub(crate) struct RowCache {
     shards: Box<[Mutex<Shard>]>,
+    bytes_max: usize,
 }
 
 struct Shard {
@@ -53,7 +54,12 @@ impl RowCache {
         let bytes_max = bytes_max / SHARDS;
         let sets = bytes_max / (PLACE_BYTES * WAYS);
         let shard = || Shard { sets: (0..sets).map(|_| None).collect(), bytes: 0, bytes_max, hand: 0 };
-        Self { shards: (0..SHARDS).map(|_| Mutex::new(shard())).collect() }
+        Self { shards: (0..SHARDS).map(|_| Mutex::new(shard())).collect(), bytes_max: bytes_max * SHARDS }
+    }
+
+    /// True if `count` rows of `len_bytes` each fit. More would evict each other before they are read again.
+    pub(crate) fn holds(&self, count: usize, len_bytes: usize) -> bool {
+        count.saturating_mul((len_bytes + ROW_OVERHEAD_BYTES).max(PLACE_BYTES)) <= self.bytes_max
     }
 
     /// The row, if it is cached.

@@ -1,7 +1,7 @@
 //! Iterates over rows in the order in which they were written. Snapshots, hashes and watches use it.
 //!
-//! A scan owns what it reads, so another worker may take over the scan between two rows. A scan uses the row cache
-//! only for bases: rows that are read once must not replace rows that are read often.
+//! A scan owns what it reads, so another worker may take over the scan between two rows. By default a scan uses the row
+//! cache only for bases: rows that are read once must not replace rows that are read often.
 //!
 //! A checksum says nothing about the rows that a scan does not find, behind a damaged key or in an outdated page. So the row
 //! that ends a scan is verified too, the keys must rise, a scan of the whole table must find as many rows as were
@@ -12,12 +12,16 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use redb::{AccessGuard, Range};
 
+use crate::cursor::PieceCursors;
 use crate::error::StoreError;
 use crate::format::{self, KEY_TABLE, RowKey, StoredRow};
 use crate::mvcc::revision::RowRevision;
 use crate::pending::GenerationPrefix;
 use crate::rows::DurableRows;
 use crate::sync::Arc;
+
+/// A smaller row is read again as quickly as it is cached.
+const SHARED_BYTES_MIN: usize = 2 << 10;
 
 /// A range of the table `key`, and the transaction that it reads.
 pub(crate) struct DurableRange {
@@ -27,12 +31,13 @@ pub(crate) struct DurableRange {
     pub(crate) next: RowRevision,
     /// How many rows must still come, if the range is the whole table.
     pub(crate) left: Option<u64>,
+    pub(crate) pieces: PieceCursors,
 }
 
 impl DurableRange {
     /// The next row up to the revision `until`. The caller verifies its checksum.
     fn next(&mut self, until: i64) -> Result<Option<DurableRow>, StoreError> {
-        let Self { range, rows, next, left } = self;
+        let Self { range, rows, next, left, .. } = self;
         // redb checks the bounds of a row only when its bytes are asked for, and panics then.
         let row =
             rows.guarded(|| Ok(range.next().transpose()?.inspect(|(key, value)| _ = (key.value(), value.value()))))?;
@@ -84,6 +89,7 @@ pub(crate) struct RowScan {
     /// The position of the next row in the first of these generations.
     place: usize,
     until: i64,
+    shares_large_rows: bool,
 }
 
 impl RowScan {
@@ -94,19 +100,27 @@ impl RowScan {
         place: usize,
         until: i64,
     ) -> Self {
-        Self { durable, pending, place, until }
+        Self { durable, pending, place, until, shares_large_rows: false }
+    }
+
+    /// Takes large rows from the row cache, and leaves them there for scans of the same rows.
+    pub(crate) fn sharing_large_rows(self) -> Self {
+        Self { shares_large_rows: true, ..self }
     }
 
     /// Passes the next row to `visit`, after verifying its checksum. `None` after the last row.
     pub(crate) fn next<T>(&mut self, visit: impl FnOnce(ScannedRow<'_>) -> T) -> Result<Option<T>, StoreError> {
-        let (Some((key, value)), Some(DurableRange { rows, .. })) = (self.next_durable()?, &self.durable) else {
+        let (Some((key, value)), Some(DurableRange { rows, pieces, .. })) = (self.next_durable()?, &mut self.durable)
+        else {
             return Ok(self.next_pending().map(visit));
         };
         let revision = format::row_revision(key.value());
         Ok(Some(match rows.verified(key.value(), value.value())? {
             StoredRow::Plain { tombstone, encoded } => visit(ScannedRow { revision, tombstone, encoded, shared: None }),
             StoredRow::Packed(packed) => {
-                let encoded = Bytes::from(rows.unpack(revision, &packed)?);
+                let mut unpack = || rows.unpack(revision, &packed, pieces);
+                let is_shared = self.shares_large_rows && packed.encoded_len >= SHARED_BYTES_MIN;
+                let encoded = if is_shared { rows.cached(revision, unpack)? } else { unpack()?.into() };
                 visit(ScannedRow { revision, tombstone: false, encoded: &encoded, shared: Some(&encoded) })
             }
         }))

@@ -15,6 +15,7 @@ use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTableMetada
 
 use crate::backend::{DatabaseFile, OpenDatabase};
 use crate::cached_read::CachedBudget;
+use crate::cursor::{Cursor, PieceCursors};
 use crate::error::{FileName, StoreError, guarded};
 use crate::format::{self, KEY_TABLE, NARROW_TABLE, RowKey, StateRecord, StoredRow};
 use crate::mvcc::revision::RowRevision;
@@ -92,17 +93,15 @@ impl DurableRows {
 
     /// The encoded value of a row. The index refers to the row, so it must exist.
     fn get(&self, revision: RowRevision) -> Result<Bytes, StoreError> {
-        self.cached(revision, || {
-            guarded(&self.file, format_args!("reading table key, row {revision}"), || self.read(revision))
-        })
+        self.cached(revision, || self.read(revision, None, &mut PieceCursors::of_some_rows()))
     }
 
     /// As [`DurableRows::get`], if the kernel has the row's pages and the row fits into `budget`.
     fn get_cached(&self, revision: RowRevision, budget: &CachedBudget) -> Option<Bytes> {
         let of_plain = |encoded: &[u8]| budget.take(encoded.len()).then(|| encoded.to_vec());
-        let of_packed =
-            |row: &PackedRow<'_>| budget.take(row.encoded_len).then(|| self.unpack(revision, row)).transpose();
-        let read = || guarded(&self.file, "reading table key", || self.look_up(revision, of_plain, of_packed));
+        let unpack = |row: &PackedRow<'_>| self.unpack(revision, row, &mut PieceCursors::of_some_rows());
+        let of_packed = |row: &PackedRow<'_>| budget.take(row.encoded_len).then(|| unpack(row)).transpose();
+        let read = || self.look_up(revision, None, of_plain, of_packed);
         let encoded = Bytes::from(self.bytes.upgrade()?.cached.attempt(read)?);
         mark!("row_read_from_the_kernels_cache");
         self.cache.put(revision, &encoded);
@@ -112,6 +111,11 @@ impl DurableRows {
     /// The encoded value of a row, if the cache has it.
     pub(crate) fn in_cache(&self, revision: RowRevision) -> Option<Bytes> {
         self.cache.get(revision)
+    }
+
+    /// Leaves a row in the cache.
+    pub(crate) fn keep(&self, revision: RowRevision, encoded: &Bytes) {
+        self.cache.put(revision, encoded);
     }
 
     /// The encoded value of a row from the cache, or else from `read`.
@@ -128,40 +132,35 @@ impl DurableRows {
         Ok(encoded)
     }
 
-    /// The length of a row's encoded value. A packed row is not unpacked for that. Another row has to be read, and goes
-    /// to the cache.
-    fn len_of(&self, revision: RowRevision) -> Result<usize, StoreError> {
-        if let Some(encoded) = self.cache.get(revision) {
-            return Ok(encoded.len());
-        }
-        let keep = |encoded: &[u8]| {
-            self.cache.put(revision, &Bytes::copy_from_slice(encoded));
-            encoded.len()
-        };
-        guarded(&self.file, format_args!("reading table key, row {revision}"), || {
-            self.look_up(revision, keep, |packed| Ok(packed.encoded_len))
-        })
-    }
-
     /// Reads a row from the table and verifies its checksum.
-    fn read(&self, revision: RowRevision) -> Result<Vec<u8>, StoreError> {
-        self.look_up(revision, <[u8]>::to_vec, |packed| self.unpack(revision, packed))
-    }
-
-    fn look_up<T>(
+    pub(crate) fn read(
         &self,
         revision: RowRevision,
+        cursor: Option<&mut Cursor<12>>,
+        pieces: &mut PieceCursors,
+    ) -> Result<Vec<u8>, StoreError> {
+        self.look_up(revision, cursor, <[u8]>::to_vec, |packed| self.unpack(revision, packed, pieces))
+    }
+
+    /// A single row needs no `cursor`.
+    pub(crate) fn look_up<T>(
+        &self,
+        revision: RowRevision,
+        cursor: Option<&mut Cursor<12>>,
         of_plain: impl FnOnce(&[u8]) -> T,
         of_packed: impl FnOnce(&PackedRow<'_>) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        let key = format::row_key(revision);
-        let value = self.table.get(&key).map_err(|error| self.failed(KEY_TABLE, revision, error))?;
-        let value = value.ok_or_else(|| self.damaged(KEY_TABLE, revision, "missing"))?;
-        match self.verified(&key, value.value())? {
-            StoredRow::Plain { tombstone: false, encoded } => Ok(of_plain(encoded)),
-            StoredRow::Plain { .. } => Err(self.damaged(KEY_TABLE, revision, "a tombstone, not a value")),
-            StoredRow::Packed(packed) => of_packed(&packed),
-        }
+        guarded(&self.file, format_args!("reading table key, row {revision}"), || {
+            let key = format::row_key(revision);
+            let value = cursor.map_or_else(|| self.table.get(&key), |cursor| cursor.get(&self.table, &key));
+            let value = value.map_err(|error| self.failed(KEY_TABLE, revision, error))?;
+            let value = value.ok_or_else(|| self.damaged(KEY_TABLE, revision, "missing"))?;
+            match self.verified(&key, value.value())? {
+                StoredRow::Plain { tombstone: false, encoded } => Ok(of_plain(encoded)),
+                StoredRow::Plain { .. } => Err(self.damaged(KEY_TABLE, revision, "a tombstone, not a value")),
+                StoredRow::Packed(packed) => of_packed(&packed),
+            }
+        })
     }
 
     /// Verifies and parses a value of the table `key`.
@@ -171,9 +170,14 @@ impl DurableRows {
     }
 
     /// The encoded value of a packed row.
-    pub(crate) fn unpack(&self, revision: RowRevision, packed: &PackedRow<'_>) -> Result<Vec<u8>, StoreError> {
+    pub(crate) fn unpack(
+        &self,
+        revision: RowRevision,
+        packed: &PackedRow<'_>,
+        cursors: &mut PieceCursors,
+    ) -> Result<Vec<u8>, StoreError> {
         work::on_bytes(packed.encoded_len);
-        self.read_pieces(revision, |pieces| pieces.read(self, revision, packed))
+        self.read_pieces(revision, |pieces| pieces.read(self, revision, packed, cursors))
     }
 
     /// The stored bytes of a packed row.
@@ -181,9 +185,15 @@ impl DurableRows {
         &self,
         row: RowRevision,
         packed: &PackedRow<'a>,
+        cursors: &mut PieceCursors,
     ) -> Result<Cow<'a, [u8]>, StoreError> {
         work::on_bytes(packed.stored_len);
-        self.read_pieces(row, |pieces| pieces.stored_bytes(self, row, packed))
+        self.read_pieces(row, |pieces| pieces.stored_bytes(self, row, packed, cursors))
+    }
+
+    /// The number of other rows that have `base` as their dictionary.
+    pub(crate) fn followers_of(&self, base: RowRevision) -> Result<u64, StoreError> {
+        self.read_pieces(base, |pieces| pieces.with_base(self, base, |record| Ok(record.rows.saturating_sub(1))))
     }
 
     fn read_pieces<T>(
@@ -210,7 +220,7 @@ impl DurableRows {
             Bound::Unbounded => RowRevision::new(i64::MIN, 0),
         };
         let range = self.guarded(|| self.table.range::<&RowKey>(keys))?;
-        Ok(DurableRange { range, rows: Arc::clone(self), next, left })
+        Ok(DurableRange { range, rows: Arc::clone(self), next, left, pieces: PieceCursors::of_all_rows() })
     }
 
     /// Fails if a scan has missed a row from `next` on, and before the one that it has `found`, or before its end. A
@@ -293,18 +303,15 @@ impl Rows {
         self.find_pending(revision).map_or_else(|| self.durable.get(revision), Ok)
     }
 
-    /// The length of the result of [`Rows::get`].
-    pub(crate) fn len_of(&self, revision: RowRevision) -> Result<usize, StoreError> {
-        self.find_pending(revision).map_or_else(|| self.durable.len_of(revision), |encoded| Ok(encoded.len()))
+    /// The length of the result of [`Rows::get`], for a row that will not be read.
+    pub(crate) fn len_without_caching(&self, revision: RowRevision) -> Result<usize, StoreError> {
+        let look_up = || self.durable.look_up(revision, None, <[u8]>::len, |packed| Ok(packed.encoded_len));
+        self.find_pending(revision).map_or_else(look_up, |encoded| Ok(encoded.len()))
     }
 
-    /// As [`Rows::len_of`], for a row that will not be read.
-    pub(crate) fn len_without_caching(&self, revision: RowRevision) -> Result<usize, StoreError> {
-        let look_up = || self.durable.look_up(revision, <[u8]>::len, |packed| Ok(packed.encoded_len));
-        match self.find_pending(revision) {
-            Some(encoded) => Ok(encoded.len()),
-            None => guarded(&self.durable.file, format_args!("reading table key, row {revision}"), look_up),
-        }
+    /// True if the cache can hold `count` rows of `len_bytes` each.
+    pub(crate) fn fit_into_cache(&self, count: usize, len_bytes: usize) -> bool {
+        self.durable.cache.holds(count, len_bytes)
     }
 
     /// The result of [`Rows::get`], if that needs no read of the database.

@@ -12,7 +12,6 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;
 use quorate_runtime::net::Address;
 
-use self::streams::Watched;
 use crate::checkers::judges;
 use crate::faults::Stage;
 use crate::history::access::{self, Access, Caller, KeyRange, Need, ROOT, Verdict};
@@ -76,6 +75,13 @@ impl Knowledge {
     pub fn new(flip_value: Option<u64>) -> Self {
         Self { flip_value, ..Self::default() }
     }
+}
+
+/// The connection of a watch stream, and the machine and the number of the process to which it leads.
+struct Watched {
+    _connection: Connection,
+    to: Arc<MemberMachine>,
+    process: u64,
 }
 
 /// One client of a run, on a machine of its own.

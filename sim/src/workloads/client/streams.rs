@@ -6,20 +6,11 @@ use std::time::Duration;
 use quorate_client::{KeepAliveStream, WatchStream};
 use quorate_proto::etcdserverpb as pb;
 
-use super::{SimClient, within};
+use super::{SimClient, Watched, within};
 use crate::history::lease::{LeaseAnswer, LeaseRequest};
 use crate::history::{Outcome, Ticket};
-use crate::workloads::connection::Connection;
 use crate::workloads::fields;
 use crate::workloads::watch::OpenStream;
-use crate::world::cluster::MemberMachine;
-
-/// The connection of a watch stream, and the machine and the number of the process to which it leads.
-pub(super) struct Watched {
-    _connection: Connection,
-    to: Arc<MemberMachine>,
-    process: u64,
-}
 
 impl SimClient {
     /// Opens a watch stream to a member. `None` if the member does not answer in time.

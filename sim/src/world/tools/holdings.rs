@@ -67,7 +67,13 @@ impl Holdings {
         Ok(Self(BTreeMap::from([
             ("keys", format!("{} with {hash:?}", view.key_count())),
             ("leases", format!("{:?}", view.leases())),
-            ("users and roles", format!("{:?}", (auth.is_enabled(), auth.revision(), auth.users(), auth.roles()))),
+            (
+                "users and roles",
+                format!(
+                    "{:?}",
+                    (auth.is_enabled(), auth.revision(), Vec::from_iter(auth.users()), Vec::from_iter(auth.roles()))
+                ),
+            ),
             ("alarms", format!("{:?}", view.alarms())),
             ("note of the disk's alarm", rt.exists(&config.member_dir().join(offline::NOSPACE_FOR_DISK))?.to_string()),
             ("members", format!("{:?}, and removed {:?}", view.members(), view.removed())),

@@ -95,11 +95,11 @@ impl Unread {
         let list = self.listed.rows.take_first(count);
         self.memory_bytes -= list_bytes - self.listed.rows.memory_bytes();
         let encode = move || {
-            let (mut rows, mut encoded) = (list.read(), Parts::default());
+            let (mut rows, mut encoded) = (list.read()?.into_iter(), Parts::default());
             for part in taken {
                 match part {
                     Part::Bytes(bytes) => encoded.bytes(bytes),
-                    Part::Rows { tag, .. } => encoded.row(tag, rows.next().expect("it was counted")?),
+                    Part::Rows { tag, .. } => encoded.row(tag, rows.next().expect("it was counted")),
                 }
             }
             Ok(encoded.into_bytes())

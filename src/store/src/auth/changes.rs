@@ -167,7 +167,7 @@ impl Auth {
     fn disable(&mut self) {
         if self.is_enabled() {
             self.enabled = Some(false);
-            self.changed();
+            self.revision += 1;
             tracing::info!("disabled authentication");
         }
     }
@@ -186,8 +186,8 @@ impl Auth {
             user.password = stored_password(&name, &password, &hashed_password, index)?.into();
         }
         tracing::info!(user_name = name, "added a user");
-        self.users.insert(name, user);
-        self.changed();
+        self.users.insert_mut(name.clone(), user);
+        self.user_changed(&name);
         Ok(())
     }
 
@@ -196,8 +196,9 @@ impl Auth {
             tracing::error!(user_name = delete.name, "cannot delete 'root' user");
             return Err(Error::InvalidAuthMgmt);
         }
-        let user = self.users.remove(&delete.name).ok_or(Error::UserNotFound)?;
-        self.changed();
+        let user = self.users.get(&delete.name).cloned().ok_or(Error::UserNotFound)?;
+        self.users.remove_mut(&delete.name);
+        self.user_changed(&delete.name);
         tracing::info!(user_name = delete.name, user_roles = ?user.roles, "deleted a user");
         Ok(())
     }
@@ -210,7 +211,7 @@ impl Auth {
             false => stored_password(&name, &password, &hashed_password, index)?.into(),
         };
         tracing::info!(user_name = name, user_roles = ?user.roles, "changed a password of a user");
-        self.changed();
+        self.user_changed(&name);
         Ok(())
     }
 
@@ -237,7 +238,7 @@ impl Auth {
                     added_role_name = grant.role,
                     "granted a role to a user"
                 );
-                self.changed();
+                self.user_changed(&grant.user);
             }
         }
         Ok(())
@@ -261,7 +262,7 @@ impl Auth {
             revoked_role_name = revoke.role,
             "revoked a role from a user"
         );
-        self.changed();
+        self.user_changed(&revoke.name);
         Ok(())
     }
 
@@ -273,8 +274,9 @@ impl Auth {
             return Err(Error::RoleAlreadyExist);
         }
         tracing::info!(role_name = name, "created a role");
-        self.roles.insert(name.clone(), Role { name: name.into(), key_permission: Vec::new() });
-        self.changed();
+        self.roles.insert_mut(name.clone(), Role { name: name.into(), key_permission: Vec::new() });
+        // A role without permissions gives no rights.
+        self.revision += 1;
         Ok(())
     }
 
@@ -284,9 +286,14 @@ impl Auth {
             tracing::error!(role_name = delete.role, "cannot delete 'root' role");
             return Err(Error::InvalidAuthMgmt);
         }
-        self.roles.remove(&delete.role).ok_or(Error::RoleNotFound)?;
-        self.users.values_mut().for_each(|user| user.roles.retain(|role| *role != delete.role));
-        self.changed();
+        if !self.roles.remove_mut(&delete.role) {
+            return Err(Error::RoleNotFound);
+        }
+        for name in self.users_with(&delete.role) {
+            self.users.get_mut(&name).expect("it has the role").roles.retain(|role| *role != delete.role);
+            self.derive_rights(&name);
+        }
+        self.revision += 1;
         tracing::info!(role_name = delete.role, "deleted a role");
         Ok(())
     }
@@ -315,7 +322,7 @@ impl Auth {
             }
             _ => permission_order::insert(permissions, granted),
         }
-        self.changed();
+        self.role_changed(&grant.name);
         Ok(())
     }
 
@@ -332,7 +339,7 @@ impl Auth {
             range_end = %revoke.range_end.escape_ascii(),
             "revoked a permission on range"
         );
-        self.changed();
+        self.role_changed(&revoke.role);
         Ok(())
     }
 }

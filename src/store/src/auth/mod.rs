@@ -28,6 +28,7 @@ use std::fmt;
 use quorate_proto::authpb::{Role, User};
 use quorate_runtime::bug;
 use quorate_types::Error;
+use rpds::RedBlackTreeMapSync;
 
 pub(crate) use self::changes::apply;
 pub use self::changes::{AuthAnswer, REPLACED_PASSWORDS, old_password_hash};
@@ -50,16 +51,19 @@ pub struct AuthInfo {
     pub revision: u64,
 }
 
+/// Users or roles by their names. A change copies only a few of them, whoever still reads the map from before.
+pub type ByName<T> = RedBlackTreeMapSync<String, T>;
+
 /// The replicated state about users and roles. Readers share it as a whole.
 #[derive(Clone, PartialEq)]
 pub struct Auth {
     /// Whether clients must log in; `None` if they never had to. In etcd's database, `None` differs from `Some(false)`.
     enabled: Option<bool>,
     revision: u64,
-    users: BTreeMap<String, User>,
-    roles: BTreeMap<String, Role>,
+    users: ByName<User>,
+    roles: ByName<Role>,
     /// What each user may do. Derived from users and roles after each change.
-    rights: BTreeMap<String, UserRights>,
+    rights: ByName<UserRights>,
 }
 
 impl Default for Auth {
@@ -67,9 +71,9 @@ impl Default for Auth {
         Self {
             enabled: None,
             revision: REVISION_FIRST,
-            users: BTreeMap::new(),
-            roles: BTreeMap::new(),
-            rights: BTreeMap::new(),
+            users: ByName::default(),
+            roles: ByName::default(),
+            rights: ByName::default(),
         }
     }
 }
@@ -81,7 +85,7 @@ impl fmt::Debug for Auth {
             .field("enabled", &self.enabled)
             .field("revision", &self.revision)
             .field("users", &self.users.iter().map(|(name, user)| (name, &user.roles)).collect::<BTreeMap<_, _>>())
-            .field("roles", &self.roles)
+            .field("roles", &BTreeMap::from_iter(&self.roles))
             .field("checksum", &crc32c::crc32c(&self.encode()))
             .finish()
     }
@@ -95,9 +99,10 @@ impl Auth {
         users: BTreeMap<String, User>,
         roles: BTreeMap<String, Role>,
     ) -> Self {
-        let mut auth = Self { enabled, revision, users, roles, rights: BTreeMap::new() };
+        let (users, roles) = (ByName::from_iter(users), ByName::from_iter(roles));
+        let mut auth = Self { enabled, revision, users, roles, rights: ByName::default() };
         if !bug!("rights-not-rebuilt-after-a-start") {
-            auth.derive_rights();
+            auth.users.clone().keys().for_each(|name| auth.derive_rights(name));
         }
         auth
     }
@@ -118,12 +123,12 @@ impl Auth {
     }
 
     /// All users by their names. Passwords are bcrypt hashes.
-    pub fn users(&self) -> &BTreeMap<String, User> {
+    pub fn users(&self) -> &ByName<User> {
         &self.users
     }
 
     /// All roles by their names.
-    pub fn roles(&self) -> &BTreeMap<String, Role> {
+    pub fn roles(&self) -> &ByName<Role> {
         &self.roles
     }
 
@@ -144,10 +149,21 @@ impl Auth {
         if has_no_password(user) { Err(Error::NoPasswordUser) } else { Ok(&user.password) }
     }
 
-    /// Counts a change of users or roles, and derives the rights of all users anew.
-    fn changed(&mut self) {
+    /// Counts a change of a user, and derives the user's rights anew.
+    fn user_changed(&mut self, name: &str) {
         self.revision += 1;
-        self.derive_rights();
+        self.derive_rights(name);
+    }
+
+    /// Counts a change of a role, and derives the rights of its users anew.
+    fn role_changed(&mut self, role: &str) {
+        self.revision += 1;
+        self.users_with(role).iter().for_each(|name| self.derive_rights(name));
+    }
+
+    fn users_with(&self, role: &str) -> Vec<String> {
+        let users = self.users.iter().filter(|(_, user)| user.roles.iter().any(|granted| granted == role));
+        users.map(|(name, _)| name.clone()).collect()
     }
 }
 

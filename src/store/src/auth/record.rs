@@ -36,7 +36,7 @@ impl Auth {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut payload = vec![self.enabled.map_or(NEVER_ENABLED, u8::from)];
         payload.extend_from_slice(&self.revision.to_be_bytes());
-        payload.extend_from_slice(&u32::try_from(self.users.len()).expect("users are few").to_be_bytes());
+        payload.extend_from_slice(&u32::try_from(self.users.size()).expect("users are few").to_be_bytes());
         self.users.values().for_each(|user| payload.extend(user.encode_length_delimited_to_vec()));
         self.roles.values().for_each(|role| payload.extend(role.encode_length_delimited_to_vec()));
         payload
@@ -45,12 +45,12 @@ impl Auth {
     /// This state without what depends on the program that has applied the entries. Only good for a hash.
     pub(crate) fn without_salts(&self) -> Self {
         let mut plain = Self { enabled: Some(self.is_enabled()), ..self.clone() };
-        for user in plain.users.values_mut() {
-            user.options.get_or_insert_default();
-            user.password = Bytes::new();
+        for (name, user) in &self.users {
+            let options = Some(user.options.unwrap_or_default());
+            plain.users.insert_mut(name.clone(), User { options, password: Bytes::new(), ..user.clone() });
         }
-        for role in plain.roles.values_mut() {
-            role.key_permission.sort_by_cached_key(Message::encode_to_vec);
+        for name in self.roles.keys() {
+            plain.roles.get_mut(name).expect("it is a copy").key_permission.sort_by_cached_key(Message::encode_to_vec);
         }
         plain
     }

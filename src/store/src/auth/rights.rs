@@ -64,22 +64,24 @@ impl LeaseKeys for NoLeases {
 }
 
 impl Auth {
-    /// Derives what each user may do. It must be called after each change, and after the state was read.
-    pub(super) fn derive_rights(&mut self) {
-        let rights = |user: &User| {
-            let roles = user.roles.iter().filter_map(|name| self.roles.get(name));
-            let permissions: Vec<&Permission> = roles.flat_map(|role: &Role| &role.key_permission).collect();
-            let keys = |wanted: PermissionType| {
-                let allows = |permission: &&&Permission| {
-                    // Unknown types allow nothing.
-                    let kind = PermissionType::try_from(permission.perm_type);
-                    kind.is_ok_and(|kind| kind == wanted || kind == PermissionType::Readwrite)
-                };
-                KeySet::of(permissions.iter().filter(allows).map(|permission| (&permission.key, &permission.range_end)))
-            };
-            UserRights { readable: keys(PermissionType::Read), writable: keys(PermissionType::Write) }
+    /// Derives what a user may do. It must be called after each change of the user or of one of the user's roles.
+    pub(super) fn derive_rights(&mut self, name: &str) {
+        let Some(user) = self.users.get(name) else {
+            self.rights.remove_mut(name);
+            return;
         };
-        self.rights = self.users.iter().map(|(name, user)| (name.clone(), rights(user))).collect();
+        let roles = user.roles.iter().filter_map(|name| self.roles.get(name));
+        let permissions: Vec<&Permission> = roles.flat_map(|role: &Role| &role.key_permission).collect();
+        let keys = |wanted: PermissionType| {
+            let allows = |permission: &&&Permission| {
+                // Unknown types allow nothing.
+                let kind = PermissionType::try_from(permission.perm_type);
+                kind.is_ok_and(|kind| kind == wanted || kind == PermissionType::Readwrite)
+            };
+            KeySet::of(permissions.iter().filter(allows).map(|permission| (&permission.key, &permission.range_end)))
+        };
+        let rights = UserRights { readable: keys(PermissionType::Read), writable: keys(PermissionType::Write) };
+        self.rights.insert_mut(name.to_owned(), rights);
     }
 
     /// Returns an error unless the user may use all keys of a range.

@@ -16,7 +16,8 @@
 //! If a store opens with `compact_finished` below `compact_scheduled`, the compaction starts again at the first key. A
 //! compaction that is applied meanwhile starts after the current one.
 
-use std::collections::VecDeque;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::tunable;
@@ -24,6 +25,7 @@ use quorate_types::Revision;
 
 use super::index::KeyIndex;
 use super::revision::RowRevision;
+use crate::cursor;
 use crate::sync::Arc;
 
 /// The number of keys that one slice may look at, for each row that it may delete. Most keys have no row to delete.
@@ -32,8 +34,11 @@ const KEYS_PER_ROW: usize = 10;
 /// The rows that one transaction deletes in a quiet store. Each may rewrite a page, and the log's syncs wait for all of them.
 const COMMIT_ROWS: usize = 256;
 
-/// The number of rows that are sorted together. They take 4 MiB, and ten milliseconds.
-const ROUND_ROWS: usize = if cfg!(test) { 5 } else { 256 << 10 };
+/// A row that follows the one before it shares its pages, and counts as this part of a row.
+const NEIGHBOUR_PART: usize = 8;
+
+/// The number of rows that are sorted together. They take 32 MiB, about as much as they have taken in the index.
+const ROUND_ROWS: usize = if cfg!(test) { 5 } else { 2 << 20 };
 
 /// A compaction that is deleting rows.
 pub(crate) struct RunningCompaction {
@@ -46,10 +51,12 @@ pub(crate) struct RunningCompaction {
     from: Option<Arc<[u8]>>,
     /// True once the index has removed all rows of this compaction.
     walked: bool,
-    /// Rows that the index has removed for the next round.
-    found: Vec<RowRevision>,
-    /// The rows of the present round that the database still contains, in order.
-    to_delete: VecDeque<RowRevision>,
+    /// The rows of the present round that the database still contains. A heap sorts them in small steps.
+    to_delete: BinaryHeap<Reverse<RowRevision>>,
+    /// True if the index has removed all rows of the present round.
+    is_round_complete: bool,
+    /// What the rows of the last slice count as, in rows.
+    pub(crate) slice_rows: usize,
     /// The rows by which the next transactions are larger than [`COMMIT_ROWS`].
     extra_rows: usize,
 }
@@ -70,8 +77,9 @@ impl RunningCompaction {
             rows: 0,
             from: None,
             walked: false,
-            found: Vec::new(),
-            to_delete: VecDeque::new(),
+            to_delete: BinaryHeap::new(),
+            is_round_complete: false,
+            slice_rows: 0,
             extra_rows: 0,
         }
     }
@@ -88,12 +96,12 @@ impl RunningCompaction {
 
     /// Takes back the last rows of the last slice, which were not deleted.
     pub(crate) fn put_back(&mut self, rows: Vec<RowRevision>) {
-        rows.into_iter().rev().for_each(|row| self.to_delete.push_front(row));
+        self.to_delete.extend(rows.into_iter().map(Reverse));
     }
 
     /// True if the next slice must walk through a part of the index.
     pub(crate) fn walks_next(&self) -> bool {
-        !self.walked && self.to_delete.is_empty()
+        !self.walked && (!self.is_round_complete || self.to_delete.is_empty())
     }
 
     /// The next rows to delete, at most `batch_rows`. `None` if the round is not complete yet.
@@ -102,18 +110,25 @@ impl RunningCompaction {
         if self.walks_next() {
             let keys_max = batch_rows.saturating_mul(tunable!("compaction-keys-per-row", KEYS_PER_ROW));
             let slice = index.compact(Revision(self.at), self.from.take(), keys_max);
-            self.found.extend(slice.dropped);
+            self.to_delete.extend(slice.dropped.into_iter().map(Reverse));
             self.walked = slice.next.is_none();
             self.from = slice.next;
-            if self.walked || self.found.len() >= tunable!("compaction-round-rows", ROUND_ROWS) {
-                self.found.sort_unstable();
-                self.to_delete = std::mem::take(&mut self.found).into();
-            }
+            self.is_round_complete =
+                self.walked || self.to_delete.len() >= tunable!("compaction-round-rows", ROUND_ROWS);
         }
         let usual_rows = tunable!("compaction-commit-rows", COMMIT_ROWS);
-        let rows = (usual_rows + self.extra_rows).min(batch_rows).min(self.to_delete.len());
-        self.extra_rows -= rows.saturating_sub(usual_rows);
-        let to_delete: Vec<_> = self.to_delete.drain(..rows).collect();
+        let (mut to_delete, mut parts) = (Vec::new(), 0);
+        while self.is_round_complete
+            && to_delete.len() < batch_rows
+            && parts < (usual_rows + self.extra_rows) * NEIGHBOUR_PART
+            && let Some(Reverse(row)) = self.to_delete.pop()
+        {
+            let is_neighbour = to_delete.last().is_some_and(|last| cursor::distance(*last, row) == 1);
+            parts += if is_neighbour { 1 } else { NEIGHBOUR_PART };
+            to_delete.push(row);
+        }
+        self.slice_rows = parts.div_ceil(NEIGHBOUR_PART);
+        self.extra_rows = self.extra_rows.saturating_sub(self.slice_rows.saturating_sub(usual_rows));
         let finishes = (self.walked && self.to_delete.is_empty()).then_some(self.at);
         (!to_delete.is_empty() || finishes.is_some()).then_some(RowDeletion { to_delete, finishes })
     }

@@ -142,7 +142,8 @@ pub(crate) fn list(
         let stripped = rows.map(|row| Ok(without_value(&snapshot.rows.get(row)?, true)));
         response.kvs = stripped.collect::<Result<_, StoreError>>()?;
     } else {
-        list.add(operation, at, rows)?;
+        // The client of a page probably asks for the other pages, too.
+        list.add(operation, at, if plan.filter.is_some() { rows.len() } else { response.count as usize }, rows)?;
     }
     Ok(response)
 }

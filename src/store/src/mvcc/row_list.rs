@@ -12,7 +12,9 @@ use quorate_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeRespons
 
 use super::revision::RowRevision;
 use crate::error::StoreError;
+use crate::packing;
 use crate::response::Response;
+use crate::row_reader::RowReader;
 use crate::rows::Rows;
 
 /// Rows in the order in which an answer has them.
@@ -23,6 +25,8 @@ pub struct RowList {
     listed: VecDeque<ListedRow>,
     /// The number of rows for each operation that has some. Ranges, puts and deletes are numbered as they are executed.
     counts: Vec<(u32, usize)>,
+    /// False if the rows are a part of more than the cache can hold.
+    fills_cache: bool,
 }
 
 #[derive(Clone, Copy)]
@@ -30,6 +34,12 @@ struct ListedRow {
     main: i64,
     sub: u32,
     len: u32,
+}
+
+impl ListedRow {
+    fn revision(&self) -> RowRevision {
+        RowRevision::new(self.main, self.sub)
+    }
 }
 
 /// What it takes to make a [`RowList`], as far as the index tells at once.
@@ -68,23 +78,34 @@ impl fmt::Debug for RowList {
 impl RowList {
     /// An empty list. `rows` must have all rows that are added.
     pub(crate) fn new(rows: Rows) -> Self {
-        Self { rows, kept_until: i64::MAX, listed: VecDeque::new(), counts: Vec::new() }
+        Self { rows, kept_until: i64::MAX, listed: VecDeque::new(), counts: Vec::new(), fills_cache: true }
     }
 
-    /// Adds the rows of an operation. They are visible at the revision `at`, or newer. Blocks on the disk.
+    /// Adds the rows of an operation. They are visible at the revision `at`, or newer, and are a part of a range of
+    /// `range_rows`. Blocks on the disk.
     pub(crate) fn add(
         &mut self,
         operation: u32,
         at: i64,
+        range_rows: usize,
         rows: impl ExactSizeIterator<Item = RowRevision>,
     ) -> Result<(), StoreError> {
         self.keep_until(at);
         self.counts.push((operation, rows.len()));
-        self.listed.reserve(rows.len());
-        for row in rows {
-            let len = u32::try_from(self.rows.len_of(row)?).expect("the database takes no row of 4 GiB");
-            self.listed.push_back(ListedRow { main: row.main, sub: row.sub, len });
+        let before = self.listed.len();
+        self.listed.extend(rows.map(|row| ListedRow { main: row.main, sub: row.sub, len: 0 }));
+        // The rows lie in the order of their revisions, so in that order each page is read once.
+        let mut added = Vec::from_iter(self.listed.range_mut(before..));
+        added.sort_unstable_by_key(|row| row.revision());
+        let count = added.len();
+        // Small rows are read to be measured. The cache keeps them until they are sent, unless they are too many.
+        let mut reader = RowReader::new(&self.rows, self.rows.fit_into_cache(count, packing::inline_bytes_max()));
+        let mut bytes = 0;
+        for row in added {
+            row.len = u32::try_from(reader.len_of(row.revision())?).expect("the database takes no row of 4 GiB");
+            bytes += row.len as usize;
         }
+        self.fills_cache &= self.rows.fit_into_cache(range_rows, bytes / count.max(1));
         Ok(())
     }
 
@@ -119,7 +140,13 @@ impl RowList {
         if self.listed.len() < self.listed.capacity() / 2 {
             self.listed.shrink_to_fit();
         }
-        Self { rows: self.rows.clone(), kept_until: self.kept_until, listed, counts: Vec::new() }
+        Self {
+            rows: self.rows.clone(),
+            kept_until: self.kept_until,
+            listed,
+            counts: Vec::new(),
+            fills_cache: self.fills_cache,
+        }
     }
 
     /// Reads from `rows` from now on, unless their compaction may have deleted a listed row.
@@ -129,34 +156,28 @@ impl RowList {
         }
     }
 
-    /// Reads the rows. Each step may block on the disk.
-    pub fn read(&self) -> impl Iterator<Item = Result<Bytes, StoreError>> {
-        self.listed.iter().map(|row| self.rows.get(RowRevision::new(row.main, row.sub)))
+    /// Reads the rows. Blocks on the disk.
+    pub fn read(&self) -> Result<Vec<Bytes>, StoreError> {
+        let mut reader = RowReader::new(&self.rows, self.fills_cache);
+        self.listed.iter().map(|row| reader.get(row.revision())).collect()
     }
 
     /// Reads all rows into the answer for which they were listed. Blocks on the disk.
     pub fn fill(&self, answer: &mut impl KeyAnswer) -> Result<(), StoreError> {
-        self.fill_from(&mut 0, &mut self.read(), answer.as_answer())
+        self.fill_from(&mut 0, &mut self.read()?.into_iter(), answer.as_answer());
+        Ok(())
     }
 
-    fn fill_from(
-        &self,
-        operation: &mut u32,
-        rows: &mut dyn Iterator<Item = Result<Bytes, StoreError>>,
-        answer: AnswerMut<'_>,
-    ) -> Result<(), StoreError> {
+    fn fill_from(&self, operation: &mut u32, rows: &mut std::vec::IntoIter<Bytes>, answer: AnswerMut<'_>) {
         let count = self.count_of(*operation);
         match answer {
-            AnswerMut::Txn(txn) => {
-                return AnswerMut::of_txn(txn).try_for_each(|op| self.fill_from(operation, rows, op));
-            }
+            AnswerMut::Txn(txn) => return AnswerMut::of_txn(txn).for_each(|op| self.fill_from(operation, rows, op)),
             _ if count == 0 => {}
-            AnswerMut::Range(range) => range.kvs = rows.take(count).collect::<Result<_, _>>()?,
-            AnswerMut::Put(put) => put.prev_kv = rows.next().expect("it was counted")?,
-            AnswerMut::Delete(delete) => delete.prev_kvs = rows.take(count).collect::<Result<_, _>>()?,
+            AnswerMut::Range(range) => range.kvs = rows.take(count).collect(),
+            AnswerMut::Put(put) => put.prev_kv = rows.next().expect("it was counted"),
+            AnswerMut::Delete(delete) => delete.prev_kvs = rows.take(count).collect(),
         }
         *operation += 1;
-        Ok(())
     }
 }
 

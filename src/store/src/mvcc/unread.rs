@@ -93,7 +93,9 @@ impl UnreadAnswer {
         for (operation, part) in &self.parts {
             let operation = *operation;
             match part {
-                UnreadPart::Previous(_, revisions) => list.add(operation, self.begin, revisions.iter().copied())?,
+                UnreadPart::Previous(_, revisions) => {
+                    list.add(operation, self.begin, revisions.len(), revisions.iter().copied())?
+                }
                 UnreadPart::Range(keys, request) => {
                     let answer = ranges[operation as usize].take().expect("the operation is a range");
                     *answer = range::list(&keys.snapshot(), request, operation, &mut list).map_err(of_checked_range)?;

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use quorate_runtime::mark;
 
 use super::SnapshotRowKey;
+use crate::cursor::PieceCursors;
 use crate::error::StoreError;
 use crate::format::StoredRow;
 use crate::mvcc::revision::RowRevision;
@@ -28,12 +29,13 @@ pub(super) struct PackedExport {
     durable: Arc<DurableRows>,
     /// The bases among the rows, with the number of their followers. The first pass counts them.
     bases: BTreeMap<RowRevision, u32>,
+    pieces: PieceCursors,
     value: Vec<u8>,
 }
 
 impl PackedExport {
     pub(super) fn new(rows: &Rows) -> Self {
-        Self { durable: rows.durable(), bases: BTreeMap::new(), value: Vec::new() }
+        Self { durable: rows.durable(), bases: BTreeMap::new(), pieces: PieceCursors::of_all_rows(), value: Vec::new() }
     }
 
     /// The first pass: whether the next row is a tombstone, and the length of its value.
@@ -57,8 +59,12 @@ impl PackedExport {
     pub(super) fn next(&mut self, scan: &mut RowScan) -> Result<Option<(SnapshotRowKey, &[u8])>, StoreError> {
         let key = scan.next_stored(|row, stored| {
             match (self.begin_value(row, &stored), &stored) {
-                (Some(packed), _) => self.value.extend_from_slice(&self.durable.stored_bytes(row, &packed)?),
-                (None, StoredRow::Packed(packed)) => self.value.extend(self.durable.unpack(row, packed)?),
+                (Some(packed), _) => {
+                    self.value.extend_from_slice(&self.durable.stored_bytes(row, &packed, &mut self.pieces)?)
+                }
+                (None, StoredRow::Packed(packed)) => {
+                    self.value.extend(self.durable.unpack(row, packed, &mut self.pieces)?)
+                }
                 (None, StoredRow::Plain { encoded, .. }) => self.value.extend_from_slice(encoded),
             }
             Ok(SnapshotRowKey::new(row, stored.is_tombstone()))

@@ -58,7 +58,7 @@ fn run(bench: &mut TestBench, job: Job) -> Result<Vec<Finished>, StoreError> {
     bench.store.finish_job(outcome, bench.now)
 }
 
-fn defragment(bench: &mut TestBench) -> Defragmented {
+pub(super) fn defragment(bench: &mut TestBench) -> Defragmented {
     bench.store.defragment();
     bench.run_jobs().expect("a healthy disk");
     bench.store.defragmented().expect("it has ended").expect("a healthy disk")

@@ -72,7 +72,7 @@ fn a_database_of_format_2_opens_whole() {
     let view = store.reader().view();
     assert_eq!(view.hash_kv(Revision(0)).unwrap().hash, 1_468_967_122);
     let auth = view.auth();
-    assert_eq!((auth.is_enabled(), auth.revision(), auth.users().len(), auth.roles().len()), (true, 7, 2, 1));
+    assert_eq!((auth.is_enabled(), auth.revision(), auth.users().size(), auth.roles().size()), (true, 7, 2, 1));
     assert_eq!(auth.password_hash("alice"), Ok(&b"hash of alice"[..]));
     let alice = AuthInfo { username: "alice".into(), revision: 7 };
     assert_eq!(auth.check_write(&alice, b"b"), Ok(()));

@@ -14,38 +14,38 @@ use crate::mvcc::revision::RowRevision;
 use crate::verify::verify_on;
 use crate::{ReadError, Store, StoreOptions};
 
-fn random(dice: &mut Dice, len: usize) -> Vec<u8> {
+pub(super) fn random(dice: &mut Dice, len: usize) -> Vec<u8> {
     (0..len.div_ceil(8)).flat_map(|_| dice.next().to_le_bytes()).take(len).collect()
 }
 
 /// A value that can be compressed a little by itself, and much with another one of its kind.
-fn object(dice: &mut Dice, len: usize) -> Vec<u8> {
+pub(super) fn object(dice: &mut Dice, len: usize) -> Vec<u8> {
     let words = &mut Dice(1);
     let mut value: Vec<u8> = (0..len / 16).flat_map(|_| random(&mut Dice(words.below(200)), 16)).collect();
     value.extend(random(dice, len / 50));
     value
 }
 
-fn put(bench: &mut TestBench, key: &str, value: Vec<u8>) {
+pub(super) fn put(bench: &mut TestBench, key: &str, value: Vec<u8>) {
     let put = PutRequest { key: key.to_owned().into(), value: value.into(), ..PutRequest::default() };
     assert!(bench.apply(entry(|request| request.put = Some(put))).result.is_ok());
 }
 
-fn delete(bench: &mut TestBench, key: &str) {
+pub(super) fn delete(bench: &mut TestBench, key: &str) {
     let delete = DeleteRangeRequest { key: key.to_owned().into(), ..DeleteRangeRequest::default() };
     bench.apply(entry(|request| request.delete_range = Some(delete)));
 }
 
-fn compact(bench: &mut TestBench) {
+pub(super) fn compact(bench: &mut TestBench) {
     let revision = bench.store.revision().0;
     bench.apply(entry(|request| request.compaction = Some(CompactionRequest { revision, physical: false })));
 }
 
-fn uncached() -> TestBench {
+pub(super) fn uncached() -> TestBench {
     TestBench::new(StoreOptions { cache_bytes: 0, ..StoreOptions::default() })
 }
 
-fn values(store: &Store) -> Result<BTreeMap<String, Vec<u8>>, ReadError> {
+pub(super) fn values(store: &Store) -> Result<BTreeMap<String, Vec<u8>>, ReadError> {
     let all = RangeRequest { key: vec![0].into(), range_end: vec![0].into(), ..RangeRequest::default() };
     let pair = |kv: &bytes::Bytes| {
         let fields = KeyValueRef::parse(kv).unwrap();

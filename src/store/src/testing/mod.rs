@@ -1,5 +1,6 @@
 //! Tests of the whole crate: golden scripts, random histories against a simple model, damaged files and power failures.
 
+mod bulk;
 mod compactions;
 mod damage;
 mod defragment;

@@ -117,7 +117,8 @@ pub(super) fn gather(gathering: Gathering<'_>, may_wait: bool) -> Result<Option<
         return Ok(None);
     }
     let until = *revisions.end();
-    let mut scan = recent.rows.scan_from(*revisions.start(), until)?;
+    // Each reactor has a hub, and after a restart of their clients all of them read the same history.
+    let mut scan = recent.rows.scan_from(*revisions.start(), until)?.sharing_large_rows();
     let mut wanted: Vec<WantedRow> = Vec::new();
     let mut wanting = Vec::new();
     let (mut rows, mut bytes, mut told) = (0, 0, 0);
@@ -232,7 +233,7 @@ impl StoreReader {
         let rows: Vec<_> = events().filter(is_kept).filter_map(|event| event.unread_previous).collect();
         let at = events().filter(is_kept).map(|event| event.revision() - 1).min().unwrap_or(i64::MAX);
         let mut list = RowList::new(recent.rows.clone());
-        list.add(0, at, rows.into_iter())?;
+        list.add(0, at, rows.len(), rows.into_iter())?;
         let mut listed = list.lengths();
         let lengths = events().map(|event| is_kept(&event).then(|| listed.next()).flatten().unwrap_or(0)).collect();
         drop(listed);

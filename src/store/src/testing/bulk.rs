@@ -1,0 +1,98 @@
+//! Work on many rows: lists, compactions and copies.
+
+use std::time::Duration;
+
+use quorate_proto::etcdserverpb::{AuthRoleAddRequest, RangeRequest};
+
+use super::defragment::defragment;
+use super::disk::Dice;
+use super::large_rows::{compact, delete, object, put, random, uncached, values, verified};
+use super::{TestBench, entry};
+use crate::StoreOptions;
+use crate::format::StoredRow;
+use crate::mvcc::revision::RowRevision;
+
+fn below(prefix: &str) -> RangeRequest {
+    RangeRequest { key: format!("{prefix}/").into(), range_end: format!("{prefix}0").into(), ..RangeRequest::default() }
+}
+
+/// The base of each row.
+fn bases(bench: &TestBench) -> Vec<Option<RowRevision>> {
+    let mut scan = bench.store.reader().view().rows().scan(i64::MAX).unwrap();
+    let base = |_, stored: StoredRow<'_>| if let StoredRow::Packed(packed) = stored { packed.base } else { None };
+    std::iter::from_fn(|| scan.next_stored(base).unwrap()).collect()
+}
+
+#[test]
+fn only_a_range_that_fits_goes_to_the_cache() {
+    let (mut bench, dice) =
+        (TestBench::new(StoreOptions { cache_bytes: 4 << 20, ..StoreOptions::default() }), &mut Dice(1));
+    (0..10).for_each(|number| put(&mut bench, &format!("few/{number}"), random(dice, 2000)));
+    (0..2000).for_each(|number| put(&mut bench, &format!("many/{number}"), random(dice, 2000)));
+    bench.run_jobs().unwrap();
+    let view = bench.store.reader().view();
+    for request in [below("few"), below("many"), RangeRequest { limit: 10, ..below("many") }] {
+        view.list_range(&request).unwrap().1.read().unwrap();
+    }
+    let is_cached = |main: &i64| view.rows().in_memory(RowRevision::new(*main, 0)).is_some();
+    assert_eq!(Vec::from_iter((2..2012).filter(is_cached)), Vec::from_iter(2..12));
+}
+
+#[test]
+fn a_defragmentation_keeps_large_groups_unless_their_base_is_compacted() {
+    let (mut bench, dice) = (uncached(), &mut Dice(1));
+    for kind in ["kept", "repacked"] {
+        (0..30).for_each(|number| put(&mut bench, &format!("{kind}/{number}"), object(dice, 4000)));
+    }
+    ["kept/7", "repacked/0"].into_iter().for_each(|key| delete(&mut bench, key));
+    compact(&mut bench);
+    bench.run_jobs().unwrap();
+    let before = values(&bench.store).unwrap();
+    defragment(&mut bench);
+    let bases = bases(&bench);
+    assert_eq!(bases[..29], [Some(RowRevision::new(2, 0)); 29]);
+    assert!(!bases.contains(&Some(RowRevision::new(32, 0))));
+    assert!(values(&verified(bench).store).unwrap() == before);
+}
+
+#[test]
+fn a_compaction_of_neighbours_pauses_less_than_one_of_scattered_rows() {
+    let time_with = |stays_between: bool| {
+        let mut bench = uncached();
+        for number in 0..600 {
+            put(&mut bench, "changed", vec![1]);
+            if stays_between {
+                put(&mut bench, &format!("stays/{number}"), vec![1]);
+            }
+        }
+        compact(&mut bench);
+        let compacted = |finished| if let crate::Finished::Compacted(done) = finished { Some(done) } else { None };
+        let done = bench.run_jobs().unwrap().into_iter().find_map(compacted).unwrap();
+        assert_eq!(done.rows, 599);
+        done.took
+    };
+    assert!(time_with(false) + Duration::from_millis(4) < time_with(true));
+}
+
+#[test]
+fn scans_for_watchers_share_large_rows() {
+    let (mut bench, dice) = (TestBench::new(StoreOptions::default()), &mut Dice(1));
+    put(&mut bench, "a", random(dice, 5000));
+    bench.run_jobs().unwrap();
+    let view = bench.store.reader().view();
+    let read =
+        || view.rows().scan_from(2, 2).unwrap().sharing_large_rows().next(|row| row.to_bytes()).unwrap().unwrap();
+    let (first, second) = (read(), read());
+    assert_eq!(first.as_ptr(), second.as_ptr());
+}
+
+#[test]
+fn a_new_role_copies_no_other_role() {
+    let mut bench = uncached();
+    let [before, after] = ["first", "second"].map(|name| {
+        bench.apply(entry(|request| request.auth_role_add = Some(AuthRoleAddRequest { name: name.to_owned() })));
+        bench.store.reader().auth()
+    });
+    assert_eq!((before.roles().size(), after.roles().size()), (1, 2));
+    assert!(std::ptr::eq(&before.roles()["first"], &after.roles()["first"]));
+}
