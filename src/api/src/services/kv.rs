@@ -306,7 +306,9 @@ impl StreamedRange {
 
     /// Reads the next keys in their order: as many as the limit allows, and as fit into a message that clients take.
     async fn read_piece(&self, view: &Arc<View>) -> Result<Reserved<RangeResponse>, Status> {
-        let in_key_order = RangeRequest { sort_target: SortTarget::Key as i32, ..self.request.clone() };
+        // With a revision the store knows that the piece is one of many.
+        let revision = if self.request.revision > 0 { self.request.revision } else { view.revision().0 };
+        let in_key_order = RangeRequest { sort_target: SortTarget::Key as i32, revision, ..self.request.clone() };
         let (view, small_bytes) = (Arc::clone(view), self.api.answers.small_bytes());
         let list = move || {
             let (mut piece, mut rows) = view.list_range(&in_key_order)?;

@@ -95,6 +95,7 @@ impl Report {
         }
         interrupt::check()?;
         ensure!(self.failures.is_empty(), "rows that failed: {}", self.failures.join("; "));
+        ensure!(!options.check || judged > 0, "no goal could be judged: most are ratios, so add etcd to --servers");
         ensure!(!options.check || missed == 0, "{missed} goals missed");
         Ok(())
     }

@@ -31,7 +31,7 @@ const RETRY_DELAY_DEFAULT: Duration = Duration::from_secs(5 * 60);
 const CONNECT_LIMIT: Duration = Duration::from_secs(5);
 
 /// Size of the buffer for each direction of a connection.
-const BUFFER_BYTES: usize = 128 << 10;
+const BUFFER_BYTES: usize = 32 << 10;
 
 /// A gateway to some endpoints.
 pub struct Gateway {

@@ -291,9 +291,9 @@ mod tests {
             };
             let mut auth = Auth { enabled: Some(true), ..Auth::default() };
             let role = Role { key_permission: ranges.iter().map(permission).collect(), ..Role::default() };
-            auth.roles.insert("r".to_owned(), role);
-            auth.users.insert("u".to_owned(), User { roles: vec!["r".to_owned()], ..User::default() });
-            auth.derive_rights();
+            auth.roles.insert_mut("r".to_owned(), role);
+            auth.users.insert_mut("u".to_owned(), User { roles: vec!["r".to_owned()], ..User::default() });
+            auth.derive_rights("u");
             let info = AuthInfo { username: "u".to_owned(), revision: auth.revision };
             let mut lease = Counted(LeaseTable::default(), Cell::new(0));
             lease.0.grant(LEASE, 60, 0).unwrap();

@@ -36,6 +36,7 @@ const COMMIT_ROWS: usize = 256;
 
 /// A row that follows the one before it shares its pages, and counts as this part of a row.
 const NEIGHBOUR_PART: usize = 8;
+const PAGE_BYTES: u64 = 4 << 10;
 
 /// The number of rows that are sorted together. They take 32 MiB, about as much as they have taken in the index.
 const ROUND_ROWS: usize = if cfg!(test) { 5 } else { 2 << 20 };
@@ -56,7 +57,7 @@ pub(crate) struct RunningCompaction {
     /// True if the index has removed all rows of the present round.
     is_round_complete: bool,
     /// What the rows of the last slice count as, in rows.
-    pub(crate) slice_rows: usize,
+    slice_rows: usize,
     /// The rows by which the next transactions are larger than [`COMMIT_ROWS`].
     extra_rows: usize,
 }
@@ -87,6 +88,13 @@ impl RunningCompaction {
     /// Notes new rows in the database. Two more are deleted for each, up to a whole batch in a transaction.
     pub(crate) fn on_written(&mut self, rows: u64) {
         self.extra_rows += 2 * rows as usize;
+    }
+
+    /// Notes that the last slice has deleted these rows. Returns how many scattered rows would have cost as much.
+    pub(crate) fn on_deleted(&mut self, rows: u64, row_bytes: u64) -> u64 {
+        self.rows += rows;
+        // Large neighbours share no page.
+        (self.slice_rows as u64).max(row_bytes / PAGE_BYTES).min(rows)
     }
 
     /// True if rows may have been deleted.

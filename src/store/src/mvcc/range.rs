@@ -142,8 +142,9 @@ pub(crate) fn list(
         let stripped = rows.map(|row| Ok(without_value(&snapshot.rows.get(row)?, true)));
         response.kvs = stripped.collect::<Result<_, StoreError>>()?;
     } else {
-        // The client of a page probably asks for the other pages, too.
-        list.add(operation, at, if plan.filter.is_some() { rows.len() } else { response.count as usize }, rows)?;
+        // Only the later pages of a list name their revision. A first page may be all that its client wants, again and again.
+        let is_later_page = request.revision > 0 && plan.filter.is_none();
+        list.add(operation, at, if is_later_page { response.count as usize } else { rows.len() }, rows)?;
     }
     Ok(response)
 }

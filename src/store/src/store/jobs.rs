@@ -466,12 +466,13 @@ impl Store {
             CommittedJobKind::Compacted { finished: through } => {
                 assert_eq!(out, JobKind::Compact, "the outcome belongs to the job that was taken");
                 let mut state = self.published.lock();
-                state.row_bytes -= self.durable.row_bytes - record.row_bytes;
+                let deleted_bytes = self.durable.row_bytes - record.row_bytes;
+                state.row_bytes -= deleted_bytes;
                 state.read_from(durable);
                 let compaction = self.jobs.compaction.as_mut().expect("a slice of this compaction was out");
-                compaction.rows += self.durable.row_count - record.row_count;
+                let cost_rows = compaction.on_deleted(self.durable.row_count - record.row_count, deleted_bytes);
                 // The interval is that of a whole batch of scattered rows.
-                let share = compaction.slice_rows as f64 / self.options.compaction_batch_rows.max(1) as f64;
+                let share = cost_rows as f64 / self.options.compaction_batch_rows.max(1) as f64;
                 self.jobs.compact_at = now + self.options.compaction_interval.mul_f64(share);
                 if let Some(revision) = through {
                     let revision = Revision(revision);

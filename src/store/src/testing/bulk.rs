@@ -24,18 +24,20 @@ fn bases(bench: &TestBench) -> Vec<Option<RowRevision>> {
 }
 
 #[test]
-fn only_a_range_that_fits_goes_to_the_cache() {
+fn only_a_range_that_fits_or_a_first_page_goes_to_the_cache() {
     let (mut bench, dice) =
         (TestBench::new(StoreOptions { cache_bytes: 4 << 20, ..StoreOptions::default() }), &mut Dice(1));
     (0..10).for_each(|number| put(&mut bench, &format!("few/{number}"), random(dice, 2000)));
     (0..2000).for_each(|number| put(&mut bench, &format!("many/{number}"), random(dice, 2000)));
     bench.run_jobs().unwrap();
     let view = bench.store.reader().view();
-    for request in [below("few"), below("many"), RangeRequest { limit: 10, ..below("many") }] {
+    let first_page = RangeRequest { limit: 1, ..below("many") };
+    let later_page = RangeRequest { limit: 10, revision: view.revision().0, ..below("many") };
+    for request in [below("few"), below("many"), first_page, later_page] {
         view.list_range(&request).unwrap().1.read().unwrap();
     }
     let is_cached = |main: &i64| view.rows().in_memory(RowRevision::new(*main, 0)).is_some();
-    assert_eq!(Vec::from_iter((2..2012).filter(is_cached)), Vec::from_iter(2..12));
+    assert_eq!(Vec::from_iter((2..2012).filter(is_cached)), Vec::from_iter(2..13));
 }
 
 #[test]
@@ -56,11 +58,11 @@ fn a_defragmentation_keeps_large_groups_unless_their_base_is_compacted() {
 }
 
 #[test]
-fn a_compaction_of_neighbours_pauses_less_than_one_of_scattered_rows() {
-    let time_with = |stays_between: bool| {
+fn a_compaction_of_neighbours_pauses_less_than_one_of_scattered_or_large_rows() {
+    let time_with = |stays_between: bool, len| {
         let mut bench = uncached();
-        for number in 0..600 {
-            put(&mut bench, "changed", vec![1]);
+        for number in 0..1600 {
+            put(&mut bench, "changed", vec![1; len]);
             if stays_between {
                 put(&mut bench, &format!("stays/{number}"), vec![1]);
             }
@@ -68,10 +70,12 @@ fn a_compaction_of_neighbours_pauses_less_than_one_of_scattered_rows() {
         compact(&mut bench);
         let compacted = |finished| if let crate::Finished::Compacted(done) = finished { Some(done) } else { None };
         let done = bench.run_jobs().unwrap().into_iter().find_map(compacted).unwrap();
-        assert_eq!(done.rows, 599);
+        assert_eq!(done.rows, 1599);
         done.took
     };
-    assert!(time_with(false) + Duration::from_millis(4) < time_with(true));
+    let neighbours = time_with(false, 1) + Duration::from_millis(4);
+    assert!(neighbours < time_with(true, 1));
+    assert!(neighbours < time_with(false, 5000));
 }
 
 #[test]
