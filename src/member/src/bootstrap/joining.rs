@@ -164,9 +164,10 @@ pub async fn is_compatible(
         tracing::info!("the cluster is being downgraded; if this member is refused, run `quoratectl downgrade cancel`");
     }
     let mut is_known = false;
-    // A new cluster keeps its first version until all members have answered. If only this one is missing, that version
-    // would never rise, so the members' own versions count.
-    let is_last = added.is_some() && answers.iter().all(Option::is_some);
+    // A new cluster keeps its first version until all members have answered. If only members are missing that have never run,
+    // they would wait for each other, so the members' own versions count.
+    let is_awaited = |(member, told): (&StoredMember, &Option<_>)| told.is_none() && !member.name.is_empty();
+    let is_last = added.is_some() && !others.iter().zip(&answers).any(is_awaited);
     for (member, told) in others.iter().zip(answers).filter_map(|(member, told)| Some((member, told?))) {
         let version =
             if is_last && Version::parse(&told.cluster) == Some(OLDEST) { told.release } else { told.cluster };
