@@ -57,9 +57,9 @@ impl RowCache {
         Self { shards: (0..SHARDS).map(|_| Mutex::new(shard())).collect(), bytes_max: bytes_max * SHARDS }
     }
 
-    /// True if `count` rows of `len_bytes` each fit. More would evict each other before they are read again.
-    pub(crate) fn holds(&self, count: usize, len_bytes: usize) -> bool {
-        count.saturating_mul((len_bytes + ROW_OVERHEAD_BYTES).max(PLACE_BYTES)) <= self.bytes_max
+    /// True if about half of `count` rows of `len_bytes` each fit. Far more would evict each other before they are read again.
+    pub(crate) fn holds_half(&self, count: usize, len_bytes: usize) -> bool {
+        (count / 2).saturating_mul((len_bytes + ROW_OVERHEAD_BYTES).max(PLACE_BYTES)) <= self.bytes_max
     }
 
     /// The row, if it is cached.

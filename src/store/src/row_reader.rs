@@ -12,21 +12,16 @@ use crate::sync::Arc;
 pub(crate) struct RowReader<'a> {
     rows: &'a Rows,
     durable: Arc<DurableRows>,
-    fills_cache: bool,
+    /// The number of rows that compete for the cache with each row that is read.
+    rivals: usize,
     cursor: Cursor<12>,
     pieces: PieceCursors,
 }
 
 impl<'a> RowReader<'a> {
-    /// Unless the reader `fills_cache`, it leaves only dictionaries there.
-    pub(crate) fn new(rows: &'a Rows, fills_cache: bool) -> Self {
-        Self {
-            rows,
-            durable: rows.durable(),
-            fills_cache,
-            cursor: Cursor::of_rows(),
-            pieces: PieceCursors::of_some_rows(),
-        }
+    /// A row goes to the cache if that can hold much of `rivals` rows like it.
+    pub(crate) fn new(rows: &'a Rows, rivals: usize) -> Self {
+        Self { rows, durable: rows.durable(), rivals, cursor: Cursor::of_rows(), pieces: PieceCursors::of_some_rows() }
     }
 
     /// The length of a row. A packed row is not unpacked for that. Another row has to be read, and so may go to the cache.
@@ -35,7 +30,7 @@ impl<'a> RowReader<'a> {
             return Ok(encoded.len());
         }
         let of_plain = |encoded: &[u8]| {
-            if self.fills_cache {
+            if self.rows.are_worth_caching(self.rivals, encoded.len()) {
                 self.durable.keep(revision, &Bytes::copy_from_slice(encoded));
             }
             encoded.len()
@@ -49,7 +44,7 @@ impl<'a> RowReader<'a> {
             return Ok(encoded);
         }
         let encoded = Bytes::from(self.durable.read(revision, Some(&mut self.cursor), &mut self.pieces)?);
-        if self.fills_cache {
+        if self.rows.are_worth_caching(self.rivals, encoded.len()) {
             self.durable.keep(revision, &encoded);
         }
         Ok(encoded)

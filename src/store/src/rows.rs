@@ -309,9 +309,9 @@ impl Rows {
         self.find_pending(revision).map_or_else(look_up, |encoded| Ok(encoded.len()))
     }
 
-    /// True if the cache can hold `count` rows of `len_bytes` each.
-    pub(crate) fn fit_into_cache(&self, count: usize, len_bytes: usize) -> bool {
-        self.durable.cache.holds(count, len_bytes)
+    /// True if it pays to cache `count` rows of `len_bytes` each.
+    pub(crate) fn are_worth_caching(&self, count: usize, len_bytes: usize) -> bool {
+        self.durable.cache.holds_half(count, len_bytes)
     }
 
     /// The result of [`Rows::get`], if that needs no read of the database.

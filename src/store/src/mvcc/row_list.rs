@@ -12,7 +12,6 @@ use quorate_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeRespons
 
 use super::revision::RowRevision;
 use crate::error::StoreError;
-use crate::packing;
 use crate::response::Response;
 use crate::row_reader::RowReader;
 use crate::rows::Rows;
@@ -25,8 +24,8 @@ pub struct RowList {
     listed: VecDeque<ListedRow>,
     /// The number of rows for each operation that has some. Ranges, puts and deletes are numbered as they are executed.
     counts: Vec<(u32, usize)>,
-    /// False if the rows are a part of more than the cache can hold.
-    fills_cache: bool,
+    /// The number of rows that the client reads, with other pages of the same range.
+    range_rows: usize,
 }
 
 #[derive(Clone, Copy)]
@@ -78,7 +77,7 @@ impl fmt::Debug for RowList {
 impl RowList {
     /// An empty list. `rows` must have all rows that are added.
     pub(crate) fn new(rows: Rows) -> Self {
-        Self { rows, kept_until: i64::MAX, listed: VecDeque::new(), counts: Vec::new(), fills_cache: true }
+        Self { rows, kept_until: i64::MAX, listed: VecDeque::new(), counts: Vec::new(), range_rows: 0 }
     }
 
     /// Adds the rows of an operation. They are visible at the revision `at`, or newer, and are a part of a range of
@@ -97,15 +96,12 @@ impl RowList {
         // The rows lie in the order of their revisions, so in that order each page is read once.
         let mut added = Vec::from_iter(self.listed.range_mut(before..));
         added.sort_unstable_by_key(|row| row.revision());
-        let count = added.len();
         // Small rows are read to be measured. The cache keeps them until they are sent, unless they are too many.
-        let mut reader = RowReader::new(&self.rows, self.rows.fit_into_cache(count, packing::inline_bytes_max()));
-        let mut bytes = 0;
+        let mut reader = RowReader::new(&self.rows, added.len());
         for row in added {
             row.len = u32::try_from(reader.len_of(row.revision())?).expect("the database takes no row of 4 GiB");
-            bytes += row.len as usize;
         }
-        self.fills_cache &= self.rows.fit_into_cache(range_rows, bytes / count.max(1));
+        self.range_rows += range_rows;
         Ok(())
     }
 
@@ -145,7 +141,7 @@ impl RowList {
             kept_until: self.kept_until,
             listed,
             counts: Vec::new(),
-            fills_cache: self.fills_cache,
+            range_rows: self.range_rows,
         }
     }
 
@@ -158,7 +154,7 @@ impl RowList {
 
     /// Reads the rows. Blocks on the disk.
     pub fn read(&self) -> Result<Vec<Bytes>, StoreError> {
-        let mut reader = RowReader::new(&self.rows, self.fills_cache);
+        let mut reader = RowReader::new(&self.rows, self.range_rows);
         self.listed.iter().map(|row| reader.get(row.revision())).collect()
     }
 

@@ -28,7 +28,7 @@ fn only_a_range_that_fits_or_a_first_page_goes_to_the_cache() {
     let (mut bench, dice) =
         (TestBench::new(StoreOptions { cache_bytes: 4 << 20, ..StoreOptions::default() }), &mut Dice(1));
     (0..10).for_each(|number| put(&mut bench, &format!("few/{number}"), random(dice, 2000)));
-    (0..2000).for_each(|number| put(&mut bench, &format!("many/{number}"), random(dice, 2000)));
+    (0..4000).for_each(|number| put(&mut bench, &format!("many/{number}"), random(dice, 2000)));
     bench.run_jobs().unwrap();
     let view = bench.store.reader().view();
     let first_page = RangeRequest { limit: 1, ..below("many") };
@@ -37,7 +37,7 @@ fn only_a_range_that_fits_or_a_first_page_goes_to_the_cache() {
         view.list_range(&request).unwrap().1.read().unwrap();
     }
     let is_cached = |main: &i64| view.rows().in_memory(RowRevision::new(*main, 0)).is_some();
-    assert_eq!(Vec::from_iter((2..2012).filter(is_cached)), Vec::from_iter(2..13));
+    assert_eq!(Vec::from_iter((2..4012).filter(is_cached)), Vec::from_iter(2..13));
 }
 
 #[test]
