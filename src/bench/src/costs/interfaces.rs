@@ -242,7 +242,7 @@ impl Proxy {
         Ok(proxy)
     }
 
-    /// The same load through this proxy.
+    /// Returns `load` with this proxy as its endpoint, and as the process whose CPU time counts.
     fn before(&self, load: &LoadSpec) -> LoadSpec {
         LoadSpec { endpoints: vec![self.address], server_pids: vec![self.child.id()], ..load.clone() }
     }
