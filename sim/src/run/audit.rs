@@ -120,6 +120,7 @@ pub fn files(world: &World, cluster: &Cluster) -> Option<Violation> {
 fn faults_of(world: &World, machine: &MemberMachine, is_inspected: bool) -> Result<Vec<String>, String> {
     let rt: Rt = Arc::new(SimRuntime {
         clock: Arc::clone(&machine.clock),
+        is_timeless: true,
         ..SimRuntime::new(world, machine.machine, "audit", &machine.disk)
     });
     let mut faults =

@@ -60,6 +60,8 @@ pub struct SimRuntime {
     pub reactors: Reactors,
     /// How busy its processor is: see [`Limits::busy_percent`](crate::world::cluster::Limits::busy_percent).
     pub busy_percent: u64,
+    /// True for a look from outside the run, in which no time passes: its workers run each job at once.
+    pub is_timeless: bool,
 }
 
 impl SimRuntime {
@@ -73,6 +75,7 @@ impl SimRuntime {
             net: Arc::clone(&world.net),
             tls: OnceLock::new(),
             secures_all: false,
+            is_timeless: false,
             wakes: Arc::clone(&world.wakes),
             dice: Arc::new(Mutex::new(world.dice(name))),
             trace: world.trace.clone(),
@@ -139,6 +142,9 @@ impl Spawn for SimRuntime {
     }
 
     fn worker(&self, _name: &str) -> Arc<dyn Worker> {
+        if self.is_timeless {
+            return Arc::new(TimelessWorker);
+        }
         let queue = Arc::new(JobQueue::default());
         let (wakes, dice, busy_percent) = (Arc::clone(&self.wakes), Arc::clone(&self.dice), self.busy_percent);
         let other_work = move || busy_for(&wakes, &dice, busy_percent);
@@ -160,6 +166,14 @@ struct JobQueueState {
     jobs: VecDeque<(SimTime, WorkerJob)>,
     waiter: Option<Waker>,
     closed: bool,
+}
+
+struct TimelessWorker;
+
+impl Worker for TimelessWorker {
+    fn submit(&self, job: WorkerJob) {
+        job()();
+    }
 }
 
 struct SimWorker {

@@ -62,6 +62,7 @@ impl ServiceMachine {
             disk: self.disk.begin_process(),
             net: Arc::clone(&self.world.net),
             tls: OnceLock::new(),
+            is_timeless: false,
             secures_all: false,
             wakes: Arc::clone(&self.world.wakes),
             dice: Arc::new(Mutex::new(self.world.dice(&format!("{name} at {:?}", clock::now())))),

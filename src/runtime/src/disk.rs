@@ -163,11 +163,22 @@ pub trait File: Send + Sync {
     /// Makes the content and the length durable.
     fn sync_data(&self) -> io::Result<()>;
 
+    /// Begins to write the content to the disk, and waits only for what the call before has begun. Makes nothing durable,
+    /// but leaves little to the next sync. After an error that sync proves nothing.
+    fn begin_sync(&self) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Makes the content, the length and the attributes durable.
     fn sync_all(&self) -> io::Result<()>;
 
     /// Returns the space that the file takes on the disk. Holes take none.
     fn occupied_bytes(&self) -> io::Result<u64> {
+        self.len_bytes()
+    }
+
+    /// Returns an offset from which on the file has only holes and reserved space, which read as zeros.
+    fn written_len_bytes(&self) -> io::Result<u64> {
         self.len_bytes()
     }
 

@@ -10,12 +10,13 @@ use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{DirBuilderExt, FileExt, FileTypeExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode, PinnedDir, parent_dir};
 use rustix::fs::{
-    AtFlags, CWD, FallocateFlags, OFlags, RenameFlags, StatxAttributes, StatxFlags, fallocate, fcntl_setfl,
-    renameat_with, statx,
+    AtFlags, CWD, FallocateFlags, OFlags, RenameFlags, SeekFrom, StatxAttributes, StatxFlags, fallocate, fcntl_setfl,
+    renameat_with, seek, statx,
 };
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
 
@@ -23,6 +24,9 @@ use crate::TokioRuntime;
 
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
+
+/// Some sandboxes and file systems cannot begin a sync, and not all say so. A real one after so many bounds the last one.
+const BEGUN_SYNCS_MAX: u32 = 64;
 
 impl Disk for TokioRuntime {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
@@ -37,7 +41,7 @@ impl Disk for TokioRuntime {
         if mode != OpenMode::ReadOnly {
             self.pins.check(path)?;
         }
-        Ok(Box::new(RealFile { file: options.open(path)?, keeps_access_time: OnceLock::new() }))
+        Ok(Box::new(RealFile { file: options.open(path)?, keeps_access_time: OnceLock::new(), begun_syncs: 0.into() }))
     }
 
     fn read_pipe(&self, path: &Path) -> io::Result<Option<Vec<u8>>> {
@@ -170,6 +174,8 @@ struct RealFile {
     file: fs::File,
     /// Whether reads leave the time of the last access alone. Its update could wait for the file system's journal.
     keeps_access_time: OnceLock<bool>,
+    /// The calls of `begin_sync` since the last sync.
+    begun_syncs: AtomicU32,
 }
 
 impl File for RealFile {
@@ -203,7 +209,22 @@ impl File for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        self.begun_syncs.store(0, Ordering::Relaxed);
         self.file.sync_data()
+    }
+
+    #[expect(unsafe_code, reason = "rustix has no sync_file_range")]
+    fn begin_sync(&self) -> io::Result<()> {
+        if self.begun_syncs.fetch_add(1, Ordering::Relaxed) >= BEGUN_SYNCS_MAX {
+            return self.sync_data();
+        }
+        let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE;
+        // SAFETY: the descriptor is open while `self` lives, and the call takes no pointer.
+        let has_begun = unsafe { libc::sync_file_range(self.file.as_raw_fd(), 0, 0, flags) } == 0;
+        let is_lacking = |error: &io::Error| {
+            matches!(error.raw_os_error(), Some(libc::ENOSYS | libc::EPERM | libc::EINVAL | libc::EOPNOTSUPP))
+        };
+        (!has_begun).then(io::Error::last_os_error).filter(|error| !is_lacking(error)).map_or(Ok(()), Err)
     }
 
     fn sync_all(&self) -> io::Result<()> {
@@ -212,6 +233,17 @@ impl File for RealFile {
 
     fn occupied_bytes(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.blocks() * 512)
+    }
+
+    fn written_len_bytes(&self) -> io::Result<u64> {
+        let mut end = 0;
+        loop {
+            match seek(&self.file, SeekFrom::Data(end)).and_then(|data| seek(&self.file, SeekFrom::Hole(data))) {
+                Ok(hole) if hole > end => end = hole,
+                Err(Errno::NXIO) => return Ok(end),
+                _ => return self.len_bytes(),
+            }
+        }
     }
 
     #[expect(unsafe_code, reason = "rustix has no leases")]

@@ -38,6 +38,22 @@ fn written_bytes_are_read_back_at_their_offsets() {
 }
 
 #[test]
+fn the_written_length_covers_the_last_byte_behind_reserved_space() {
+    with_dir(|rt, dir| {
+        let file = rt.open(&dir.join("file"), OpenMode::CreateNew).unwrap();
+        file.reserve(16 << 20).unwrap();
+        for offset in [0, 5 << 20, (16 << 20) - 1] {
+            file.write_all_at(b"x", offset).unwrap();
+            let before_the_disk = file.written_len_bytes().unwrap();
+            file.begin_sync().and_then(|()| file.sync_data()).unwrap();
+            for len_bytes in [before_the_disk, file.written_len_bytes().unwrap()] {
+                assert!((offset + 1..=16 << 20).contains(&len_bytes), "{len_bytes} after {offset}");
+            }
+        }
+    });
+}
+
+#[test]
 fn a_large_file_is_shrunk_before_it_is_removed() {
     with_dir(|rt, dir| {
         let (path, other) = (dir.join("file"), dir.join("other"));

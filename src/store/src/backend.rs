@@ -5,14 +5,17 @@ use std::fmt;
 use std::io;
 use std::ops::Deref;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use quorate_runtime::disk::{Disk, FAILED_SYNC_ADVICE, File, OpenMode};
-use redb::{Builder, Database, StorageBackend};
+use quorate_runtime::disk::{Disk, File, OpenMode};
+use redb::{Builder, Database, StorageBackend, StorageError};
 
 use crate::cached_read::{self, CachedReads};
 use crate::error::{FileName, StoreError, guarded};
+use crate::gathered_pages::{GatheredPages, unsynced};
 use crate::own_pages::{self, KnownPages};
+use crate::pages::{HEADER_BYTES, Header};
 use crate::trim::PageSet;
 
 /// The number of reads that are remembered, to find the offset of damage.
@@ -21,7 +24,7 @@ const RECENT_READS: usize = 32;
 /// Options for opening the database file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BackendOptions {
-    /// Memory in bytes for the database's page cache.
+    /// Memory in bytes for the database's page cache. A commit may briefly take as much again.
     pub(crate) cache_bytes: usize,
     /// Skips all syncs: a crash may lose or damage the whole database.
     pub(crate) unsafe_no_fsync: bool,
@@ -29,7 +32,8 @@ pub(crate) struct BackendOptions {
     pub(crate) salvages: bool,
 }
 
-/// Opens the database at `path`. `mode` says whether a new file is created.
+/// Opens the database at `path`. `mode` says whether a new file is created. No commit in a new file is durable before
+/// [`OpenDatabase::finish`].
 pub(crate) fn open_database(
     disk: &(dyn Disk + '_),
     path: &Path,
@@ -50,7 +54,9 @@ pub(crate) fn open_database(
         }
     }
     let file = DatabaseFile::new(file);
-    let backend = Backend { file: Arc::clone(&file), known: known.into(), unsafe_no_fsync: options.unsafe_no_fsync };
+    file.is_unfinished.store(mode == OpenMode::CreateNew && !options.unsafe_no_fsync, Ordering::Relaxed);
+    let (gathered, unsafe_no_fsync) = (GatheredPages::new(options.cache_bytes), options.unsafe_no_fsync);
+    let backend = Backend { file: Arc::clone(&file), known: known.into(), gathered, unsafe_no_fsync };
     let database = Builder::new()
         .set_cache_size(options.cache_bytes)
         .create_with_backend(backend)
@@ -90,6 +96,13 @@ impl OpenDatabase {
         }
     }
 
+    /// Makes all commits of a new file durable, and each later one too.
+    pub(crate) fn finish(&self) -> Result<(), StoreError> {
+        let was_unfinished = self.file.is_unfinished.swap(false, Ordering::Relaxed);
+        let synced = if was_unfinished { self.file.file.sync_data() } else { Ok(()) };
+        synced.map_err(|error| StoreError::io(&self.name, "committing", unsynced(error)))
+    }
+
     /// Records that the file was renamed.
     pub(crate) fn named(mut self, name: FileName) -> Self {
         self.name = name;
@@ -112,6 +125,7 @@ impl Deref for OpenDatabase {
 
 impl Drop for OpenDatabase {
     fn drop(&mut self) {
+        self.file.is_closed.store(true, Ordering::Release);
         let database = self.database.take();
         let closed = guarded(&self.name, "closing the database", move || {
             own_pages::committing(|| drop(database));
@@ -131,6 +145,11 @@ pub(crate) struct DatabaseFile {
     recent_reads: Mutex<VecDeque<(u64, usize)>>,
     /// The pages that were written during a trim. `None` at other times.
     written: Mutex<Option<PageSet>>,
+    /// What redb has read or written last at the beginning of the file.
+    header: Mutex<Header>,
+    /// True while a crash would only leave a file that the next start removes.
+    is_unfinished: AtomicBool,
+    is_closed: AtomicBool,
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -144,6 +163,9 @@ impl DatabaseFile {
             cached: CachedReads::default(),
             recent_reads: Mutex::default(),
             written: Mutex::default(),
+            header: Mutex::new(Header([0; HEADER_BYTES])),
+            is_unfinished: AtomicBool::new(false),
+            is_closed: AtomicBool::new(false),
         })
     }
 
@@ -157,6 +179,32 @@ impl DatabaseFile {
 
     pub(crate) fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         self.file.read_exact_at(buffer, offset)
+    }
+
+    pub(crate) fn header(&self) -> Header {
+        *locked(&self.header)
+    }
+
+    fn note_header(&self, offset: u64, bytes: &[u8]) {
+        if let Some(header) = bytes.first_chunk().filter(|_| offset == 0) {
+            *locked(&self.header) = Header(*header);
+        }
+    }
+
+    /// Reads pages for a cursor. Once the database is closed, another one may have changed them.
+    pub(crate) fn read_pages(&self, pages: &mut [u8], offset: u64) -> Result<(), StorageError> {
+        let read = self.read_noted(pages, offset);
+        if self.is_closed.load(Ordering::Acquire) { Err(StorageError::DatabaseClosed) } else { Ok(read?) }
+    }
+
+    fn read_noted(&self, pages: &mut [u8], offset: u64) -> io::Result<()> {
+        let mut reads = locked(&self.recent_reads);
+        if reads.len() == RECENT_READS {
+            reads.pop_front();
+        }
+        reads.push_back((offset, pages.len()));
+        drop(reads);
+        self.cached.read(&*self.file, pages, offset)
     }
 
     /// Gives the space of free pages back.
@@ -197,6 +245,7 @@ impl fmt::Debug for DatabaseFile {
 struct Backend {
     file: Arc<DatabaseFile>,
     known: Mutex<KnownPages>,
+    gathered: GatheredPages,
     unsafe_no_fsync: bool,
 }
 
@@ -206,28 +255,30 @@ impl StorageBackend for Backend {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let mut reads = locked(&self.file.recent_reads);
-        if reads.len() == RECENT_READS {
-            reads.pop_front();
-        }
-        reads.push_back((offset, out.len()));
-        drop(reads);
-        self.file.cached.read(&*self.file.file, out, offset)?;
+        self.gathered.before_read(&*self.file.file, offset, out.len())?;
+        self.file.read_noted(out, offset)?;
+        self.file.note_header(offset, out);
         if own_pages::is_committing() { locked(&self.known).check(offset, out) } else { Ok(()) }
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
+        // A page that waits must not make the file longer again.
+        if len < self.file.len_bytes()? {
+            self.gathered.write_out(&*self.file.file)?;
+        }
         self.file.file.set_len(len)
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        let file = &*self.file.file;
         if self.unsafe_no_fsync {
-            return Ok(());
+            return self.gathered.write_out(file);
         }
-        self.file
-            .cached
-            .sync(&*self.file.file)
-            .map_err(|error| io::Error::new(error.kind(), format!("cannot sync: {error}. {FAILED_SYNC_ADVICE}")))
+        self.file.cached.during(|| {
+            self.gathered.before_sync(file)?;
+            let is_unfinished = self.file.is_unfinished.load(Ordering::Relaxed);
+            if is_unfinished { file.begin_sync() } else { file.sync_data() }.map_err(unsynced)
+        })
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
@@ -235,6 +286,7 @@ impl StorageBackend for Backend {
             written.add(offset..offset + data.len() as u64);
         }
         locked(&self.known).note(offset, data);
-        self.file.file.write_all_at(data, offset)
+        self.file.note_header(offset, data);
+        self.gathered.write(&*self.file.file, data, offset)
     }
 }

@@ -74,10 +74,10 @@ impl CachedReads {
         std::panic::resume_unwind(Box::new(()))
     }
 
-    /// Syncs the file for redb.
-    pub(crate) fn sync(&self, file: &dyn File) -> io::Result<()> {
+    /// Runs a `sync` of the file.
+    pub(crate) fn during(&self, sync: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         self.is_syncing.store(true, Ordering::Relaxed);
-        let result = file.sync_data();
+        let result = sync();
         self.is_syncing.store(false, Ordering::Relaxed);
         result
     }

@@ -206,6 +206,7 @@ impl DatabaseCopy {
         let complete = StateRecord { row_bytes_high: record.row_bytes, has_packed: self.has_packed, ..record };
         tables::put_meta(&transaction, &to, format::STATE, &complete.encode())?;
         tables::commit(transaction, &to)?;
+        self.into.as_ref().expect("created above").finish()?;
         Ok(Some(complete))
     }
 
@@ -216,7 +217,7 @@ impl DatabaseCopy {
         transaction: &WriteTransaction,
         to: &FileName,
     ) -> Result<bool, StoreError> {
-        let (mut scan, mut cursors) = (from.scan_after(self.last.as_ref())?, PieceCursors::of_all_rows());
+        let (mut scan, mut cursors) = (from.scan_after(self.last.as_ref())?, PieceCursors::default());
         let (mut slice, mut slice_bytes) = (Vec::new(), 0);
         let is_end = loop {
             // The first row of the next slice only shows that there is one.

@@ -41,11 +41,11 @@ impl KeptGroups {
             StoredRow::Packed(packed) => packed,
         };
         let Some(followers) = self.followers_if_kept(from, revision, packed.base)? else {
-            return Ok((row(from.unpack(revision, packed, cursors)?.into()), None));
+            return Ok((row(from.unpack(revision, packed, Some(cursors))?.into()), None));
         };
         mark!("packing_kept_in_a_copy");
-        let stored = Bytes::from(from.stored_bytes(revision, packed, cursors)?.into_owned());
-        let encoded = from.unpack(revision, &PackedRow { inline: &stored, ..*packed }, cursors)?;
+        let stored = Bytes::from(from.stored_bytes(revision, packed, Some(cursors))?.into_owned());
+        let encoded = from.unpack(revision, &PackedRow { inline: &stored, ..*packed }, None)?;
         let base = packed.base.filter(|base| *base != revision);
         Ok((row(encoded.into()), Some(Packing { stored, base, followers })))
     }

@@ -26,6 +26,7 @@
 //! | `view` `publish` | the state as readers see it, and how the writer hands it to them |
 //! | `pending` `rows` | rows in memory, and the look-up of a row there or in the database |
 //! | `row_cache` `row_scan` | a cache for rows, and all rows in order |
+//! | `cursor` `pages` | how many rows are read past redb's cache, and the layout of its pages |
 //! | `cached_read` | how a reactor reads pages that the kernel has cached |
 //! | `watch` | which watcher wants which keys, and what it has not been sent yet |
 //! | `hash_kv` | etcd's hash over rows, by which members detect that their data differ |
@@ -33,6 +34,7 @@
 //! | `snapshot` | the whole state as etcd's snapshot file, and back |
 //! | `job` `tables` | what is written to the database, and the tables that hold it |
 //! | `open` `format` `backend` | creating and opening the database, its bytes, its access to the disk |
+//! | `gathered_pages` | how the pages of a commit reach the file in few writes |
 //! | `packing` `pieces` `dense` | how large rows are compressed and cut, and how pages stay full |
 //! | `upkeep` `carry_over` `trim` | jobs in the background: packing old rows, and giving free space back |
 //! | `defragment` | copies the database into a smaller file |
@@ -59,6 +61,7 @@ mod defragment;
 mod dense;
 mod error;
 mod format;
+mod gathered_pages;
 mod hash_kv;
 mod job;
 mod kept_packing;
@@ -71,6 +74,7 @@ mod operations;
 mod options;
 mod own_pages;
 mod packing;
+mod pages;
 mod pending;
 mod pieces;
 mod publish;

@@ -87,7 +87,8 @@ pub(crate) fn create_with<T>(
     let file: FileName = unfinished.into();
     let filled = guarded(unfinished, "creating the database", || {
         let database = open_database(disk, unfinished, OpenMode::CreateNew, &options.backend())?;
-        fill(&database, &file)
+        let filled = fill(&database, &file)?;
+        database.finish().map(|()| filled)
     })?;
     disk.rename(unfinished, path).map_err(|error| StoreError::io(path, "naming the database", error))?;
     if !options.unsafe_no_fsync {

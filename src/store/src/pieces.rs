@@ -239,7 +239,7 @@ impl PieceTables {
         rows: &DurableRows,
         row: RowRevision,
         packed: &PackedRow<'_>,
-        cursors: &mut PieceCursors,
+        cursors: Option<&mut PieceCursors>,
     ) -> Result<Vec<u8>, StoreError> {
         let dictionary = match packed.base.filter(|base| *base != row) {
             Some(base) => self.dictionary(rows, base)?,
@@ -254,7 +254,7 @@ impl PieceTables {
             return Ok(whole);
         }
         self.with_base(rows, base, |record| {
-            let read = || self.unpack(rows, base, &record.packed, &[], &mut PieceCursors::of_some_rows());
+            let read = || self.unpack(rows, base, &record.packed, &[], None);
             record.cache_key(base).map_or_else(|| read().map(Bytes::from), |key| rows.cached(key, read))
         })
     }
@@ -267,9 +267,9 @@ impl PieceTables {
         read: impl FnOnce(BaseRecord<'_>) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         let key = format::row_key(base);
-        let value = self.bases.get(&key).map_err(|error| rows.failed(BASE_TABLE, base, error))?;
-        let value = value.ok_or_else(|| rows.damaged(BASE_TABLE, base, "missing"))?;
-        read(BaseRecord::read(&key, value.value()).ok_or_else(|| rows.mismatch(BASE_TABLE, base, value.value()))?)
+        rows.with_value((BASE_TABLE, &self.bases), None, &key, |value| {
+            read(BaseRecord::read(&key, value).ok_or_else(|| rows.mismatch(BASE_TABLE, base, value))?)
+        })
     }
 
     fn unpack(
@@ -278,7 +278,7 @@ impl PieceTables {
         row: RowRevision,
         packed: &PackedRow<'_>,
         dictionary: &[u8],
-        cursors: &mut PieceCursors,
+        cursors: Option<&mut PieceCursors>,
     ) -> Result<Vec<u8>, StoreError> {
         let stored = self.stored_bytes(rows, row, packed, cursors)?;
         packed.unpack(stored, dictionary).ok_or_else(|| rows.damaged(format::KEY_TABLE, row, "cannot be decompressed"))
@@ -290,21 +290,20 @@ impl PieceTables {
         rows: &DurableRows,
         row: RowRevision,
         packed: &PackedRow<'a>,
-        cursors: &mut PieceCursors,
+        mut cursors: Option<&mut PieceCursors>,
     ) -> Result<Cow<'a, [u8]>, StoreError> {
         let mut stored = Vec::with_capacity(packed.bytes_in_pieces().min(RESERVED_BYTES_MAX));
         for piece in cut(packed.bytes_in_pieces()) {
             let key = piece.key(row);
-            let value = if piece.is_block {
-                cursors.blocks.get(&self.blocks, &key)
-            } else {
-                cursors.parts.get(&self.parts, &key)
+            let (table, cursor) = match piece.is_block {
+                true => (&self.blocks, cursors.as_mut().map(|cursors| &mut cursors.blocks)),
+                false => (&self.parts, cursors.as_mut().map(|cursors| &mut cursors.parts)),
             };
-            let value = value.map_err(|error| rows.failed(piece.table(), row, error))?;
-            let value = value.ok_or_else(|| rows.damaged(piece.table(), row, "missing"))?;
-            let bytes =
-                format::opened(piece.table(), &key, value.value()).filter(|bytes| bytes.len() == piece.bytes.len());
-            stored.extend_from_slice(bytes.ok_or_else(|| rows.mismatch(piece.table(), row, value.value()))?);
+            rows.with_value((piece.table(), table), cursor, &key, |value| {
+                let bytes = format::opened(piece.table(), &key, value).filter(|bytes| bytes.len() == piece.bytes.len());
+                stored.extend_from_slice(bytes.ok_or_else(|| rows.mismatch(piece.table(), row, value))?);
+                Ok(())
+            })?;
         }
         Ok(if stored.is_empty() { Cow::Borrowed(packed.inline) } else { Cow::Owned(stored) })
     }

@@ -14,6 +14,7 @@ use std::sync::{Mutex, PoisonError};
 use bytes::Bytes;
 
 use crate::mvcc::revision::RowRevision;
+use crate::pages::Tree;
 
 const SHARDS: usize = 64;
 const WAYS: usize = 8;
@@ -85,10 +86,25 @@ impl RowCache {
         }
     }
 
+    /// The first page of `tree`, if it is cached.
+    pub(crate) fn get_page(&self, tree: &Tree) -> Option<Bytes> {
+        self.get(name_of(tree))
+    }
+
+    /// Caches a page for cursors.
+    pub(crate) fn put_page(&self, tree: &Tree, page: &Bytes) {
+        self.put(name_of(tree), page);
+    }
+
     fn shard(&self, hash: u64) -> std::sync::MutexGuard<'_, Shard> {
         // After a panic, the only possible error here is a wrong count of bytes. So the lock may still be used.
         self.shards[hash as usize % SHARDS].lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// A page is named by its checksum, so it is never stale either. No row has a negative revision.
+fn name_of(tree: &Tree) -> RowRevision {
+    RowRevision::new((tree.checksum as u64 ^ tree.page) as i64 | i64::MIN, (tree.checksum >> 64) as u32)
 }
 
 /// Distributes revisions over shards and sets. Revisions that are read together are often consecutive.

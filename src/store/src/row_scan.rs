@@ -10,9 +10,8 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use redb::{AccessGuard, Range};
 
-use crate::cursor::PieceCursors;
+use crate::cursor::{Cursor, PieceCursors};
 use crate::error::StoreError;
 use crate::format::{self, KEY_TABLE, RowKey, StoredRow};
 use crate::mvcc::revision::RowRevision;
@@ -25,7 +24,7 @@ const SHARED_BYTES_MIN: usize = 2 << 10;
 
 /// A range of the table `key`, and the transaction that it reads.
 pub(crate) struct DurableRange {
-    pub(crate) range: Range<'static, &'static RowKey, &'static [u8]>,
+    pub(crate) cursor: Cursor,
     pub(crate) rows: Arc<DurableRows>,
     /// The lowest row that may still come.
     pub(crate) next: RowRevision,
@@ -34,34 +33,38 @@ pub(crate) struct DurableRange {
     pub(crate) pieces: PieceCursors,
 }
 
+/// A verified row of the database, and what it takes to unpack it.
+struct DurableRow<'a> {
+    revision: RowRevision,
+    stored: StoredRow<'a>,
+    rows: &'a DurableRows,
+    pieces: &'a mut PieceCursors,
+}
+
 impl DurableRange {
-    /// The next row up to the revision `until`. The caller verifies its checksum.
-    fn next(&mut self, until: i64) -> Result<Option<DurableRow>, StoreError> {
-        let Self { range, rows, next, left, .. } = self;
-        // redb checks the bounds of a row only when its bytes are asked for, and panics then.
-        let row =
-            rows.guarded(|| Ok(range.next().transpose()?.inspect(|(key, value)| _ = (key.value(), value.value()))))?;
-        let Some((key, value)) = row else {
+    /// The next row up to the revision `until`.
+    fn next(&mut self, until: i64) -> Result<Option<DurableRow<'_>>, StoreError> {
+        let Self { cursor, rows, next, left, pieces } = self;
+        let row = cursor.next(&rows.commit);
+        let Some((key, value)) = row.map_err(|error| StoreError::database(rows.file(), "reading table key", error))?
+        else {
             if let Some(left @ 1..) = left {
                 return Err(StoreError::damaged(rows.file(), format!("table key: {left} rows are missing")));
             }
             return rows.confirm_gap(*next, None).map(|()| None);
         };
-        let revision = format::row_revision(key.value());
+        let key: &RowKey = key.try_into().map_err(|_| rows.damaged(KEY_TABLE, *next, "no key of a row"))?;
+        let revision = format::row_revision(key);
         if revision < *next || *left == Some(0) {
             return Err(rows.damaged(KEY_TABLE, revision, "out of order, or one too many"));
         }
         *left = left.map(|left| left - 1);
-        if revision.main > until && format::read_row(key.value(), value.value()).is_none() {
-            return Err(rows.mismatch(KEY_TABLE, revision, value.value()));
-        }
+        let stored = rows.verified(key, value)?;
         rows.confirm_gap(*next, Some(revision))?;
         *next = RowRevision::new(revision.main, revision.sub.saturating_add(1));
-        Ok((revision.main <= until).then_some((key, value)))
+        Ok((revision.main <= until).then_some(DurableRow { revision, stored, rows, pieces }))
     }
 }
-
-type DurableRow = (AccessGuard<'static, &'static RowKey>, AccessGuard<'static, &'static [u8]>);
 
 /// A row that borrows its bytes from where they are stored.
 pub(crate) struct ScannedRow<'a> {
@@ -110,15 +113,13 @@ impl RowScan {
 
     /// Passes the next row to `visit`, after verifying its checksum. `None` after the last row.
     pub(crate) fn next<T>(&mut self, visit: impl FnOnce(ScannedRow<'_>) -> T) -> Result<Option<T>, StoreError> {
-        let (Some((key, value)), Some(DurableRange { rows, pieces, .. })) = (self.next_durable()?, &mut self.durable)
-        else {
+        let Some(DurableRow { revision, stored, rows, pieces }) = next_of(&mut self.durable, self.until)? else {
             return Ok(self.next_pending().map(visit));
         };
-        let revision = format::row_revision(key.value());
-        Ok(Some(match rows.verified(key.value(), value.value())? {
+        Ok(Some(match stored {
             StoredRow::Plain { tombstone, encoded } => visit(ScannedRow { revision, tombstone, encoded, shared: None }),
             StoredRow::Packed(packed) => {
-                let mut unpack = || rows.unpack(revision, &packed, pieces);
+                let mut unpack = || rows.unpack(revision, &packed, Some(pieces));
                 let is_shared = self.shares_large_rows && packed.encoded_len >= SHARED_BYTES_MIN;
                 let encoded = if is_shared { rows.cached(revision, unpack)? } else { unpack()?.into() };
                 visit(ScannedRow { revision, tombstone: false, encoded: &encoded, shared: Some(&encoded) })
@@ -131,11 +132,11 @@ impl RowScan {
         &mut self,
         visit: impl FnOnce(RowRevision, StoredRow<'_>) -> T,
     ) -> Result<Option<T>, StoreError> {
-        let (Some((key, value)), Some(DurableRange { rows, .. })) = (self.next_durable()?, &self.durable) else {
+        let Some(DurableRow { revision, stored, .. }) = next_of(&mut self.durable, self.until)? else {
             let Some(ScannedRow { revision, tombstone, encoded, .. }) = self.next_pending() else { return Ok(None) };
             return Ok(Some(visit(revision, StoredRow::Plain { tombstone, encoded })));
         };
-        Ok(Some(visit(format::row_revision(key.value()), rows.verified(key.value(), value.value())?)))
+        Ok(Some(visit(revision, stored)))
     }
 
     /// Returns whether the next row is a tombstone, and the length of its encoded value. Reads no pieces.
@@ -143,16 +144,9 @@ impl RowScan {
         self.next_stored(|_, stored| (stored.is_tombstone(), stored.encoded_len()))
     }
 
-    fn next_durable(&mut self) -> Result<Option<DurableRow>, StoreError> {
-        let Some(durable) = &mut self.durable else { return Ok(None) };
-        let row = durable.next(self.until)?;
-        if row.is_none() {
-            self.durable = None;
-        }
-        Ok(row)
-    }
-
+    /// The next row after those of the database.
     fn next_pending(&mut self) -> Option<ScannedRow<'_>> {
+        self.durable = None;
         while self.pending.front()?.row(self.place).is_none() {
             self.pending.pop_front();
             self.place = 0;
@@ -166,4 +160,8 @@ impl RowScan {
             shared: Some(&row.encoded),
         })
     }
+}
+
+fn next_of(range: &mut Option<DurableRange>, until: i64) -> Result<Option<DurableRow<'_>>, StoreError> {
+    range.as_mut().map_or(Ok(None), |range| range.next(until))
 }

@@ -6,16 +6,14 @@
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
-use std::ops::{Bound, RangeBounds};
-use std::sync::Weak;
 
 use bytes::Bytes;
 use quorate_runtime::{mark, work};
 use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTableMetadata, TableDefinition};
 
-use crate::backend::{DatabaseFile, OpenDatabase};
+use crate::backend::OpenDatabase;
 use crate::cached_read::CachedBudget;
-use crate::cursor::{Cursor, PieceCursors};
+use crate::cursor::{Commit, Cursor, PieceCursors};
 use crate::error::{FileName, StoreError, guarded};
 use crate::format::{self, KEY_TABLE, NARROW_TABLE, RowKey, StateRecord, StoredRow};
 use crate::mvcc::revision::RowRevision;
@@ -38,10 +36,9 @@ pub(crate) struct DurableRows {
     revision: i64,
     /// `None` if the database never had a packed row.
     pieces: Option<PieceTables>,
-    cache: Arc<RowCache>,
+    /// The same data as in `transaction`, for cursors.
+    pub(crate) commit: Commit,
     file: FileName,
-    /// To find the offset of damage, and for cached reads.
-    bytes: Weak<DatabaseFile>,
     /// Keeps the database open, even after another database has replaced it.
     _reads: std::sync::Arc<()>,
     /// All rows that are not visible at this revision or later are deleted; -1 if no compaction is complete.
@@ -71,8 +68,7 @@ impl DurableRows {
             transaction,
             revision: record.revision,
             pieces: pieces.map_err(|error| StoreError::database(file, "opening the tables of packed rows", error))?,
-            bytes: Arc::downgrade(database.file()),
-            cache: cache.clone(),
+            commit: Commit::last(database.file(), cache),
             file: file.clone(),
             _reads: database.reader_token(),
             compact_finished: record.compact_finished,
@@ -93,29 +89,29 @@ impl DurableRows {
 
     /// The encoded value of a row. The index refers to the row, so it must exist.
     fn get(&self, revision: RowRevision) -> Result<Bytes, StoreError> {
-        self.cached(revision, || self.read(revision, None, &mut PieceCursors::of_some_rows()))
+        self.cached(revision, || self.read(revision, None, None))
     }
 
     /// As [`DurableRows::get`], if the kernel has the row's pages and the row fits into `budget`.
     fn get_cached(&self, revision: RowRevision, budget: &CachedBudget) -> Option<Bytes> {
         let of_plain = |encoded: &[u8]| budget.take(encoded.len()).then(|| encoded.to_vec());
-        let unpack = |row: &PackedRow<'_>| self.unpack(revision, row, &mut PieceCursors::of_some_rows());
+        let unpack = |row: &PackedRow<'_>| self.unpack(revision, row, None);
         let of_packed = |row: &PackedRow<'_>| budget.take(row.encoded_len).then(|| unpack(row)).transpose();
         let read = || self.look_up(revision, None, of_plain, of_packed);
-        let encoded = Bytes::from(self.bytes.upgrade()?.cached.attempt(read)?);
+        let encoded = Bytes::from(self.commit.file.cached.attempt(read)?);
         mark!("row_read_from_the_kernels_cache");
-        self.cache.put(revision, &encoded);
+        self.commit.cache.put(revision, &encoded);
         Some(encoded)
     }
 
     /// The encoded value of a row, if the cache has it.
     pub(crate) fn in_cache(&self, revision: RowRevision) -> Option<Bytes> {
-        self.cache.get(revision)
+        self.commit.cache.get(revision)
     }
 
     /// Leaves a row in the cache.
     pub(crate) fn keep(&self, revision: RowRevision, encoded: &Bytes) {
-        self.cache.put(revision, encoded);
+        self.commit.cache.put(revision, encoded);
     }
 
     /// The encoded value of a row from the cache, or else from `read`.
@@ -124,11 +120,11 @@ impl DurableRows {
         revision: RowRevision,
         read: impl FnOnce() -> Result<Vec<u8>, StoreError>,
     ) -> Result<Bytes, StoreError> {
-        if let Some(encoded) = self.cache.get(revision) {
+        if let Some(encoded) = self.commit.cache.get(revision) {
             return Ok(encoded);
         }
         let encoded = Bytes::from(read()?);
-        self.cache.put(revision, &encoded);
+        self.commit.cache.put(revision, &encoded);
         Ok(encoded)
     }
 
@@ -136,31 +132,45 @@ impl DurableRows {
     pub(crate) fn read(
         &self,
         revision: RowRevision,
-        cursor: Option<&mut Cursor<12>>,
-        pieces: &mut PieceCursors,
+        cursor: Option<&mut Cursor>,
+        pieces: Option<&mut PieceCursors>,
     ) -> Result<Vec<u8>, StoreError> {
         self.look_up(revision, cursor, <[u8]>::to_vec, |packed| self.unpack(revision, packed, pieces))
     }
 
-    /// A single row needs no `cursor`.
+    /// Without a `cursor` the row is read through redb and its cache.
     pub(crate) fn look_up<T>(
         &self,
         revision: RowRevision,
-        cursor: Option<&mut Cursor<12>>,
+        cursor: Option<&mut Cursor>,
         of_plain: impl FnOnce(&[u8]) -> T,
         of_packed: impl FnOnce(&PackedRow<'_>) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
         guarded(&self.file, format_args!("reading table key, row {revision}"), || {
             let key = format::row_key(revision);
-            let value = cursor.map_or_else(|| self.table.get(&key), |cursor| cursor.get(&self.table, &key));
-            let value = value.map_err(|error| self.failed(KEY_TABLE, revision, error))?;
-            let value = value.ok_or_else(|| self.damaged(KEY_TABLE, revision, "missing"))?;
-            match self.verified(&key, value.value())? {
+            self.with_value((KEY_TABLE, &self.table), cursor, &key, |value| match self.verified(&key, value)? {
                 StoredRow::Plain { tombstone: false, encoded } => Ok(of_plain(encoded)),
                 StoredRow::Plain { .. } => Err(self.damaged(KEY_TABLE, revision, "a tombstone, not a value")),
                 StoredRow::Packed(packed) => of_packed(&packed),
-            }
+            })
         })
+    }
+
+    /// Passes the value of `key`, which begins with the key of a row and must exist, to `read`.
+    pub(crate) fn with_value<const N: usize, T>(
+        &self,
+        (name, table): (&str, &ReadOnlyTable<&'static [u8; N], &'static [u8]>),
+        cursor: Option<&mut Cursor>,
+        key: &[u8; N],
+        read: impl FnOnce(&[u8]) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        let row = || format::row_revision(key.first_chunk().expect("it begins with the key of a row"));
+        let (failed, guard) = (|error| self.failed(name, row(), error), &mut None);
+        let value = match cursor {
+            Some(cursor) => cursor.get(&self.commit, key).map_err(failed)?,
+            None => table.get(key).map_err(failed)?.map(|found| guard.insert(found).value()),
+        };
+        read(value.ok_or_else(|| self.damaged(name, row(), "missing"))?)
     }
 
     /// Verifies and parses a value of the table `key`.
@@ -174,7 +184,7 @@ impl DurableRows {
         &self,
         revision: RowRevision,
         packed: &PackedRow<'_>,
-        cursors: &mut PieceCursors,
+        cursors: Option<&mut PieceCursors>,
     ) -> Result<Vec<u8>, StoreError> {
         work::on_bytes(packed.encoded_len);
         self.read_pieces(revision, |pieces| pieces.read(self, revision, packed, cursors))
@@ -185,7 +195,7 @@ impl DurableRows {
         &self,
         row: RowRevision,
         packed: &PackedRow<'a>,
-        cursors: &mut PieceCursors,
+        cursors: Option<&mut PieceCursors>,
     ) -> Result<Cow<'a, [u8]>, StoreError> {
         work::on_bytes(packed.stored_len);
         self.read_pieces(row, |pieces| pieces.stored_bytes(self, row, packed, cursors))
@@ -207,20 +217,18 @@ impl DurableRows {
 
     /// Iterates over the rows after the one with the key `after`, or over all.
     pub(crate) fn scan_after(self: &Arc<Self>, after: Option<&RowKey>) -> Result<RowScan, StoreError> {
-        let range = self.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))?;
+        let after = after.map(format::row_revision);
+        let range = self.range(after.map(|after| RowRevision::new(after.main, after.sub.saturating_add(1))))?;
         Ok(RowScan::new(Some(range), VecDeque::new(), 0, i64::MAX))
     }
 
-    fn range<'a>(self: &Arc<Self>, keys: impl RangeBounds<&'a RowKey> + 'a) -> Result<DurableRange, StoreError> {
-        let is_whole = matches!((keys.start_bound(), keys.end_bound()), (Bound::Unbounded, Bound::Unbounded));
-        let left = is_whole.then(|| self.guarded(|| self.table.len())).transpose()?;
-        let next = match keys.start_bound().map(|key| format::row_revision(key)) {
-            Bound::Included(first) => first,
-            Bound::Excluded(after) => RowRevision::new(after.main, after.sub.saturating_add(1)),
-            Bound::Unbounded => RowRevision::new(i64::MIN, 0),
-        };
-        let range = self.guarded(|| self.table.range::<&RowKey>(keys))?;
-        Ok(DurableRange { range, rows: Arc::clone(self), next, left, pieces: PieceCursors::of_all_rows() })
+    /// The rows from `first` on, or all.
+    fn range(self: &Arc<Self>, first: Option<RowRevision>) -> Result<DurableRange, StoreError> {
+        let left = first.is_none().then(|| self.guarded(|| self.table.len())).transpose()?;
+        let (mut cursor, key) = (Cursor::new(KEY_TABLE), first.map_or_else(RowKey::default, format::row_key));
+        self.guarded(|| cursor.seek(&self.commit, &key))?;
+        let next = first.unwrap_or(RowRevision::new(i64::MIN, 0));
+        Ok(DurableRange { cursor, rows: Arc::clone(self), next, left, pieces: PieceCursors::default() })
     }
 
     /// Fails if a scan has missed a row from `next` on, and before the one that it has `found`, or before its end. A
@@ -269,7 +277,7 @@ impl DurableRows {
 
     /// The error for a `value` that fails its checksum.
     pub(crate) fn mismatch(&self, table: &str, row: RowRevision, value: &[u8]) -> StoreError {
-        match self.bytes.upgrade().and_then(|file| file.find(value)) {
+        match self.commit.file.find(value) {
             Some(offset) => {
                 self.damaged(table, row, &format!("checksum mismatch in {} bytes at offset {offset}", value.len()))
             }
@@ -311,12 +319,12 @@ impl Rows {
 
     /// True if it pays to cache `count` rows of `len_bytes` each.
     pub(crate) fn are_worth_caching(&self, count: usize, len_bytes: usize) -> bool {
-        self.durable.cache.holds_half(count, len_bytes)
+        self.durable.commit.cache.holds_half(count, len_bytes)
     }
 
     /// The result of [`Rows::get`], if that needs no read of the database.
     pub(crate) fn in_memory(&self, revision: RowRevision) -> Option<Bytes> {
-        self.find_pending(revision).or_else(|| self.durable.cache.get(revision))
+        self.find_pending(revision).or_else(|| self.durable.commit.cache.get(revision))
     }
 
     /// The result of [`Rows::get`], if that needs no wait for the disk.
@@ -375,7 +383,7 @@ impl Rows {
     /// Iterates over all rows up to and including revision `until`, in order.
     pub(crate) fn scan(&self, until: i64) -> Result<RowScan, StoreError> {
         let pending = [self.sealed.clone(), Some(self.active.clone())].into_iter().flatten().collect();
-        Ok(RowScan::new(Some(self.durable.range(..)?), pending, 0, until))
+        Ok(RowScan::new(Some(self.durable.range(None)?), pending, 0, until))
     }
 
     /// Iterates over the rows of the revisions `from..=until`, in order. Does not read the database if all of them are
@@ -393,8 +401,8 @@ impl Rows {
             }
         }
         let place = pending.front().map_or(0, |first| first.place_of(from));
-        let first = format::row_key(RowRevision::new(from, 0));
-        let durable = if all_pending { None } else { Some(self.durable.range(&first..)?) };
+        let first = Some(RowRevision::new(from, 0));
+        let durable = if all_pending { None } else { Some(self.durable.range(first)?) };
         Ok(RowScan::new(durable, pending, place, until))
     }
 

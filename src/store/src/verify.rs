@@ -12,7 +12,6 @@ use quorate_runtime::disk::{Disk, OpenMode};
 use quorate_types::LeaseId;
 use redb::{ReadableDatabase, ReadableTable, ReadableTableMetadata};
 
-use crate::cursor::PieceCursors;
 use crate::error::{FileName, StoreError, guarded};
 use crate::format::{self, ROW_OVERHEAD_BYTES, RowKey, StateRecord, StoredRow};
 use crate::mvcc::encode::KeyValueRef;
@@ -90,7 +89,7 @@ fn rows(
             StoredRow::Plain { tombstone, encoded } => Ok((tombstone, Cow::Borrowed(encoded))),
             StoredRow::Packed(packed) => {
                 expected.add_row(revision, &packed);
-                Ok((false, Cow::Owned(durable.unpack(revision, &packed, &mut PieceCursors::of_some_rows())?)))
+                Ok((false, Cow::Owned(durable.unpack(revision, &packed, None)?)))
             }
         });
         match read {

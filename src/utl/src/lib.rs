@@ -201,7 +201,7 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: S
                 return Err(Failure::with_status(ExitStatus::BadArguments, what));
             };
             let file = decrypted(file)?;
-            snapshot::status::run(rt, &file.path, values.format()?, out).map_err(|failure| file.blame(failure))
+            snapshot::status::run(rt, &file.path, values.format()?, out).await.map_err(|failure| file.blame(failure))
         }
         ["archive", command] => {
             let location = match (values.is_given("archive"), &values.words()[..]) {

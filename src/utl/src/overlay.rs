@@ -184,6 +184,12 @@ impl File for LayeredFile {
         Ok(locked(&self.0).len_bytes)
     }
 
+    fn written_len_bytes(&self) -> io::Result<u64> {
+        let layer = locked(&self.0);
+        let below = layer.below.as_ref().filter(|_| layer.pages.is_empty());
+        below.map_or(Ok(layer.len_bytes), |below| Ok(below.written_len_bytes()?.min(layer.len_bytes)))
+    }
+
     fn set_len(&self, len_bytes: u64) -> io::Result<()> {
         let mut layer = locked(&self.0);
         if len_bytes < layer.len_bytes {

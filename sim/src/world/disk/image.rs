@@ -40,6 +40,12 @@ impl FileImage {
         self.occupied_pages * PAGE_BYTES as u64
     }
 
+    /// From here on the file has only zeros.
+    pub(crate) fn written_len_bytes(&self) -> u64 {
+        let last = self.pages.iter().rposition(|page| matches!(page, ImagePage::Data(_)));
+        last.map_or(0, |last| (last as u64 + 1) * PAGE_BYTES as u64).min(self.len_bytes)
+    }
+
     /// The additional space that the file takes after a write of `len` bytes at `offset`.
     pub(crate) fn grows_by(&self, offset: u64, len: usize) -> u64 {
         let is_hole = |page: usize| matches!(self.pages.get(page), None | Some(ImagePage::Hole));

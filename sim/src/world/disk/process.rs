@@ -318,12 +318,21 @@ impl File for OpenFile {
         self.change(DiskCall::Sync, [self.node, 0, 0], FileChange::Sync)
     }
 
+    /// Takes as long as a sync, and makes nothing durable.
+    fn begin_sync(&self) -> io::Result<()> {
+        self.owner.enter()?.call(DiskCall::Sync, [self.node, 1, 0], &[], &self.owner.disk.fuse_blown).map(drop)
+    }
+
     fn sync_all(&self) -> io::Result<()> {
         self.sync_data()
     }
 
     fn occupied_bytes(&self) -> io::Result<u64> {
         Ok(self.owner.enter()?.file(self.node)?.cache().occupied_bytes())
+    }
+
+    fn written_len_bytes(&self) -> io::Result<u64> {
+        Ok(self.owner.enter()?.file(self.node)?.cache().written_len_bytes())
     }
 
     fn is_shared(&self) -> bool {

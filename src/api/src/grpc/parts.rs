@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use bytes::{BufMut as _, Bytes};
 use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
-use quorate_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
+use quorate_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeResponse, RangeStreamResponse, TxnResponse};
 use quorate_runtime::tunable;
 use quorate_serve::grpc::frame;
 use quorate_store::{AnswerMut, KeyAnswer as _, RowList};
@@ -51,7 +51,7 @@ impl Part {
 
 /// Collects parts.
 #[derive(Default)]
-pub struct Parts {
+struct Parts {
     parts: VecDeque<Part>,
     copied: Vec<u8>,
     /// The size of the response so far, without `copied`.
@@ -60,7 +60,7 @@ pub struct Parts {
 
 impl Parts {
     /// Appends bytes. Many are shared, and few are copied.
-    pub fn bytes(&mut self, bytes: Bytes) {
+    fn bytes(&mut self, bytes: Bytes) {
         if bytes.len() >= tunable!("shared-row-bytes", SHARED_ROW_BYTES) {
             return self.push(bytes.len(), Part::Bytes(bytes));
         }
@@ -72,7 +72,7 @@ impl Parts {
     }
 
     /// Appends a field with a row.
-    pub fn row(&mut self, tag: u8, row: Bytes) {
+    fn row(&mut self, tag: u8, row: Bytes) {
         self.field_head(tag, row.len());
         self.bytes(row);
     }
@@ -103,12 +103,6 @@ impl Parts {
         self.size_bytes += nested.size_bytes;
         self.parts.append(&mut nested.parts);
     }
-
-    /// The parts, none of which may be the place of a row.
-    pub fn into_bytes(mut self) -> VecDeque<Bytes> {
-        self.flush();
-        all_bytes(self.parts)
-    }
 }
 
 /// The bytes of `parts`, none of which may be the place of a row.
@@ -128,6 +122,7 @@ pub struct InParts {
 
 /// Encodes `response`, with places for the rows that it lacks.
 pub fn encode<M: Message + 'static>(mut response: M, listed: Option<&RowList>) -> Result<InParts, Status> {
+    let is_of_stream = (&response as &dyn Any).is::<RangeStreamResponse>();
     let Some(answer) = key_answer(&mut response) else {
         let whole = frame::encode(&response)?;
         let size_bytes = whole.len() - frame::PREFIX_BYTES;
@@ -135,6 +130,10 @@ pub fn encode<M: Message + 'static>(mut response: M, listed: Option<&RowList>) -
     };
     let mut lengths = listed.into_iter().flat_map(RowList::lengths);
     let mut message = Encoder { listed, lengths: &mut lengths, operation: 0 }.encode(answer);
+    if is_of_stream {
+        let range = std::mem::take(&mut message);
+        message.nest(tag(1), range);
+    }
     message.flush();
     let Parts { mut parts, size_bytes, .. } = message;
     parts.push_front(Part::Bytes(Bytes::copy_from_slice(&frame::prefix(size_bytes)?)));
@@ -144,6 +143,8 @@ pub fn encode<M: Message + 'static>(mut response: M, listed: Option<&RowList>) -
 fn key_answer(response: &mut dyn Any) -> Option<AnswerMut<'_>> {
     if response.is::<RangeResponse>() {
         response.downcast_mut().map(AnswerMut::Range)
+    } else if response.is::<RangeStreamResponse>() {
+        response.downcast_mut::<RangeStreamResponse>()?.range_response.as_mut().map(AnswerMut::Range)
     } else if response.is::<PutResponse>() {
         response.downcast_mut().map(AnswerMut::Put)
     } else if response.is::<DeleteRangeResponse>() {
@@ -231,6 +232,10 @@ mod tests {
         assert_eq!(parts.concat(), frame::encode(&range).unwrap());
         assert_eq!(parts[2].as_ptr(), kvs[1].as_ptr());
         assert_eq!(outline, frame::encode(&RangeResponse { kvs: Vec::new(), ..range.clone() }).unwrap());
+
+        let streamed = RangeStreamResponse { range_response: Some(range.clone()) };
+        let parts = Vec::from(all_bytes(encode(streamed.clone(), None).unwrap().parts));
+        assert_eq!(parts.concat(), frame::encode(&streamed).unwrap());
 
         let txn = |responses: Vec<Option<Response>>| {
             let responses = responses.into_iter().map(|response| ResponseOp { response }).collect();

@@ -114,7 +114,17 @@ impl Content {
     /// begins or not at all.
     pub async fn of(budget: &MemoryBudget, parts: VecDeque<Part>, listed: Option<Listed>) -> Result<Self, Status> {
         let Some(listed) = listed else { return Ok(parts::all_bytes(parts).into()) };
-        Unread::new(parts, listed, budget.read_bytes()).read().await.map(|(ready, unread)| Self { ready, unread })
+        Self::after_read(budget, Unread::new(parts, listed, budget.read_bytes())).await
+    }
+
+    /// As [`Content::of`], but reads all rows.
+    pub async fn whole(budget: &MemoryBudget, parts: VecDeque<Part>, listed: Listed) -> Result<Self, Status> {
+        let read_bytes = listed.size_bytes();
+        Self::after_read(budget, Unread::new(parts, listed, read_bytes)).await
+    }
+
+    async fn after_read(budget: &MemoryBudget, unread: Unread) -> Result<Self, Status> {
+        unread.read(budget.piece_bytes()).await.map(|(ready, unread)| Self { ready, unread })
     }
 
     /// The memory for unread rows includes that of one read, which `ready` has at first.
@@ -134,24 +144,30 @@ impl Content {
                     Some(rest) => rest.listed.renewed_during(outlet.until_free(true)).await?,
                     None => outlet.until_free(false).await?,
                 }
-                // A slice would keep its whole part in memory.
                 let piece_bytes = outlet.budget.piece_bytes().min(held_bytes - begun_bytes);
-                let mut piece = BytesMut::with_capacity(piece_bytes);
-                while let Some(part) = ready.front_mut().filter(|part| part.is_empty() || piece.len() < piece_bytes) {
-                    let bytes = part.len().min(piece_bytes - piece.len());
-                    piece.extend_from_slice(&part[..bytes]);
-                    part.advance(bytes);
-                    begun_bytes += bytes;
-                    if part.is_empty() {
-                        ready.pop_front();
-                        held_bytes -= std::mem::take(&mut begun_bytes);
+                if let Some(whole) = ready.pop_front_if(|part| begun_bytes == 0 && part.len() == piece_bytes) {
+                    held_bytes -= piece_bytes;
+                    outlet.send(whole);
+                } else {
+                    // A slice would keep its whole part in memory.
+                    let mut piece = BytesMut::with_capacity(piece_bytes);
+                    while let Some(part) = ready.front_mut().filter(|part| part.is_empty() || piece.len() < piece_bytes)
+                    {
+                        let bytes = part.len().min(piece_bytes - piece.len());
+                        piece.extend_from_slice(&part[..bytes]);
+                        part.advance(bytes);
+                        begun_bytes += bytes;
+                        if part.is_empty() {
+                            ready.pop_front();
+                            held_bytes -= std::mem::take(&mut begun_bytes);
+                        }
                     }
+                    outlet.send(piece.freeze());
                 }
-                outlet.send(piece.freeze());
                 lock(&reservation).shrink_to(held_bytes + unread.as_ref().map_or(0, Unread::memory_bytes));
             }
             let Some(rest) = unread else { return Ok(()) };
-            (ready, unread) = rest.read().await?;
+            (ready, unread) = rest.read(outlet.budget.piece_bytes()).await?;
         }
     }
 }

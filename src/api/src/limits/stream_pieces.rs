@@ -10,14 +10,15 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body as _, Frame};
+use prost::Message;
 use quorate_serve::grpc::respond::trailers_of;
 use tonic::Status;
 
 use crate::body::ApiBody;
 use crate::calls::messages::Chunk;
-use crate::grpc::parts::Part;
+use crate::grpc::parts::{self, Part};
 use crate::limits::large_answer::{Content, LargeAnswer};
-use crate::limits::memory_budget::{MemoryBudget, Reservation};
+use crate::limits::memory_budget::{MemoryBudget, Reserved};
 use crate::limits::unread::Listed;
 
 /// Messages that are ready to send. An error says that the rest was dropped, and must end the call.
@@ -56,12 +57,21 @@ impl Pieces {
         Ok(Self::Large { answer: LargeAnswer::of_stream(budget, content), messages })
     }
 
-    /// One message that was read within `reservation`. It has its prefix.
-    pub fn of_read(budget: &MemoryBudget, data: Bytes, reservation: Reservation) -> Self {
-        if budget.is_small(data.len()) {
-            return Self::Small([Chunk { data, messages: 1 }].into());
-        }
-        Self::Large { answer: LargeAnswer::new(budget, VecDeque::from([data]).into(), reservation), messages: 1 }
+    /// One message, whose listed rows are read now within its reservation.
+    pub async fn of_read<M: Message + 'static>(budget: &MemoryBudget, mut read: Reserved<M>) -> Result<Self, Status> {
+        let (content, reservation) = match read.listed.take() {
+            Some(listed) => {
+                let parts = parts::encode(read.answer, Some(&listed.rows))?.parts;
+                (Content::whole(budget, parts, *listed).await?, read.reservation)
+            }
+            None => match budget.encode(read)? {
+                (data, _) if budget.is_small(data.len()) => {
+                    return Ok(Self::Small([Chunk { data, messages: 1 }].into()));
+                }
+                (data, reservation) => (VecDeque::from([data]).into(), reservation),
+            },
+        };
+        Ok(Self::Large { answer: LargeAnswer::new(budget, content, reservation), messages: 1 })
     }
 
     /// The next piece. `None` after the last one.

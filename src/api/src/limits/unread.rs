@@ -5,13 +5,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
+use prost::encoding::encode_varint;
 use quorate_member::{Member, ReadLength, Ticket};
-use quorate_runtime::{mark, select, tunable};
+use quorate_runtime::{mark, select, tunable, work};
 use quorate_serve::grpc;
 use quorate_store::{ReadError, RowList};
 use tonic::Status;
 
-use crate::grpc::parts::{Part, Parts, field_bytes};
+use crate::grpc::parts::{Part, field_bytes};
 use crate::limits::turns::Turn;
 
 /// So many rows are a short read.
@@ -85,8 +86,8 @@ impl Unread {
         self.memory_bytes
     }
 
-    /// The next bytes of the response, which a worker reads, and the rest if there is one.
-    pub async fn read(mut self) -> Result<(VecDeque<Bytes>, Option<Self>), Status> {
+    /// The next bytes of the response in pieces of `piece_bytes`, which a worker reads, and the rest if there is one.
+    pub async fn read(mut self, piece_bytes: usize) -> Result<(VecDeque<Bytes>, Option<Self>), Status> {
         mark!("answer_read_as_it_is_sent");
         self.listed.turn.iter().for_each(|turn| turn.waits_for_client(false));
         let length = if self.listed.rows.lengths().len() <= SHORT_ROWS { ReadLength::Short } else { ReadLength::Long };
@@ -94,18 +95,28 @@ impl Unread {
         let (taken, count) = self.take_parts();
         let list = self.listed.rows.take_first(count);
         self.memory_bytes -= list_bytes - self.listed.rows.memory_bytes();
+        let size_bytes = left_bytes - self.left_bytes;
+        // Each row is copied and freed while the processor's cache has it.
         let encode = move || {
-            let (mut rows, mut encoded) = (list.read()?.into_iter(), Parts::default());
+            let (mut rows, mut head) = (list.read(), Vec::new());
+            let mut encoded = PieceWriter { piece_bytes, left_bytes: size_bytes, pieces: Vec::new() };
             for part in taken {
                 match part {
-                    Part::Bytes(bytes) => encoded.bytes(bytes),
-                    Part::Rows { tag, .. } => encoded.row(tag, rows.next().expect("it was counted")),
+                    Part::Bytes(bytes) => encoded.put(&bytes),
+                    Part::Rows { tag, .. } => {
+                        let row = rows.next().expect("it was counted")?;
+                        head.clear();
+                        head.push(tag);
+                        encode_varint(row.len() as u64, &mut head);
+                        encoded.put(&head);
+                        encoded.put(&row);
+                    }
                 }
             }
-            Ok(encoded.into_bytes())
+            Ok(encoded.pieces.into_iter().map(Bytes::from).collect())
         };
         let Listed { member, caller, failed, .. } = &self.listed;
-        let ticket = Ticket { size_bytes: left_bytes - self.left_bytes, caller: *caller };
+        let ticket = Ticket { size_bytes, caller: *caller };
         let read = member.on_reader_for(ticket, length, encode).await.map_err(grpc::status)?;
         let read = read.map_err(|error| failed(member, error))?;
         if self.left_bytes == 0 {
@@ -138,5 +149,28 @@ impl Unread {
         }
         self.left_bytes -= rows_bytes;
         (taken, rows)
+    }
+}
+
+/// Cuts a known number of bytes into pieces.
+struct PieceWriter {
+    piece_bytes: usize,
+    left_bytes: usize,
+    pieces: Vec<Vec<u8>>,
+}
+
+impl PieceWriter {
+    fn put(&mut self, mut bytes: &[u8]) {
+        work::on_bytes(bytes.len());
+        while !bytes.is_empty() {
+            if self.pieces.last().is_none_or(|last| last.len() == self.piece_bytes) {
+                self.pieces.push(Vec::with_capacity(self.piece_bytes.min(self.left_bytes)));
+            }
+            let piece = self.pieces.last_mut().expect("added above");
+            let (now, later) = bytes.split_at(bytes.len().min(self.piece_bytes - piece.len()));
+            piece.extend_from_slice(now);
+            self.left_bytes = self.left_bytes.checked_sub(now.len()).expect("each row has its measured length");
+            bytes = later;
+        }
     }
 }

@@ -34,9 +34,11 @@ use quorate_types::Revision;
 use tonic::Status;
 
 use crate::calls::messages::Messages;
+use crate::errors;
 use crate::limits::memory_budget::{Reservation, Reserved};
 use crate::limits::stream_pieces::Pieces;
 use crate::limits::turns::{self, Asker, Turn};
+use crate::limits::unread::Listed;
 use crate::services::check;
 use crate::services::timed_read::TimedRead;
 use crate::state::Api;
@@ -99,11 +101,7 @@ impl Api {
         };
         let messages = stream::try_unfold(Some(pieces), |pieces| async move {
             let Some(pieces) = pieces else { return Ok::<_, Status>(None) };
-            let budget = pieces.api.answers.clone();
-            let (response, rest) = pieces.next().await?;
-            let response = response.map(|response| RangeStreamResponse { range_response: Some(response) });
-            let (message, reservation) = budget.encode(response)?;
-            let mut message = Pieces::of_read(&budget, message, reservation);
+            let (mut message, rest) = pieces.next().await?;
             Ok(Some((stream::poll_fn(move |context| message.poll_next(context)), rest)))
         });
         Ok(Box::pin(messages.try_flatten()))
@@ -244,7 +242,7 @@ struct HeldView {
 
 impl StreamedRange {
     /// The next piece, and the rest of the range if there is one.
-    async fn next(mut self) -> Result<(Reserved<RangeResponse>, Option<Self>), Status> {
+    async fn next(mut self) -> Result<(Pieces, Option<Self>), Status> {
         if self.turn.is_none() && turns::places(self.guessed_bytes) > 0 {
             let place = self.api.turns.take(self.asker.ticket(self.guessed_bytes), self.guessed_bytes).await;
             self.turn = Some(Turn::new(&self.api.rt, place));
@@ -268,27 +266,32 @@ impl StreamedRange {
                 }
             }
         };
-        let mut piece = self.read_piece(&held.view).await?;
+        let (mut piece, last_row) = self.read_piece(&held.view).await?;
         self.api.member.metrics().keys.ranges_read(1);
         if self.request.count_only {
-            return Ok((piece.map(|piece| self.last(&held, Vec::new(), false, piece.count)), None));
+            let only = piece.map(|piece| self.last(&held, Vec::new(), false, piece.count));
+            return Ok((self.encode(only).await?, None));
         }
-        let next_key = piece.kvs.last().map(key_after).transpose()?;
+        let next_key = last_row.as_ref().map(key_after).transpose()?;
         if let (true, Some(next_key)) = (self.request.sort_target() != SortTarget::Key, &next_key) {
             // etcd sorts each piece by itself, too. But it continues after the last key in sorted order, and so skips
             // and repeats keys.
             let sorted = RangeRequest { range_end: next_key.clone(), limit: 0, ..self.request.clone() };
             let view = Arc::clone(&held.view);
             piece.kvs = self.on_worker(move || view.range(&sorted)).await?.kvs;
+            piece.listed = None;
         }
-        let keys = i64::try_from(piece.kvs.len()).unwrap_or(i64::MAX);
-        let piece_bytes = piece.encoded_len();
+        let (listed_keys, listed_bytes) =
+            piece.listed.as_ref().map_or((0, 0), |listed| (listed.rows.lengths().len(), listed.size_bytes()));
+        let keys = i64::try_from(piece.kvs.len() + listed_keys).unwrap_or(i64::MAX);
+        let piece_bytes = piece.encoded_len() + listed_bytes;
         self.keys_left -= keys;
         let next_key = match next_key {
             Some(next_key) if piece.more && self.keys_left > 0 => next_key,
             // `count` includes all keys from the first one of this piece on, regardless of the limit.
             _ => {
                 let last = piece.map(|piece| self.last(&held, piece.kvs, piece.more, self.keys_sent + piece.count));
+                let last = self.encode(last).await?;
                 self.turn.into_iter().for_each(Turn::finish);
                 return Ok((last, None));
             }
@@ -300,12 +303,18 @@ impl StreamedRange {
         self.held = Some(held);
         let keys_to_come = (piece.count - keys).min(self.keys_left);
         self.guessed_bytes = (piece_bytes / keys as usize).saturating_mul(keys_to_come as usize);
+        let piece = self.encode(piece.map(|piece| RangeResponse { kvs: piece.kvs, ..Default::default() })).await?;
         self.turn.iter().for_each(|turn| turn.waits_for_client(true));
-        Ok((piece.map(|piece| RangeResponse { kvs: piece.kvs, ..Default::default() }), Some(self)))
+        Ok((piece, Some(self)))
     }
 
-    /// Reads the next keys in their order: as many as the limit allows, and as fit into a message that clients take.
-    async fn read_piece(&self, view: &Arc<View>) -> Result<Reserved<RangeResponse>, Status> {
+    async fn encode(&self, piece: Reserved<RangeResponse>) -> Result<Pieces, Status> {
+        Pieces::of_read(&self.api.answers, piece.map(|piece| RangeStreamResponse { range_response: Some(piece) })).await
+    }
+
+    /// Chooses the next keys in their order: as many as the limit allows, and as fit into a message that clients take. Also
+    /// returns the last of their rows.
+    async fn read_piece(&self, view: &Arc<View>) -> Result<(Reserved<RangeResponse>, Option<Bytes>), Status> {
         // With a revision the store knows that the piece is one of many.
         let revision = if self.request.revision > 0 { self.request.revision } else { view.revision().0 };
         let in_key_order = RangeRequest { sort_target: SortTarget::Key as i32, revision, ..self.request.clone() };
@@ -324,18 +333,20 @@ impl StreamedRange {
             if bytes <= small_bytes {
                 rows.fill(&mut piece)?;
             }
-            Ok((piece, (bytes > small_bytes).then_some((rows, bytes))))
+            let last_row = piece.kvs.last().cloned().map(Ok).or_else(|| rows.read().next_back()).transpose()?;
+            Ok((piece, last_row, (bytes > small_bytes).then_some((rows, bytes))))
         };
         let mut reservation = Reservation::default();
         loop {
-            let (mut piece, unread) = self.on_worker(list.clone()).await?;
-            let Some((rows, bytes)) = unread else { return Ok(piece.into()) };
+            let (piece, last_row, unread) = self.on_worker(list.clone()).await?;
+            let Some((rows, bytes)) = unread else { return Ok((piece.into(), last_row)) };
             if self.api.answers.try_grow(&mut reservation, bytes) {
-                let answer = self.on_worker(move || Ok(rows.fill(&mut piece).map(|()| piece)?)).await?;
-                return Ok(Reserved { answer, reservation, listed: None });
+                let (member, caller) = (self.api.member.clone(), self.asker.ticket(bytes).caller);
+                let listed = Some(Box::new(Listed { rows, member, caller, turn: None, failed: errors::read_failed }));
+                return Ok((Reserved { answer: piece, reservation, listed }, last_row));
             }
             // A piece that waits holds no keys. The view gives the same piece again.
-            drop((piece, rows));
+            drop((piece, rows, last_row));
             reservation = self.api.answers.reserve(self.asker.ticket(bytes)).await;
         }
     }

@@ -45,9 +45,8 @@ impl WriteCost {
     /// The cost of `request`, which has `bytes`. Only writes of keys have one: leases and alarms must work under overload.
     pub fn of(request: &InternalRaftRequest, bytes: usize, store: &StoreReader) -> Self {
         match request {
-            InternalRaftRequest { put: Some(put), .. } if !put.ignore_value => Self::new(bytes, ApplyCost::default()),
             InternalRaftRequest { put: None, txn: None, delete_range: None, .. } => Self::default(),
-            _ => Self::new(bytes, store.view().apply_cost(request)),
+            _ => Self::new(bytes, ApplyCost::if_plain(request).unwrap_or_else(|| store.view().apply_cost(request))),
         }
     }
 }

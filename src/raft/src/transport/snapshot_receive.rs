@@ -29,7 +29,7 @@ use quorate_proto::raftpb;
 use quorate_runtime::clock::{Elapsed, MonoTime, timeout};
 use quorate_runtime::disk::{File, OpenMode};
 use quorate_runtime::spawn::run_on;
-use quorate_runtime::{mark, tunable};
+use quorate_runtime::tunable;
 use quorate_types::{GoDuration, HumanBytes, LogIndex, MemberId};
 
 use super::codec::{CodecError, Limits, ReceivedBytes, decode_message};
@@ -41,8 +41,6 @@ use super::wait_limit::WaitLimit;
 const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Bytes that are written to disk at once.
 const CHUNK_BYTES: usize = 1 << 20;
-/// The file is synced each time that this many bytes were written.
-const SYNC_BYTES: u64 = 4 << 20;
 /// Transfers that may run at once, including those that wait until an earlier snapshot is installed. Raft needs only
 /// one.
 const TRANSFERS_MAX: usize = 4;
@@ -297,16 +295,7 @@ where
         let (file, offset) = (file.clone(), size_bytes);
         size_bytes += chunk.len() as u64;
         // A single sync at the end would block other users of the disk while the whole file is written.
-        let sync_bytes = tunable!("received-sync-bytes", SYNC_BYTES);
-        let syncs = size_bytes / sync_bytes > offset / sync_bytes;
-        if syncs {
-            mark!("snapshot_synced_on_its_way");
-        }
-        on_worker(local, move || {
-            file.write_all_at(&chunk, offset)?;
-            if syncs { file.sync_data() } else { Ok(()) }
-        })
-        .await?;
+        on_worker(local, move || file.write_all_at(&chunk, offset).and_then(|()| file.begin_sync())).await?;
     }
     let rt = local.rt.clone();
     let sync = on_worker(local, move || {

@@ -58,6 +58,11 @@ impl SegmentReader {
         self.len_bytes
     }
 
+    /// From here on the file has only zeros that were never written.
+    pub(super) fn written_len_bytes(&self) -> Result<u64, WalError> {
+        self.file.written_len_bytes().map_err(WalError::io("measure", &self.path))
+    }
+
     /// Where the next record begins.
     pub(super) fn offset_bytes(&self) -> u64 {
         self.offset_bytes

@@ -2,7 +2,8 @@
 //!
 //! A segment is filled with zeros and synced before its first record. Then an `fdatasync` after an append writes data
 //! only, neither a file length nor a block map, and a sector that a crash has lost reads as zeros. With large
-//! entries the zeros would cost more than the block map, so their space is only reserved.
+//! entries the zeros would cost more than the block map, so their space is only reserved. So is that of the first segment,
+//! for whose zeros the start would wait.
 //!
 //! The [`Preallocator`] makes the next segment on its own worker, piece by piece while the log fills the third quarter of
 //! the current one. All at once, the zeros would hold up the log's syncs. Until the segment begins, the file
@@ -109,6 +110,8 @@ pub(super) struct PreparedFile {
     pub(super) path: PathBuf,
     pub(super) file: Box<dyn File>,
     pub(super) len_bytes: u64,
+    /// Up to here its zeros are written, and not only reserved.
+    pub(super) written_bytes: u64,
 }
 
 /// Writes zeros over `from..to`. With `sync`, it syncs after each piece, so that no large write-back delays the log.
@@ -180,8 +183,8 @@ struct Filling {
 enum FillProgress {
     /// The file will have at most so many bytes.
     Planned(u64),
-    /// The file has zeros up to this offset.
-    Begun(PreparedFile, u64),
+    /// The file has a part of its zeros.
+    Begun(PreparedFile),
     /// It is complete, or has failed.
     Over,
 }
@@ -189,7 +192,7 @@ enum FillProgress {
 impl Filling {
     /// Fills the file up to `target_bytes`. Returns it if this call has completed it.
     fn go_on(&mut self, target_bytes: u64, abandoned: &AtomicBool) -> io::Result<Option<PreparedFile>> {
-        let (prepared, from) = match std::mem::replace(&mut self.progress, FillProgress::Over) {
+        let mut prepared = match std::mem::replace(&mut self.progress, FillProgress::Over) {
             FillProgress::Planned(_) if abandoned.load(Ordering::Relaxed) => {
                 return Err(io::ErrorKind::Interrupted.into());
             }
@@ -198,26 +201,27 @@ impl Filling {
                 // rename was only half durable.
                 remove_if_there(&self.rt, &self.path)?;
                 let file = self.rt.open(&self.path, OpenMode::CreateNew)?;
-                let prepared = PreparedFile { path: self.path.clone(), file, len_bytes };
+                let prepared = PreparedFile { path: self.path.clone(), file, len_bytes, written_bytes: 0 };
                 // The sync of the segment's header makes the length durable.
                 if !self.writes_zeros && prepared.file.reserve(len_bytes).is_ok() {
                     mark!("wal_segment_only_reserved");
                     return Ok(Some(prepared));
                 }
-                (prepared, 0)
+                prepared
             }
-            FillProgress::Begun(prepared, from) => (prepared, from),
+            FillProgress::Begun(prepared) => prepared,
             FillProgress::Over => return Ok(None),
         };
         let to = target_bytes.min(prepared.len_bytes);
-        if let Err(error) = fill_zeros_unless(&*prepared.file, from, to, self.sync, abandoned) {
+        if let Err(error) = fill_zeros_unless(&*prepared.file, prepared.written_bytes, to, self.sync, abandoned) {
             // If the disk is full, other files need this space. An error of the removal is ignored: the error of the write
             // is the one to report.
             let _ = self.rt.remove_file(&self.path);
             return Err(error);
         }
+        prepared.written_bytes = to;
         if to < prepared.len_bytes {
-            self.progress = FillProgress::Begun(prepared, to);
+            self.progress = FillProgress::Begun(prepared);
             return Ok(None);
         }
         Ok(Some(prepared))
@@ -228,7 +232,7 @@ impl Filling {
         let dir = parent_dir(&self.path);
         match &mut self.progress {
             FillProgress::Planned(len_bytes) => *len_bytes = affordable_bytes(&self.rt, &dir, *len_bytes),
-            FillProgress::Begun(PreparedFile { len_bytes, .. }, filled) => {
+            FillProgress::Begun(PreparedFile { len_bytes, written_bytes: filled, .. }) => {
                 *len_bytes = *filled + affordable_bytes(&self.rt, &dir, *len_bytes - *filled);
             }
             FillProgress::Over => {}
@@ -249,7 +253,7 @@ impl Preallocator {
             freeing: None,
             shared: Arc::default(),
             ordered: None,
-            writes_zeros: true,
+            writes_zeros: false,
         }
     }
 

@@ -84,8 +84,9 @@ fn look_ahead(reader: &SegmentReader, segment_seq: u64) -> Result<TailScan, WalE
     let bad_at = reader.offset_bytes();
     let mut rest = TailScan { last_nonzero: None, proof: None };
     let mut buffer = vec![0; CHUNK_BYTES as usize + FRAME_BYTES + STATE_RECORD_BYTES_MAX];
-    let mut at = bad_at;
-    while at < reader.len_bytes() {
+    let (mut at, end) = (bad_at, reader.written_len_bytes()?);
+    // The bad record is read in any case.
+    while at < end.max(bad_at + 1).min(reader.len_bytes()) {
         let left_bytes = reader.len_bytes() - at;
         // Chunks overlap by the longest state record, so that a record across the border is found.
         let chunk_bytes = left_bytes.min(CHUNK_BYTES);

@@ -85,6 +85,7 @@ struct MachineState {
     hold_reports: bool,
     reports: Vec<Report>,
     free_bytes: Option<u64>,
+    can_reserve: bool,
 }
 
 #[derive(Default)]
@@ -251,6 +252,12 @@ impl TestDisk {
         self.state().hold_reports = hold;
     }
 
+    /// Lets files reserve space, as most file systems do.
+    #[cfg(test)]
+    pub(crate) fn let_reserve(&self) {
+        self.state().can_reserve = true;
+    }
+
     /// Sets the free space that the disk reports. Writes succeed all the same.
     #[cfg(test)]
     pub(crate) fn report_free_bytes(&self, free_bytes: u64) {
@@ -371,6 +378,11 @@ impl File for TestFile {
         state.syncs += 1;
         state.inodes.get_mut(&self.inode).expect("files are never forgotten").sync();
         Ok(())
+    }
+
+    fn reserve(&self, len_bytes: u64) -> io::Result<()> {
+        let can_reserve = self.disk.state().can_reserve;
+        if can_reserve { self.set_len(len_bytes) } else { Err(io::ErrorKind::Unsupported.into()) }
     }
 
     fn sync_all(&self) -> io::Result<()> {

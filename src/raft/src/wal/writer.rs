@@ -5,6 +5,7 @@
 //! error, for two reasons. After a failed write the contents of the file are unknown. After a failed sync the kernel
 //! may have dropped the bytes and forgotten the error, so a second sync would succeed without making anything durable.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -17,7 +18,7 @@ use quorate_types::LogIndex;
 
 use super::record::{OVERHEAD_BYTES_MAX, RECORD_BYTES_MAX, RecordEncoder, RecordType};
 use super::recover::lock;
-use super::segment::{Preallocator, PreparedFile, SegmentName};
+use super::segment::{self, Preallocator, PreparedFile, SegmentName};
 use super::{Batch, FilePosition, Recovered, SnapshotPosition, WalError, WalOptions, WriteCost};
 
 /// An upper bound of the bytes of a state record.
@@ -28,6 +29,10 @@ const SMALL_RECORDS_BYTES: u64 = 1 << 10;
 
 /// File systems hand out space in blocks of this size.
 const BLOCK_BYTES: u64 = 4 << 10;
+
+/// In a segment that is only reserved, so many zeros are written ahead of small entries at a time. Unlike a prepared segment,
+/// that still makes a sync wait for the file system's journal now and then.
+const ZEROS_AHEAD_BYTES: u64 = 256 << 10;
 
 /// From this mean size of its entries on, a segment is followed by one without written zeros.
 const LARGE_ENTRY_BYTES: u64 = 4 << 10;
@@ -51,6 +56,8 @@ pub struct Wal {
     tail_bytes_max: u64,
     /// The length that the last segment had when it was begun or opened. Records up to here need no free space.
     tail_allocated_bytes: u64,
+    /// Up to here the last segment was written, at least with zeros.
+    tail_written_bytes: u64,
     /// Where the next record goes.
     offset_bytes: u64,
     /// True if the last segment has records after its header. If it has none, a new segment would not give more room.
@@ -116,7 +123,7 @@ impl Wal {
             let entries_end = encoder.bytes().len() as u64;
             push_state(&mut encoder, &hard_state, durable_end(name, entries_end, options));
         }
-        let offset_bytes = encoder.bytes().len() as u64;
+        let (offset_bytes, tail_written_bytes) = (encoder.bytes().len() as u64, prepared.written_bytes);
         let (tail, segment) = publish(&rt, dir, name, prepared, encoder.bytes(), options)?;
         Ok(Wal {
             rt,
@@ -130,6 +137,7 @@ impl Wal {
             tail,
             tail_bytes_max: options.segment_bytes,
             tail_allocated_bytes: options.segment_bytes,
+            tail_written_bytes,
             offset_bytes,
             tail_is_used: !first.entries.is_empty(),
             durable: durable_end(name, offset_bytes, options),
@@ -159,6 +167,7 @@ impl Wal {
             Preallocator::new(rt.clone(), dir.to_path_buf(), options.segment_bytes, !options.unsafe_no_fsync);
         preallocator.remove_leftovers()?;
         let tail_allocated_bytes = tail.len_bytes().map_err(WalError::io("measure", &name.path(dir)))?;
+        let tail_written_bytes = tail.written_len_bytes().map_err(WalError::io("measure", &name.path(dir)))?;
         Ok(Wal {
             rt,
             dir: dir.to_path_buf(),
@@ -171,6 +180,7 @@ impl Wal {
             tail,
             tail_bytes_max: options.segment_bytes,
             tail_allocated_bytes,
+            tail_written_bytes,
             offset_bytes,
             tail_is_used: true,
             durable: durable_end(name, offset_bytes, options),
@@ -282,6 +292,7 @@ impl Wal {
     /// the zeros, and a full disk is no error.
     pub fn begin_segment_if_prepared(&mut self) -> Result<(), WalError> {
         self.change(|wal| {
+            wal.choose_zeros();
             wal.preallocator.order();
             if wal.tail_is_used && wal.preallocator.is_ready() { wal.cut() } else { Ok(()) }
         })
@@ -336,15 +347,20 @@ impl Wal {
     /// they end in its second half, the preallocator starts to make the next segment.
     fn make_room(&mut self, records_bytes: u64) -> Result<(), WalError> {
         let end_bytes = self.offset_bytes + records_bytes + STATE_BYTES_MAX;
-        let entries = self.last_index.next().0.saturating_sub(self.tail_name().index.0).max(1);
-        self.preallocator.writes_zeros =
-            self.offset_bytes / entries < tunable!("log-large-entry-bytes", LARGE_ENTRY_BYTES);
+        self.choose_zeros();
         if self.is_cut_before(end_bytes) {
             self.cut()?;
         } else if end_bytes > self.tail_bytes_max / 2 {
             self.preallocator.order_share(4.0 * end_bytes as f64 / self.tail_bytes_max as f64 - 2.0);
         }
         Ok(())
+    }
+
+    /// Decides by the entries of the last segment whether zeros are worth writing.
+    fn choose_zeros(&mut self) {
+        let entries = self.last_index.next().0.saturating_sub(self.tail_name().index.0).max(1);
+        self.preallocator.writes_zeros =
+            self.offset_bytes / entries < tunable!("log-large-entry-bytes", LARGE_ENTRY_BYTES);
     }
 
     /// True if records that would end at `end_bytes` of the last segment go to a new one.
@@ -356,18 +372,29 @@ impl Wal {
     /// time of a following sync.
     fn write_encoded(&mut self) -> Result<MonoTime, WalError> {
         push_state(&mut self.encoder, &self.hard_state, self.durable);
-        let begun_at = self.rt.mono_now();
+        let (begun_at, written_bytes) = (self.rt.mono_now(), self.encoder.bytes().len() as u64);
         self.tail
             .write_all_at(self.encoder.bytes(), self.offset_bytes)
+            .and_then(|()| self.write_zeros_after(self.offset_bytes + written_bytes))
             .map_err(|error| WalError::io("append to", &self.tail_path())(error))?;
         let written_at = self.rt.mono_now();
-        let written_bytes = self.encoder.bytes().len() as u64;
         self.cost.written_bytes += written_bytes;
         self.cost.writes += 1;
         self.cost.writing += written_at - begun_at;
         self.offset_bytes += written_bytes;
         self.tail_is_used = true;
         Ok(written_at)
+    }
+
+    /// Writes zeros from `end_bytes` on, if the records have used up the earlier ones.
+    fn write_zeros_after(&mut self, end_bytes: u64) -> io::Result<()> {
+        if end_bytes <= self.tail_written_bytes || !self.preallocator.writes_zeros || self.options.unsafe_no_fsync {
+            return Ok(());
+        }
+        mark!("log_zeros_written_ahead");
+        let ahead = (end_bytes + tunable!("log-zeros-bytes", ZEROS_AHEAD_BYTES)).next_multiple_of(BLOCK_BYTES);
+        self.tail_written_bytes = ahead.min(self.tail_allocated_bytes);
+        segment::fill_zeros(&*self.tail, end_bytes, self.tail_written_bytes, false)
     }
 
     /// Builds the path of the last segment anew. Only error messages need it.
@@ -409,6 +436,7 @@ impl Wal {
 
         let prepared = self.preallocator.take()?;
         (self.tail_bytes_max, self.tail_allocated_bytes) = (prepared.len_bytes, prepared.len_bytes);
+        self.tail_written_bytes = prepared.written_bytes;
         let name = SegmentName { seq: self.tail_name().seq + 1, index: self.last_index.next() };
         self.encoder.clear();
         self.encoder.push_chain();

@@ -25,7 +25,6 @@ use quorate_types::Revision;
 
 use super::index::KeyIndex;
 use super::revision::RowRevision;
-use crate::cursor;
 use crate::sync::Arc;
 
 /// The number of keys that one slice may look at, for each row that it may delete. Most keys have no row to delete.
@@ -131,7 +130,7 @@ impl RunningCompaction {
             && parts < (usual_rows + self.extra_rows) * NEIGHBOUR_PART
             && let Some(Reverse(row)) = self.to_delete.pop()
         {
-            let is_neighbour = to_delete.last().is_some_and(|last| cursor::distance(*last, row) == 1);
+            let is_neighbour = to_delete.last().is_some_and(|last| row.follows(*last));
             parts += if is_neighbour { 1 } else { NEIGHBOUR_PART };
             to_delete.push(row);
         }

@@ -24,6 +24,11 @@ impl RowRevision {
     pub const fn revision(self) -> Revision {
         Revision(self.main)
     }
+
+    /// True if this row comes right after `last`, unless the transaction of `last` has further rows.
+    pub(crate) fn follows(self, last: Self) -> bool {
+        (self.main - last.main, self.sub) == (1, 0) || (self.main, self.sub) == (last.main, last.sub.wrapping_add(1))
+    }
 }
 
 impl fmt::Display for RowRevision {

@@ -13,7 +13,7 @@ use quorate_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeRespons
 use super::revision::RowRevision;
 use crate::error::StoreError;
 use crate::response::Response;
-use crate::row_reader::RowReader;
+use crate::row_reader::{ListShape, RowReader};
 use crate::rows::Rows;
 
 /// Rows in the order in which an answer has them.
@@ -24,8 +24,8 @@ pub struct RowList {
     listed: VecDeque<ListedRow>,
     /// The number of rows for each operation that has some. Ranges, puts and deletes are numbered as they are executed.
     counts: Vec<(u32, usize)>,
-    /// The number of rows that the client reads, with other pages of the same range.
-    range_rows: usize,
+    /// Its rivals are the rows that the client reads, with other pages of the same range.
+    shape: ListShape,
 }
 
 #[derive(Clone, Copy)]
@@ -77,7 +77,7 @@ impl fmt::Debug for RowList {
 impl RowList {
     /// An empty list. `rows` must have all rows that are added.
     pub(crate) fn new(rows: Rows) -> Self {
-        Self { rows, kept_until: i64::MAX, listed: VecDeque::new(), counts: Vec::new(), range_rows: 0 }
+        Self { rows, kept_until: i64::MAX, listed: VecDeque::new(), counts: Vec::new(), shape: ListShape::default() }
     }
 
     /// Adds the rows of an operation. They are visible at the revision `at`, or newer, and are a part of a range of
@@ -97,11 +97,12 @@ impl RowList {
         let mut added = Vec::from_iter(self.listed.range_mut(before..));
         added.sort_unstable_by_key(|row| row.revision());
         // Small rows are read to be measured. The cache keeps them until they are sent, unless they are too many.
-        let mut reader = RowReader::new(&self.rows, added.len());
+        self.shape.listed_rows += added.len();
+        let mut reader = RowReader::new(&self.rows, ListShape { rivals: added.len(), ..self.shape });
         for row in added {
             row.len = u32::try_from(reader.len_of(row.revision())?).expect("the database takes no row of 4 GiB");
         }
-        self.range_rows += range_rows;
+        self.shape = ListShape { rivals: self.shape.rivals + range_rows, ..reader.shape };
         Ok(())
     }
 
@@ -136,13 +137,7 @@ impl RowList {
         if self.listed.len() < self.listed.capacity() / 2 {
             self.listed.shrink_to_fit();
         }
-        Self {
-            rows: self.rows.clone(),
-            kept_until: self.kept_until,
-            listed,
-            counts: Vec::new(),
-            range_rows: self.range_rows,
-        }
+        Self { rows: self.rows.clone(), kept_until: self.kept_until, listed, counts: Vec::new(), shape: self.shape }
     }
 
     /// Reads from `rows` from now on, unless their compaction may have deleted a listed row.
@@ -152,15 +147,15 @@ impl RowList {
         }
     }
 
-    /// Reads the rows. Blocks on the disk.
-    pub fn read(&self) -> Result<Vec<Bytes>, StoreError> {
-        let mut reader = RowReader::new(&self.rows, self.range_rows);
-        self.listed.iter().map(|row| reader.get(row.revision())).collect()
+    /// Reads the rows, each when it is asked for. Blocks on the disk.
+    pub fn read(&self) -> impl DoubleEndedIterator<Item = Result<Bytes, StoreError>> {
+        let mut reader = RowReader::new(&self.rows, self.shape);
+        self.listed.iter().map(move |row| reader.get(row.revision(), row.len as usize))
     }
 
     /// Reads all rows into the answer for which they were listed. Blocks on the disk.
     pub fn fill(&self, answer: &mut impl KeyAnswer) -> Result<(), StoreError> {
-        self.fill_from(&mut 0, &mut self.read()?.into_iter(), answer.as_answer());
+        self.fill_from(&mut 0, &mut self.read().collect::<Result<Vec<_>, _>>()?.into_iter(), answer.as_answer());
         Ok(())
     }
 

@@ -337,8 +337,7 @@ fn import_for(
 }
 
 /// Begins a transaction in a database that is not complete. After a crash the file is deleted and never repaired, so
-/// redb need not save its allocator state. The transaction is durable, because a single large sync at the end would
-/// block the disk for other users for a long time.
+/// redb need not save its allocator state.
 fn begin_unfinished(database: &Database, to: &FileName) -> Result<WriteTransaction, StoreError> {
     database.begin_write().map_err(|error| StoreError::database(to, "beginning to write", error))
 }

@@ -35,7 +35,7 @@ pub(super) struct PackedExport {
 
 impl PackedExport {
     pub(super) fn new(rows: &Rows) -> Self {
-        Self { durable: rows.durable(), bases: BTreeMap::new(), pieces: PieceCursors::of_all_rows(), value: Vec::new() }
+        Self { durable: rows.durable(), bases: BTreeMap::new(), pieces: PieceCursors::default(), value: Vec::new() }
     }
 
     /// The first pass: whether the next row is a tombstone, and the length of its value.
@@ -60,10 +60,10 @@ impl PackedExport {
         let key = scan.next_stored(|row, stored| {
             match (self.begin_value(row, &stored), &stored) {
                 (Some(packed), _) => {
-                    self.value.extend_from_slice(&self.durable.stored_bytes(row, &packed, &mut self.pieces)?)
+                    self.value.extend_from_slice(&self.durable.stored_bytes(row, &packed, Some(&mut self.pieces))?)
                 }
                 (None, StoredRow::Packed(packed)) => {
-                    self.value.extend(self.durable.unpack(row, packed, &mut self.pieces)?)
+                    self.value.extend(self.durable.unpack(row, packed, Some(&mut self.pieces))?)
                 }
                 (None, StoredRow::Plain { encoded, .. }) => self.value.extend_from_slice(encoded),
             }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::{AuthRoleAddRequest, RangeRequest};
+use quorate_types::Revision;
 
 use super::defragment::defragment;
 use super::disk::Dice;
@@ -34,10 +35,45 @@ fn only_a_range_that_fits_or_a_first_page_goes_to_the_cache() {
     let first_page = RangeRequest { limit: 1, ..below("many") };
     let later_page = RangeRequest { limit: 10, revision: view.revision().0, ..below("many") };
     for request in [below("few"), below("many"), first_page, later_page] {
-        view.list_range(&request).unwrap().1.read().unwrap();
+        view.list_range(&request).unwrap().1.read().for_each(|row| drop(row.unwrap()));
     }
     let is_cached = |main: &i64| view.rows().in_memory(RowRevision::new(*main, 0)).is_some();
     assert_eq!(Vec::from_iter((2..4012).filter(is_cached)), Vec::from_iter(2..13));
+}
+
+#[test]
+fn a_flush_and_a_hash_take_many_pages_in_each_call() {
+    const PAGES: usize = 500;
+    let (mut bench, dice) = (TestBench::new(StoreOptions::default()), &mut Dice(1));
+    (0..4 * PAGES).for_each(|number| put(&mut bench, &format!("a/{number}"), random(dice, 1000)));
+    let [_, writes] = bench.disk.clone().calls_of(|| drop(bench.run_jobs().unwrap()));
+    let bench = bench.reopen().unwrap();
+    let [reads, _] = bench.disk.calls_of(|| _ = bench.store.reader().view().hash_kv(Revision(0)).unwrap());
+    assert!(writes < PAGES / 8 && reads < PAGES / 4, "{writes} writes, {reads} reads");
+}
+
+#[test]
+fn a_failed_write_of_pages_is_not_taken_for_a_failed_sync() {
+    let advises_a_reboot = |operations| {
+        let mut bench = TestBench::new(StoreOptions::default());
+        put(&mut bench, "a", vec![1]);
+        bench.disk.fail_after(operations);
+        bench.run_jobs().is_err_and(|error| error.to_string().contains("reboot"))
+    };
+    assert!(!advises_a_reboot(0) && (1..20).any(advises_a_reboot));
+}
+
+#[test]
+fn a_list_has_its_rows_also_if_they_were_compressed_after_they_were_measured() {
+    let (mut bench, dice) = (uncached(), &mut Dice(1));
+    (0..10).for_each(|number| put(&mut bench, &format!("a/raw/{number}"), random(dice, 1000 + 500 * number)));
+    bench.run_jobs().unwrap();
+    (0..10).for_each(|number| put(&mut bench, &format!("a/similar/{number}"), object(dice, 4000)));
+    let view = bench.store.reader().view();
+    let (expected, (_, mut list)) = (view.range(&below("a")).unwrap().kvs, view.list_range(&below("a")).unwrap());
+    bench.run_jobs().unwrap();
+    bench.store.reader().renew(&mut list);
+    assert!(list.read().collect::<Result<Vec<_>, _>>().unwrap() == expected);
 }
 
 #[test]

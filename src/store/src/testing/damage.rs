@@ -51,7 +51,13 @@ fn read_all(store: &Store) -> Result<Vec<RangeResponse>, StoreError> {
     let view = store.reader().view();
     let mut answers = Vec::new();
     for revision in view.compact_revision().0..=view.revision().0 {
-        answers.push(view.range(&everything(revision)).map_err(|error| match error {
+        // A list reads with cursors, and a range through redb.
+        let listed = |(mut answer, rows): (_, crate::RowList)| Ok(rows.fill(&mut answer).map(|()| answer)?);
+        let answer = match revision % 2 {
+            0 => view.list_range(&everything(revision)).and_then(listed),
+            _ => view.range(&everything(revision)),
+        };
+        answers.push(answer.map_err(|error| match error {
             ReadError::Damaged(error) | ReadError::Closed(error) => error,
             ReadError::Refused(error) => panic!("{error}"),
         })?);

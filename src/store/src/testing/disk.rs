@@ -43,6 +43,8 @@ struct DiskState {
     epoch: u64,
     /// The number of changes and syncs until the power fails. After that every operation returns an error.
     operations_left: Option<u64>,
+    /// The numbers of reads and of writes so far.
+    calls: [usize; 2],
 }
 
 #[derive(Clone, Default)]
@@ -85,6 +87,13 @@ impl DiskState {
 impl MemoryDisk {
     fn world(&self) -> MutexGuard<'_, DiskState> {
         self.world.lock().expect("no test panics while it holds the lock")
+    }
+
+    /// The numbers of reads and of writes that `work` makes.
+    pub(super) fn calls_of(&self, work: impl FnOnce()) -> [usize; 2] {
+        self.world().calls = [0; 2];
+        work();
+        self.world().calls
     }
 
     /// Lets the power fail after this number of further changes and syncs.
@@ -248,7 +257,8 @@ impl File for MemoryFile {
     }
 
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
-        let world = self.alive()?;
+        let mut world = self.alive()?;
+        world.calls[0] += 1;
         let contents = &world.files[self.id].live;
         let found = contents.get(offset as usize..offset as usize + buffer.len());
         buffer.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
@@ -256,6 +266,7 @@ impl File for MemoryFile {
     }
 
     fn write_all_at(&self, data: &[u8], offset: u64) -> io::Result<()> {
+        self.alive()?.calls[1] += 1;
         self.change(UnsyncedChange::Write { offset: offset as usize, data: data.to_vec() })
     }
 

@@ -126,7 +126,10 @@ fn only_comparisons_of_many_keys_and_deletions_cost_more_than_their_bytes() {
         let compare = Compare { key: "a".into(), range_end: compared_end.into(), ..Compare::default() };
         let compare = Compare { result: compare::CompareResult::NotEqual as i32, ..compare };
         let txn = Some(TxnRequest { compare: vec![compare], ..txn(vec![operation]) });
-        let cost = bench.store.reader().view().apply_cost(&InternalRaftRequest { txn, ..Default::default() });
+        let request = InternalRaftRequest { txn, ..Default::default() };
+        let cost = bench.store.reader().view().apply_cost(&request);
+        let is_plain = compared_end.is_empty() && cost.written_keys == 0;
+        assert_eq!(crate::ApplyCost::if_plain(&request), is_plain.then_some(cost));
         (cost.awaited_keys, cost.written_keys)
     };
     let list = || Request::RequestRange(RangeRequest { key: "a".into(), range_end: "z".into(), ..Default::default() });

@@ -12,6 +12,7 @@ mod hashes;
 mod histories;
 mod large_rows;
 mod model;
+mod pages;
 mod publishing;
 mod retired;
 mod snapshots;

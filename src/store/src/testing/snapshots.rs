@@ -667,7 +667,8 @@ fn a_downgrade_is_part_of_the_file_and_of_the_snapshot() {
 
 #[test]
 fn the_hash_of_the_state_covers_the_exported_file() {
-    let view = filled().store.reader().view();
+    let bench = filled();
+    let view = bench.store.reader().view();
     let mut expected = 0;
     for (name, pairs) in contents(&exported(&view)) {
         expected = crc32c::crc32c_append(expected, &name);
@@ -743,7 +744,8 @@ fn a_damaged_row_ends_the_export() {
 #[test]
 fn an_export_can_be_passed_between_threads() {
     fn is_send<T: Send>(_: &T) {}
-    let view: Arc<View> = filled().store.reader().view();
+    let bench = filled();
+    let view: Arc<View> = bench.store.reader().view();
     is_send(&view.snapshot().expect("an undamaged store"));
 }
 

@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use indicatif::ProgressBar;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{File, OpenMode};
 use sha2::{Digest as _, Sha256};
@@ -11,7 +12,7 @@ use crate::failure::{Failure, Outcome};
 use crate::progress;
 
 const SHA_BYTES: usize = 32;
-const CHUNK_BYTES: usize = 1 << 20;
+const CHUNK_BYTES: usize = 128 << 10;
 /// The size of a database is a multiple of this. So the length of a file shows whether a checksum follows.
 const SECTOR_BYTES: u64 = 512;
 
@@ -29,6 +30,11 @@ pub enum Checksum {
 
 /// Compares a file with the checksum at its end. A wrong one is an error, with etcdutl's text.
 pub fn verify(rt: &Rt, path: &Path) -> Outcome<Checksum> {
+    verify_with(rt, path, |bytes| progress::bar("verifying", bytes))
+}
+
+/// As [`verify`]. `bar` makes the bar for its progress.
+pub fn verify_with(rt: &Rt, path: &Path, bar: fn(u64) -> ProgressBar) -> Outcome<Checksum> {
     let file = rt.open(path, OpenMode::ReadOnly).map_err(Failure::io("open", path))?;
     let len_bytes = file.len_bytes().map_err(Failure::io("stat", path))?;
     if len_bytes % SECTOR_BYTES != SHA_BYTES as u64 {
@@ -37,7 +43,7 @@ pub fn verify(rt: &Rt, path: &Path) -> Outcome<Checksum> {
     let content_bytes = len_bytes - SHA_BYTES as u64;
     let mut expected = [0; SHA_BYTES];
     file.read_exact_at(&mut expected, content_bytes).map_err(Failure::io("read", path))?;
-    let found = sha_of(&*file, path, content_bytes)?;
+    let found = sha_of(&*file, path, content_bytes, &bar(content_bytes))?;
     if found == expected {
         return Ok(Checksum::Right);
     }
@@ -56,8 +62,7 @@ pub fn is_there(rt: &Rt, path: &Path) -> Outcome<bool> {
     }
 }
 
-fn sha_of(file: &dyn File, path: &Path, content_bytes: u64) -> Outcome<[u8; SHA_BYTES]> {
-    let bar = progress::bar("verifying", content_bytes);
+fn sha_of(file: &dyn File, path: &Path, content_bytes: u64, bar: &ProgressBar) -> Outcome<[u8; SHA_BYTES]> {
     let mut sum = Sha256::new();
     let mut buffer = vec![0; CHUNK_BYTES];
     let mut at = 0;

@@ -5,10 +5,12 @@ use std::collections::HashSet;
 use std::path::Path;
 
 use bytes::Bytes;
+use futures_util::future::join;
+use indicatif::ProgressBar;
 use prost::Message as _;
 use quorate_cli::terminal::wrapped;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_runtime::Rt;
+use quorate_runtime::{Rt, spawn};
 use quorate_types::HumanBytes;
 use serde::Serialize;
 
@@ -58,8 +60,8 @@ impl CommandOutput for SnapshotStatus {
 }
 
 /// Prints the status of the snapshot `path`.
-pub fn run(rt: &Rt, path: &Path, format: Format, out: Out<'_>) -> Outcome {
-    let status = read(rt, path)?;
+pub async fn run(rt: &Rt, path: &Path, format: Format, out: Out<'_>) -> Outcome {
+    let status = read(rt, path).await?;
     // A copy of Quorate's database has checksums of its own. Scripts for etcdutl expect status 0 for one of etcd's.
     if DatabaseKind::of(rt, path)? != DatabaseKind::Redb && !checksum::is_there(rt, path)? {
         eprintln!("{}", wrapped(checksum::UNCHECKED));
@@ -68,19 +70,29 @@ pub fn run(rt: &Rt, path: &Path, format: Format, out: Out<'_>) -> Outcome {
 }
 
 /// Reads the whole snapshot. Keeps all its keys in memory, without their values, to count them.
-pub fn read(rt: &Rt, path: &Path) -> Outcome<SnapshotStatus> {
-    let len_bytes = rt.metadata(path).map_err(Failure::io("stat", path))?.len_bytes;
+pub async fn read(rt: &Rt, path: &Path) -> Outcome<SnapshotStatus> {
+    rt.metadata(path).map_err(Failure::io("stat", path))?;
     super::refuse_live(rt, path)?;
     if DatabaseKind::of(rt, path)? == DatabaseKind::Redb {
         // A copy of `member/snap/db` has the status of the snapshot that a restore makes of it.
         let scratch = Scratch::temporary(rt)?;
         let snapshot = scratch.path.join(restore::EXPORTED);
-        return restore::export(rt, path, &snapshot).and_then(|()| read(rt, &snapshot));
+        return restore::export(rt, path, &snapshot).and_then(|()| of_rows(rt, &snapshot));
     }
+    super::open(rt, path)?;
+    // etcdutl does not look at the checksum here, and reports a damaged file as if it were whole.
+    let (worker, own_rt, own_path) = (rt.worker("checksum"), rt.clone(), path.to_path_buf());
+    let verified =
+        spawn::run_on(&*worker, move || checksum::verify_with(&own_rt, &own_path, |_| ProgressBar::hidden()));
+    let (verified, status) = join(verified, async { of_rows(rt, path) }).await;
+    verified.expect("the worker lives while it is held")?;
+    status
+}
+
+fn of_rows(rt: &Rt, path: &Path) -> Outcome<SnapshotStatus> {
+    let len_bytes = rt.metadata(path).map_err(Failure::io("stat", path))?.len_bytes;
     let bar = progress::bar("reading", len_bytes);
     let reader = super::open(&progress::reading(rt, path, &bar), path)?;
-    // etcdutl does not look at the checksum here, and reports a damaged file as if it were whole.
-    checksum::verify(rt, path)?;
     let mut status = SnapshotStatus {
         total_size: reader.len_bytes(),
         version: super::storage_version(&reader)?.unwrap_or_default(),

@@ -56,7 +56,7 @@ fn a_restored_member_has_the_data_and_the_new_cluster() {
     run(|rt| async move {
         let snapshot = save(&rt, work.path(), MemberHistory::default()).await;
         let (dir, wal_dir) = (work.path().join("restored"), work.path().join("log"));
-        let status = serde_json::to_value(status::read(&rt, &snapshot).unwrap()).unwrap();
+        let status = serde_json::to_value(status::read(&rt, &snapshot).await.unwrap()).unwrap();
         let with_log =
             RestoreOptions { wal_dir: Some(wal_dir.clone()), revision_bump: Some(500), ..options(&snapshot, &dir) };
         restore::run(&rt, &with_log).await.unwrap();

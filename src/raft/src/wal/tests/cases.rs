@@ -56,6 +56,23 @@ fn one_batch_is_one_write_and_one_sync() {
 }
 
 #[test]
+fn the_first_segment_gets_its_zeros_as_it_is_used() {
+    let (disk, options) = (TestDisk::default(), WalOptions { segment_bytes: 4 << 20, unsafe_no_fsync: false });
+    disk.let_reserve();
+    let mut wal = create(&disk, options);
+    assert!(disk.syncs() <= 4, "no zeros were synced");
+    let mut changes_of = |indices| {
+        let before = disk.changes();
+        append(&mut wal, 1, indices);
+        disk.changes() - before
+    };
+    assert_eq!([1..=1, 2..=100, 101..=10_000, 10_001..=10_001].map(&mut changes_of), [3, 2, 3, 2]);
+    drop(wal);
+    disk.crash(&mut Dice::new(1), Torn::Garbage);
+    assert_eq!(indices(&open(&disk, options).unwrap().1), Vec::from_iter(1..=10_001));
+}
+
+#[test]
 fn each_cost_is_reported_once() {
     let disk = TestDisk::default();
     let mut wal = create(&disk, small());
