@@ -36,7 +36,7 @@ pub(crate) struct DurableRows {
     revision: i64,
     /// `None` if the database never had a packed row.
     pieces: Option<PieceTables>,
-    /// The same data as in `transaction`, for cursors.
+    /// The commit that `transaction` reads. Cursors read its pages straight from the file.
     pub(crate) commit: Commit,
     file: FileName,
     /// Keeps the database open, even after another database has replaced it.
