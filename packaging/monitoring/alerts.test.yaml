@@ -89,7 +89,7 @@ tests:
           - exp_labels: {severity: critical, job: etcd}
             exp_annotations:
               summary: The cluster refuses writes, because a member has no space.
-              description: A database has reached its quota, or a disk is nearly full. Compact, defragment, and disarm the alarm. A compaction drops the history that undelete needs, so save a snapshot first.
+              description: A database has reached its quota, or a disk is nearly full. Compact, or free the disk; a member of etcd also needs a defragmentation and a disarm. A compaction drops the history that undelete needs, so save a snapshot first.
       - alertname: QuorateRefusesWrites
         eval_time: 10m
       - alertname: QuorateCorrupt
@@ -205,7 +205,22 @@ tests:
         values: 1x130
       - series: etcd_server_is_learner{job="etcd", instance="b"}
         values: 0x130
+      - series: etcd_server_is_learner{job="etcd", instance="standby"}
+        values: 1x130
+      - series: quorate_server_is_standby{job="etcd", instance="standby"}
+        values: 1x130
+      - series: quorate_audit_dropped_total{job="etcd", instance="a"}
+        values: 0x25 7x105
     alert_rule_test:
+      - alertname: QuorateAuditLogIncomplete
+        eval_time: 2h
+      - alertname: QuorateAuditLogIncomplete
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: etcd, instance: a}
+            exp_annotations:
+              summary: The audit log of a has lost lines.
+              description: Its output is full, failing or too slow.
       - alertname: QuorateMemberBehind
         eval_time: 5m
       - alertname: QuorateMemberBehind

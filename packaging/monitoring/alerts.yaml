@@ -32,7 +32,7 @@ groups:
           severity: critical
         annotations:
           summary: The cluster refuses writes, because a member has no space.
-          description: A database has reached its quota, or a disk is nearly full. Compact, defragment, and disarm the alarm. A compaction drops the history that undelete needs, so save a snapshot first.
+          description: A database has reached its quota, or a disk is nearly full. Compact, or free the disk; a member of etcd also needs a defragmentation and a disarm. A compaction drops the history that undelete needs, so save a snapshot first.
 
       - alert: QuorateSteppedAside
         expr: quorate_server_stepped_aside == 1
@@ -176,6 +176,14 @@ groups:
           summary: Some states of {{ $labels.job }} cannot be restored from the archive.
           description: "`quorateutl archive verify` names them. The members have begun a new series."
 
+      - alert: QuorateAuditLogIncomplete
+        expr: increase(quorate_audit_dropped_total[10m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: The audit log of {{ $labels.instance }} has lost lines.
+          description: Its output is full, failing or too slow.
+
       - alert: QuorateHistoryConflict
         expr: quorate_history_conflict == 1
         for: 1m
@@ -186,7 +194,7 @@ groups:
           description: A volume may be missing or rolled back. The member's log output names the command that decides.
 
       - alert: QuorateLearnerWaits
-        expr: etcd_server_is_learner == 1
+        expr: etcd_server_is_learner == 1 unless on (job, instance) quorate_server_is_standby == 1
         for: 1h
         labels:
           severity: warning

@@ -10,6 +10,7 @@ use tracing::span;
 use tracing::subscriber::{DefaultGuard, Interest};
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
+use crate::history::alarm::MemberDisarm;
 use crate::history::compaction::MemberCompaction;
 use crate::world::clock::SimTime;
 use crate::world::cluster::machine_name;
@@ -35,6 +36,7 @@ struct CollectorState {
     all: Option<Vec<LogLine>>,
     counts: BTreeMap<String, u64>,
     auto_compactions: Vec<MemberCompaction>,
+    disarms: Vec<MemberDisarm>,
     decisions: Vec<Decision>,
     /// When the removal of each member was first applied, and its peer URLs.
     removals: BTreeMap<String, (SimTime, String)>,
@@ -100,6 +102,11 @@ impl LogCollector {
         lock(&self.state).auto_compactions.clone()
     }
 
+    /// Every time that a member began to take back the NOSPACE alarm of a member that was not removed.
+    pub(crate) fn disarms(&self) -> Vec<MemberDisarm> {
+        lock(&self.state).disarms.clone()
+    }
+
     /// Every decision of a leader about the cluster's version, in order.
     pub(crate) fn decisions(&self) -> Vec<Decision> {
         lock(&self.state).decisions.clone()
@@ -159,7 +166,13 @@ impl Subscriber for LogCollector {
         let mut state = lock(&self.state);
         *state.counts.entry(format!("{level} {}", without_figures(&line.message))).or_default() += 1;
         if let Some(revision) = line.revision.filter(|_| line.message.starts_with(AUTO_COMPACTION)) {
-            state.auto_compactions.push(MemberCompaction { at: clock::now(), revision });
+            let is_for_a_quota = line.message.ends_with("fills a quota");
+            state.auto_compactions.push(MemberCompaction { at: clock::now(), revision, is_for_a_quota });
+        }
+        if let Some((accused, in_use_bytes)) =
+            line.accused.zip(line.in_use_bytes).filter(|_| line.message.contains("NOSPACE"))
+        {
+            state.disarms.push(MemberDisarm { at: clock::now(), accused, in_use_bytes });
         }
         if let Some(to) = line.to.filter(|_| DECISIONS.contains(&line.message.as_str())) {
             state.decisions.push(Decision { at: clock::now(), from: line.from, to });
@@ -209,6 +222,9 @@ struct LoggedEvent {
     peer_id: String,
     peer_urls: String,
     own_id: String,
+    /// The member whose alarm is taken back, and the size of the database.
+    accused: Option<u64>,
+    in_use_bytes: Option<u64>,
 }
 
 impl Visit for LoggedEvent {
@@ -230,6 +246,8 @@ impl Visit for LoggedEvent {
                 REMOVED_URLS | "added_peer_peer_urls" | "recovered_remote_peer_urls" => {
                     self.peer_urls = format!("{value:?}")
                 }
+                "member_id" => self.accused = u64::from_str_radix(&format!("{value:?}"), 16).ok(),
+                "in_use_bytes" => self.in_use_bytes = format!("{value:?}").parse().ok(),
                 "local_member_id" => self.own_id = format!("{value:?}"),
                 "to" | "cluster_version" => self.to = Minor::of(&format!("{value:?}")),
                 _ => {}

@@ -66,7 +66,7 @@ def member_id(host: Machine, name: str) -> str:
 
 def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     [package, _] = build("deb.sh", options, work, NEW)
-    for part in (check_members, check_restore, check_space, check_security, check_migration):
+    for part in (check_members, check_restore, check_space, check_sites, check_security, check_migration):
         part(report, package, work)
 
 
@@ -169,6 +169,46 @@ def check_space(report: Report, package: Path, work: Path) -> None:
         for text in ("alarm list", "quoratectl du", "compaction 4", "defrag --cluster", "reclaim --yes"):
             follow(report, one, "maintenance.md", text)
         report.check("operating: after the alarm, writes succeed", one.run("quoratectl", "put", "a", "3") == "OK\n")
+
+
+def check_sites(report: Report, package: Path, work: Path) -> None:
+    page, doctor = "two-sites.md", ("quoratectl", "doctor", "--ignore=open-keys,open-peer-port")
+    with ExitStack() as running:
+        one, two, three, four = machines(running, work, "sites", 4, package)
+        priorities = re.findall(r"`(ETCD_LEADER_PRIORITY=.*?)`", (install.ROOT / "docs" / page).read_text())
+        for number, (host, more) in enumerate(zip((one, two, three), (priorities[0], "", priorities[1]), strict=True), 1):
+            host.write(CONF, f"{settings_of(number)}{more}\n")
+        serve([one, two, three])
+
+        def leads(name: str) -> bool:
+            return f"{name} leads" in " ".join(three.try_run(*doctor).stdout.split())
+
+        until("the main site leads", lambda: leads("infra1"), one)
+        follow(report, three, page, "3 of 3")
+        kill(one)
+        until("the second site leads", lambda: leads("infra2"), two)
+        serve([one])
+        until("the main site leads again", lambda: leads("infra1"), one)
+
+        time.sleep(CONNECTED_SECS)
+        printed = re.findall(r"^ETCD_.*\n", follow(report, one, page, "add infra4"), re.MULTILINE)
+        kept = [line for line in settings_of(4).splitlines(keepends=True) if "_INITIAL_" not in line and "_NAME" not in line]
+        four.write(CONF, "".join(printed + kept))
+        follow(report, four, page, "enable --now")
+        health = one.run("sh", "-c", "quoratectl endpoint health --cluster 2>&1")
+        report.check("operating: a standby is healthy", health.count(" is healthy") == 4, health)
+        follow(report, one, page, "4 of 4")
+        one.run("quoratectl", "member", "add", "infra5", "--learner", "--peer-urls=http://10.0.0.5:2380")
+        learners = [line.split(", ")[0] for line in one.run("quoratectl", "member", "list").splitlines() if line.endswith("true")]
+        report.check("operating: a standby leaves its place to a learner", len(learners) == 2, learners)
+        own = {"293b22de11ad1e02": member_id(one, "infra4"), "ee274cacce804b21": member_id(one, "infra2")}
+        one.run("quoratectl", "member", "remove", next(learner for learner in learners if learner not in own.values()))
+
+        kill(two)
+        follow(report, one, page, "member promote", own)
+        follow(report, four, page, "sed -i")
+        kill(three)
+        until("the standby votes", lambda: four.try_run("quoratectl", "put", "a", "1").stdout == "OK\n", four)
 
 
 def whole_journal(host: Machine) -> str:

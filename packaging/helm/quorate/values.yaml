@@ -19,6 +19,9 @@ image:
 settings:
   auto-compaction-retention: 1h
 
+# Compacts when old revisions fill the quota (docs/maintenance.md).
+compactWhenFull: true
+
 storage:
   # Kubernetes refuses to change the size or the class of an installed release.
   size: 8Gi

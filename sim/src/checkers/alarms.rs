@@ -6,8 +6,8 @@
 //! alarm was taken back must not see it, unless another call may have raised it again.
 //!
 //! Members also raise alarms by themselves at any time. Once a client has seen such an alarm, it must stay active until a
-//! client takes it back. Only the alarm of a full disk is cleared by members. So the alarm of a member may go from the first
-//! limit of its disk until a client has seen it gone after the last one.
+//! client or a member takes it back. A member may do that only while a quarter of a small quota is free. The alarm of a full
+//! disk may go from the first limit of that disk until a client has seen it gone after the last one.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
@@ -38,6 +38,10 @@ impl Checker for AlarmsChecker {
     }
 
     fn check(&self, case: &Case) -> Result<(), String> {
+        let quota_bytes = case.evidence.quota_bytes.filter(|_| case.evidence.has_small_quota).unwrap_or(u64::MAX);
+        if let Some(disarm) = case.evidence.disarms.iter().find(|it| it.in_use_bytes > quota_bytes - quota_bytes / 4) {
+            return Err(format!("a member takes an alarm back without room in its quota of {quota_bytes}: {disarm:?}"));
+        }
         let mut changes: BTreeMap<AlarmKey, AlarmCalls> = BTreeMap::new();
         for call in &case.evidence.alarms {
             let of_name = || (call.request.member_id, call.request.alarm);
@@ -108,6 +112,8 @@ struct AlarmCalls<'a> {
     taken_back: Vec<&'a AlarmCall>,
     /// In this time members may take the alarm back by themselves.
     may_clear: Option<Range<SimTime>>,
+    /// When a member first began to take the alarm back. As with an unanswered call, that may take effect at any later time.
+    disarmed_from: Option<SimTime>,
 }
 
 impl<'a> AlarmCalls<'a> {
@@ -126,7 +132,10 @@ impl<'a> AlarmCalls<'a> {
         };
         let gone = evidence.alarms.iter().find(sees_it_gone);
         let may_clear = Some(limited.start..gone.map_or(SimTime::NEVER, |call| call.end));
-        Self { raised: Vec::new(), taken_back: Vec::from_iter(gone), may_clear }
+        // Without a small quota the alarm is a disk's, and the limits above say when it may go.
+        let mut disarms = evidence.disarms.iter().filter(|it| evidence.has_small_quota && it.accused == name.0);
+        let disarmed_from = disarms.next().map(|disarm| disarm.at);
+        Self { raised: Vec::new(), taken_back: Vec::from_iter(gone), may_clear, disarmed_from }
     }
 
     fn may_be_cleared(&self, start: SimTime, end: SimTime) -> bool {
@@ -135,7 +144,7 @@ impl<'a> AlarmCalls<'a> {
 
     /// Checks that a call from `start` to `end` may have seen the alarm (if `stands`), or may have missed it (if not).
     fn judge(&self, stands: bool, start: SimTime, end: SimTime) -> Result<(), String> {
-        if !stands && self.may_be_cleared(start, end) {
+        if !stands && (self.may_be_cleared(start, end) || self.disarmed_from.is_some_and(|at| at <= end)) {
             return Ok(());
         }
         let (same, opposite) = if stands { (&self.raised, &self.taken_back) } else { (&self.taken_back, &self.raised) };
@@ -245,6 +254,21 @@ mod tests {
         let mut history = DoctoredHistory::default();
         history.list_alarms(&[ONE]).take_back(ONE).put("k", "1").list_alarms(&[ONE]).list_alarms(&[ONE]);
         assert_eq!(judged(&history), Ok(()), "it may raise it again");
+    }
+
+    #[test]
+    fn a_member_takes_the_alarm_for_its_quota_back_only_with_room() {
+        let mut history = DoctoredHistory::default();
+        history.list_alarms(&[ONE]).list_alarms(&[]);
+        let judged = |accused, in_use_bytes| {
+            let disarm = crate::history::alarm::MemberDisarm { at: history.alarms[0].end, accused, in_use_bytes };
+            let (disarms, disk_limits) = (vec![disarm], [(ONE, SimTime::NEVER..SimTime::NEVER)].into());
+            let quota = Evidence { has_small_quota: true, quota_bytes: Some(100), ..history.evidence() };
+            AlarmsChecker.check(&Case::of(&Evidence { disarms, disk_limits, ..quota }))
+        };
+        assert_eq!(judged(ONE, 75), Ok(()));
+        assert!(judged(ONE, 76).unwrap_err().contains("without room"));
+        assert!(judged(OTHER, 75).unwrap_err().contains("no call has taken the alarm back since"));
     }
 
     #[test]

@@ -2,18 +2,23 @@
 //!
 //! If the retention is a number of revisions, at least that many exist after the compacted revision. If it is a period
 //! of time, the compacted revision is at least that old, by what members' clocks can have counted
-//! since. A member without such a setting never compacts by itself.
+//! since. For a full quota that period is three seconds. A member without such a setting never compacts by itself.
 //!
 //! After the loss of a majority, revisions that the survivor does not hold are unknown. A compaction that depends on
 //! them is not judged.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
 
+use std::time::Duration;
+
 use quorate_member::AutoCompaction as Kept;
 
 use super::replay::RevisionTimes;
 use super::{Case, Checker, judges};
 use crate::history::compaction::MemberCompaction;
+
+/// The history that the manual promises to keep from a compaction for a full quota.
+const KEPT_WHEN_FULL: Duration = Duration::from_secs(3);
 
 /// Checks that members keep as much history as they were told to.
 pub struct AutoCompactionsChecker;
@@ -25,13 +30,13 @@ impl Checker for AutoCompactionsChecker {
 
     fn check(&self, case: &Case) -> Result<(), String> {
         let evidence = case.evidence;
-        let Some(first) = evidence.auto_compactions.first() else { return Ok(()) };
-        let Some(kept) = evidence.kept else {
-            return Err(format!("members were not told to compact by themselves, but one did: {first:?}"));
-        };
-        let Ok(truth) = case.truth() else { return Ok(()) };
-        let existence = &truth.existence;
         for compaction in &evidence.auto_compactions {
+            let when_full = evidence.compacts_when_full.then_some(Kept::Periodic(KEPT_WHEN_FULL));
+            let Some(kept) = (if compaction.is_for_a_quota { when_full } else { evidence.kept }) else {
+                return Err(format!("members were not told to compact by themselves, but one did: {compaction:?}"));
+            };
+            let Ok(truth) = case.truth() else { continue };
+            let existence = &truth.existence;
             let is_lost = |revision| evidence.losses.iter().any(|loss| loss.may_have_lost(compaction.at, revision));
             let needed = if let Kept::Revision { kept, .. } = kept { kept } else { 0 };
             match kept {
@@ -56,8 +61,6 @@ fn by_number(compaction: &MemberCompaction, kept: i64, existence: &RevisionTimes
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::super::Evidence;
     use super::super::doctored::*;
     use super::*;
@@ -73,7 +76,11 @@ mod tests {
             history.put("k", &number.to_string());
         }
         history.wait_ms(1000).read_all();
-        let compaction = |&(ms, revision)| MemberCompaction { at: SimTime::from_nanos(ms * 1_000_000), revision };
+        let compaction = |&(ms, revision)| MemberCompaction {
+            at: SimTime::from_nanos(ms * 1_000_000),
+            revision,
+            is_for_a_quota: false,
+        };
         Evidence { kept, auto_compactions: compacted.iter().map(compaction).collect(), ..history.evidence() }
     }
 
@@ -85,6 +92,18 @@ mod tests {
     fn a_compaction_by_a_member_without_that_setting_is_reported() {
         assert_eq!(verdict(None, &[]), Ok(()));
         assert!(verdict(None, &[(500, 3)]).unwrap_err().contains("were not told"));
+    }
+
+    #[test]
+    fn a_compaction_for_a_quota_needs_its_setting_and_keeps_three_seconds() {
+        let judged = |compacts_when_full, ms| {
+            let mut evidence = Evidence { compacts_when_full, ..evidence(None, &[(ms, 2)]) };
+            evidence.auto_compactions[0].is_for_a_quota = true;
+            AutoCompactionsChecker.check(&Case::of(&evidence))
+        };
+        assert_eq!(judged(true, 3000), Ok(()));
+        assert!(judged(true, 2999).unwrap_err().contains("made no earlier than"));
+        assert!(judged(false, 3000).unwrap_err().contains("were not told"));
     }
 
     #[test]

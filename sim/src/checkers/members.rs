@@ -23,7 +23,7 @@ pub struct MembersChecker;
 struct MemberCalls<'a> {
     /// The first call whose answer lists this member.
     seen: Option<&'a OperatorCall>,
-    /// The first call whose answer lists it as a learner, unless learners promote themselves.
+    /// The first call whose answer lists it as a learner, unless it promotes itself. A standby never does.
     learned: Option<&'a OperatorCall>,
     /// When it has lost its log.
     forgot_at: Option<SimTime>,
@@ -51,8 +51,9 @@ impl Checker for MembersChecker {
             }
             for member in listed(call) {
                 let MemberCalls { seen, learned, forgot_at, .. } = changes.entry(member.id).or_default();
-                *learned =
-                    learned.or((member.is_learner && !case.evidence.learners_promote_themselves).then_some(call));
+                let is_standby = member.peer_ur_ls.iter().any(|url| case.evidence.standbys.contains(url));
+                let stays = is_standby || !case.evidence.learners_promote_themselves;
+                *learned = learned.or((member.is_learner && stays).then_some(call));
                 let first = *seen.insert(seen.filter(|seen| seen.end <= call.end).unwrap_or(call));
                 let is_struck = |loss: &&LogLoss| {
                     member.peer_ur_ls.contains(&loss.peer_url)

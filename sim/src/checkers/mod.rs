@@ -10,6 +10,7 @@ mod alarms;
 mod append_cycles;
 mod archive;
 mod archive_claims;
+mod audit_log;
 mod auto_compaction;
 mod carried_over;
 mod case;
@@ -49,11 +50,12 @@ use quorate_runtime::witness::{self, StateReport, V2Applied};
 
 pub use self::archive::{ArchiveEvidence, ArchivedState, Pruning, Restore};
 pub use self::archive_claims::{ArchiveClaims, LagClaim};
+pub use self::audit_log::AuditEvidence;
 pub use self::case::Case;
 pub use self::connections::Departure;
 pub use self::equal_tellings::Telling;
 use crate::history::access::{Access, Caller};
-use crate::history::alarm::AlarmCall;
+use crate::history::alarm::{AlarmCall, MemberDisarm};
 use crate::history::auth::AuthCall;
 use crate::history::compaction::{self, MemberCompaction, PossibleCompaction};
 use crate::history::election::{ElectionCall, Observation};
@@ -178,6 +180,14 @@ pub struct Evidence {
     pub disk_limits: BTreeMap<u64, std::ops::Range<SimTime>>,
     /// True if clients can use up the quota.
     pub has_small_quota: bool,
+    /// The quota of the members, if they have one.
+    pub quota_bytes: Option<u64>,
+    /// Each time that a member began to take a NOSPACE alarm back by itself.
+    pub disarms: Vec<MemberDisarm>,
+    /// The audit log, if the members have one and all calls pass it.
+    pub audit: Option<AuditEvidence>,
+    /// The peer URLs of the machines that run a standby.
+    pub standbys: Vec<String>,
     /// The election timeout of the members, in milliseconds.
     pub election_timeout_ms: u64,
     /// The largest clock errors of all members.
@@ -188,6 +198,8 @@ pub struct Evidence {
     pub committed: BTreeMap<i64, Vec<u8>>,
     /// How much of the history members keep when they compact by themselves. `None` if they do not.
     pub kept: Option<quorate_member::AutoCompaction>,
+    /// True if members compact when history fills a quota.
+    pub compacts_when_full: bool,
     /// Each compaction that a member began by itself.
     pub auto_compactions: Vec<MemberCompaction>,
     /// The cluster was restored from a backup that was compacted up to this revision. Zero for a new cluster.
@@ -371,6 +383,7 @@ pub fn all() -> Vec<Box<dyn Checker>> {
         Box::new(members::MembersChecker),
         Box::new(rights::RightsChecker),
         Box::new(secrets::SecretsChecker),
+        Box::new(audit_log::AuditLogChecker),
         Box::new(v2::V2Checker),
         Box::new(versions::VersionsChecker),
         Box::new(auto_compaction::AutoCompactionsChecker),

@@ -6,9 +6,21 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_types::Error;
 
 use super::{Operation, RecordedHistory, Service, access};
+use crate::world::clock::SimTime;
 
 /// A call of Maintenance.Alarm with its outcome.
 pub type AlarmCall = Operation<pb::AlarmRequest, pb::AlarmResponse>;
+
+/// A member's decision to take a NOSPACE alarm back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MemberDisarm {
+    /// When it decided.
+    pub at: SimTime,
+    /// The member that the alarm names.
+    pub accused: u64,
+    /// The size of the deciding member's database that counts towards the quota.
+    pub in_use_bytes: u64,
+}
 
 impl Service for pb::AlarmRequest {
     type Answer = pb::AlarmResponse;

@@ -11,6 +11,8 @@ pub struct MemberCompaction {
     pub at: SimTime,
     /// Everything up to this revision is compacted.
     pub revision: i64,
+    /// True if history has filled a quota, and false if the retention is the reason.
+    pub is_for_a_quota: bool,
 }
 
 /// A compaction that may have happened.

@@ -31,6 +31,7 @@ pub mod soak;
 mod start;
 mod tellings;
 mod thread;
+mod upkeep;
 pub mod what_if;
 
 use std::sync::{Arc, Mutex};
@@ -45,7 +46,7 @@ use self::ending::{hashes, heal, watch_with_leader};
 use self::observer::Observer;
 use self::thread::Notes;
 use crate::actions::Action;
-use crate::checkers::{self, ArchiveEvidence, EXPECT, Evidence, Violation};
+use crate::checkers::{self, ArchiveEvidence, AuditEvidence, EXPECT, Evidence, Violation};
 use crate::faults::membership::Operator;
 use crate::faults::{Stage, membership, versions};
 use crate::history::{Outcome, Recorder};
@@ -57,9 +58,9 @@ use crate::thresholds;
 use crate::workloads::users::{self, UserLogin};
 use crate::workloads::{Knowledge, SimClient, auth, quota};
 use crate::world::clock::{self, ClockErrors, SimTime, by};
-use crate::world::cluster::{CLIENT_PORT, Cluster, client_machine, client_runtime};
+use crate::world::cluster::{CLIENT_PORT, Cluster, Depth, client_machine, client_runtime};
 use crate::world::disk::DiskCounters;
-use crate::world::{World, restored};
+use crate::world::{World, audit_log, restored};
 
 pub use ending::{audit, farewell};
 pub use kind::Kind;
@@ -281,6 +282,12 @@ async fn play(
         audited_at = ending => audited_at,
         () = keeping => unreachable!("room is kept for ever"),
     };
+    if is_random && cluster.complaints().is_empty() {
+        let begun_at = clock::now();
+        let undone = Box::pin(upkeep::undone(&cluster)).await.filter(|_| cluster.complaints().is_empty());
+        found_at_once.extend(undone.map(|what| Violation { checker: checkers::AUDIT, what }));
+        deadline = deadline.plus(clock::now().since(begun_at));
+    }
     let version_unsettled = match by(deadline, versions::settle(&mut operator)).await {
         Some(()) => None,
         None => Some(versions::tell(&cluster)),
@@ -370,6 +377,18 @@ async fn play(
         version_unsettled: version_unsettled.filter(|_| cluster.complaints().is_empty()),
         disk_limits,
         has_small_quota: has_quota,
+        quota_bytes: plan.limits.settings.quota_bytes,
+        disarms: log.disarms(),
+        // In core depth most calls bypass the HTTP server, which feeds the audit log.
+        audit: plan
+            .limits
+            .settings
+            .audit
+            .as_ref()
+            .filter(|_| plan.limits.depth == Depth::Full)
+            .map(|audit| AuditEvidence { lines: audit_log::take(), read_prefix: audit.read_prefixes.concat() }),
+        standbys: cluster.machines.iter().filter(|of| of.is_standby()).map(|of| of.peer_url.clone()).collect(),
+        compacts_when_full: plan.limits.settings.compacts_when_full,
         election_timeout_ms: plan.limits.settings.election_ms,
         committed: witness::requests(),
         states: witness::held(),

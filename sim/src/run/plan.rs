@@ -12,6 +12,7 @@ use crate::preset::Setup;
 use crate::scenario::{Load, Scenario};
 use crate::thresholds::{self, ThresholdOverride};
 use crate::workloads::{self, ClientOptions, Workload};
+use crate::world::audit_log;
 use crate::world::cluster::{Depth, Limits};
 use crate::world::dice::Dice;
 use crate::world::settings::{self, Setting};
@@ -110,6 +111,15 @@ const PRODUCTION_PERCENT: u64 = 50;
 
 /// The percentage of runs whose clients are rude, and also of runs whose links differ.
 const RUDE_PERCENT: u64 = 60;
+
+/// The percentage of runs whose members have different leader priorities.
+const PRIORITY_PERCENT: u64 = 25;
+
+/// Among runs in which no data is lost, the percentage whose added learners are standbys.
+const STANDBY_PERCENT: u64 = 40;
+
+/// The percentage of runs in full depth that have an audit log.
+const AUDIT_PERCENT: u64 = 60;
 
 /// The number of machines beside those of founders, unless a scenario sets it.
 const SPARE_MACHINES: u64 = 2;
@@ -260,6 +270,13 @@ impl Plan {
         let moves_files = faults.iter().any(|fault| faults::MOVE_FILES.contains(&fault.name()));
         let mut rare = Dice::new(options.seed, "rare settings");
         drawn_settings::draw_rare(&mut limits.settings, has_users, !moves_files && !is_restored, &mut rare);
+        let mut hosting = Dice::new(options.seed, "hosting");
+        let of = &mut limits.settings;
+        of.compacts_when_full = (has_quota || of.prefix_rules.is_some()) && hosting.percent(50);
+        of.leader_priority = i32::from(members > 1 && hosting.percent(PRIORITY_PERCENT));
+        // A standby that has lost its data is a learner again, and the run ends only with sound voters.
+        of.is_standby = !loses_data && hosting.percent(STANDBY_PERCENT);
+        of.audit = (limits.depth == Depth::Full && hosting.percent(AUDIT_PERCENT)).then(|| audit_log::of("k"));
         let mut links = Dice::new(options.seed, "distances");
         // etcd's rule: a heartbeat interval is at least a round trip.
         let distance_max = Duration::from_micros(links.magnitude(200, limits.settings.heartbeat_ms * 500));
@@ -401,6 +418,10 @@ impl Plan {
             ("no auto-join", !of.auto_join),
             ("corruption checks", of.corrupt_check_time.is_some()),
             ("auto-compaction", of.auto_compaction.is_some()),
+            ("compaction when full", of.compacts_when_full),
+            ("leader priorities", of.leader_priority != 0),
+            ("standbys", of.is_standby),
+            ("audit log", of.audit.is_some()),
             ("lease checkpoints", of.lease_checkpoint_interval.is_some()),
             ("memory limit", of.memory_limit_bytes.is_some()),
             ("desired state", of.desired.is_some()),

@@ -3,8 +3,8 @@
 //! compact, defragment each member, and take the alarms back. `workloads::ALL` lists the workload for plans and
 //! scenarios.
 //!
-//! After the faults have ended, `run` continues these steps with [`keep_room`], so that all clients are served again.
-//! If the steps do not make room, the cluster refuses all writes, and the run fails.
+//! Half of the clients only delete and compact, because Quorate needs no more. So does `run` after the faults have ended
+//! ([`keep_room`]). If the alarm does not go then, the cluster refuses all writes, and the run fails.
 
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_runtime::BoxFuture;
 
+use super::alarms::ACCUSED;
 use super::client::within;
 use super::{SimClient, Workload, tap, v2};
 use crate::history::{KvRequest, Outcome};
@@ -39,11 +40,13 @@ pub fn draw_bytes(dice: &mut Dice) -> u64 {
 pub struct Quota {
     /// Odds, in percent, that a client looks for an alarm and makes room. Otherwise it puts a key.
     looks: u64,
+    /// True if a client also defragments, and disarms the alarm.
+    is_as_for_etcd: bool,
 }
 
 impl Quota {
     pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { looks: dice.between(5, 40) }
+        Self { looks: dice.between(5, 40), is_as_for_etcd: dice.percent(50) }
     }
 }
 
@@ -60,7 +63,7 @@ impl Workload for Quota {
         Box::pin(async move {
             while client.goes_on() {
                 if client.dice.percent(self.looks) {
-                    make_room(client).await;
+                    make_room(client, self.is_as_for_etcd).await;
                 } else {
                     let key = client.key();
                     client.put(key).await;
@@ -75,7 +78,7 @@ impl Workload for Quota {
 pub async fn keep_room(client: &mut SimClient) {
     loop {
         // v2 keys count towards the quota, too.
-        if make_room(client).await && client.sees_v2_keys() && client.dice.percent(30) {
+        if make_room(client, false).await && client.sees_v2_keys() && client.dice.percent(30) {
             v2::delete_all(client).await;
         }
         clock::sleep(LOOK_INTERVAL).await;
@@ -84,7 +87,7 @@ pub async fn keep_room(client: &mut SimClient) {
 
 /// If a NOSPACE alarm stands, makes room and takes the alarm back. Steps that fail are not retried.
 /// Returns true if it has seen such an alarm.
-async fn make_room(client: &mut SimClient) -> bool {
+async fn make_room(client: &mut SimClient, is_as_for_etcd: bool) -> bool {
     let Outcome::Answered(list) = client.alarm(pb::AlarmRequest::default()).await else { return false };
     let no_space: Vec<_> = list.alarms.into_iter().filter(|alarm| alarm.alarm == AlarmType::Nospace as i32).collect();
     if no_space.is_empty() {
@@ -99,15 +102,18 @@ async fn make_room(client: &mut SimClient) -> bool {
     if newest > 0 && tap::explain(client, newest).await {
         client.compact(newest, true).await;
     }
-    for address in client.addresses() {
+    for address in client.addresses().into_iter().filter(|_| is_as_for_etcd) {
         let Some(connection) = client.connection_to(address).await else { continue };
         let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
-        // A member that was not defragmented raises the alarm again.
         if let Some(Err(status)) = within(PATIENCE, maintenance.defragment(pb::DefragmentRequest {})).await {
             client.heard(&status);
         }
     }
-    for pb::AlarmMember { member_id, alarm } in no_space {
+    // Other workloads keep keys that the operator does not delete, and raise alarms for members that do not exist.
+    let is_tight = client.has_a_nearly_full_member();
+    for pb::AlarmMember { member_id, alarm } in
+        no_space.into_iter().filter(|it| is_as_for_etcd || is_tight || ACCUSED.contains(&it.member_id))
+    {
         client.alarm(pb::AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm }).await;
     }
     true

@@ -312,7 +312,16 @@ impl Cluster {
                 &peer_url(number),
                 &format!("{scheme}://{address}"),
             );
+            // One setting for all members would say nothing. So a priority is the highest that a machine draws, and only
+            // spare machines run standbys.
+            let spread = u64::from(limits.settings.leader_priority.unsigned_abs());
+            let leader_priority =
+                world.dice(&format!("priority of {name}")).between(0, 2 * spread) as i32 - spread as i32;
+            let is_standby = limits.settings.is_standby && number > count;
             limits.settings = MemberConfig {
+                leader_priority,
+                is_standby,
+                auto_promote: limits.settings.auto_promote && !is_standby,
                 name: config.name,
                 data_dir: config.data_dir,
                 initial_cluster: founders.clone(),

@@ -8,6 +8,7 @@
 //! Times in this crate are [`SimTime`]: nanoseconds of simulated time since the run began, the same for all machines. A
 //! member sees them through its machine's [`clock::MachineClock`].
 
+pub(crate) mod audit_log;
 pub mod backup;
 mod bolt_file;
 pub(crate) mod bucket;

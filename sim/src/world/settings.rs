@@ -10,8 +10,8 @@ use quorate_jwt::TokenKind;
 use quorate_member::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, PeerSecret};
 use quorate_runtime::mark;
 
-use crate::world::release;
 use crate::world::units::Span;
+use crate::world::{audit_log, release};
 
 /// The name of the setting that decides which release a member claims to be.
 pub(crate) const SERVER_VERSION: &str = "server-version";
@@ -92,6 +92,18 @@ const ALL: &[(&str, SetField, GetField)] = &[
     field!("max-learners", max_learners),
     field!("auto-join", auto_join),
     field!("auto-promote", auto_promote),
+    field!("standby", is_standby),
+    field!("leader-priority", leader_priority),
+    field!("auto-compaction-when-full", compacts_when_full),
+    // An audit log that the checkers read. The value is a prefix whose reads it records.
+    (
+        "simulated-audit-log",
+        |c, v| {
+            c.audit = Some(audit_log::of(v));
+            Some(())
+        },
+        |c| c.audit.as_ref().map(|log| log.read_prefixes.concat()).unwrap_or_default(),
+    ),
     (
         "auto-repair",
         |c, v| {

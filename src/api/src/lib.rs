@@ -27,11 +27,13 @@
 //! - `listing` chooses the rows of a large response, in its turn (`turns`). They are read as they are sent (`unread`).
 //! - `request_body` reads requests to their end.
 //! - `metrics` and `call_counters` count calls. `timed_read` and `request_stats` log slow ones.
+//! - `audit` chooses the calls for the audit log.
 //! - `top` counts who uses which keys. `spans` and `call_span` describe calls for traces.
 //!
 //! This crate keeps no data. A write goes to [`Member::propose`](quorate_member::Member::propose), and a read uses a
 //! view of the store.
 
+mod audit;
 mod body;
 mod calls;
 mod errors;

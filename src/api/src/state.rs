@@ -116,6 +116,8 @@ pub struct Api {
     pub(crate) credentials: Credentials,
     /// The caller's name, once a handler has checked its credentials.
     pub(crate) user: OnceLock<UserText>,
+    /// That name in full, if there is an audit log.
+    pub(crate) audited_user: OnceLock<String>,
     /// The address of the listener that the caller uses, if it is one for TCP.
     pub(crate) listener: Option<SocketAddr>,
     /// The caller's connection, unless it calls without HTTP.
@@ -238,6 +240,7 @@ impl Api {
             server: Arc::new(server),
             credentials: Credentials::default(),
             user: OnceLock::new(),
+            audited_user: OnceLock::new(),
             listener: None,
             connection: None,
             asker: Asker::default(),
@@ -277,6 +280,7 @@ impl Api {
             server,
             credentials,
             user: OnceLock::new(),
+            audited_user: OnceLock::new(),
             listener: self.listener,
             connection: self.connection.clone(),
             asker: self.asker.clone(),

@@ -93,7 +93,14 @@ impl MemberRoom {
     /// True if its database has 98 % of its quota or more, as far as that is known.
     pub fn is_full(&self) -> bool {
         let newest = self.after.as_ref().or(self.before.as_ref());
-        newest.is_some_and(|status| status.db_size_quota > 0 && status.db_size >= status.db_size_quota / 50 * 49)
+        // A learner is not defragmented. One of etcd then raises an alarm, and one of Quorate has no need to.
+        let own_alarm = format!("memberID:{} ", self.member.id);
+        let counts = |status: &&StatusResponse| {
+            !self.member.is_learner || status.errors.iter().any(|it| it.contains(&own_alarm))
+        };
+        newest
+            .filter(counts)
+            .is_some_and(|status| status.db_size_quota > 0 && status.db_size >= status.db_size_quota / 50 * 49)
     }
 }
 

@@ -16,7 +16,7 @@ const ANY_PORT: &str = "http://127.0.0.1:0";
 const URL_FLAGS: [&str; 4] =
     ["listen-client-urls", "advertise-client-urls", "listen-peer-urls", "initial-advertise-peer-urls"];
 
-/// Flags that concern a whole process, or run no member. So do those that begin with `log-`.
+/// Flags that concern a whole process, or run no member. So do those that begin with `log-` or `audit-`.
 const OF_THE_PROGRAM: [&str; 8] = [
     "config-file",
     "discovery-fallback",
@@ -48,7 +48,7 @@ impl Settings {
     /// Sets a flag, such as `.flag("quota-backend-bytes", 1 << 30)`. `quorate --help` and docs/flags.md list them.
     ///
     /// [`Server::start`](crate::Server::start) checks names and values. It refuses the flags that concern a whole
-    /// process: those of the log, `config-file`, `enable-pprof`, `memory-mlock`, `proxy` and `discovery-fallback`.
+    /// process: those of the logs, `config-file`, `enable-pprof`, `memory-mlock`, `proxy` and `discovery-fallback`.
     #[must_use]
     pub fn flag(mut self, name: &str, value: impl Display) -> Self {
         self.flags.push((name.trim_start_matches('-').to_owned(), value.to_string()));
@@ -56,7 +56,8 @@ impl Settings {
     }
 
     pub(crate) fn check(&self) -> Result<Config, String> {
-        let is_foreign = |name: &str| name.starts_with("log-") || OF_THE_PROGRAM.contains(&name);
+        let is_foreign =
+            |name: &str| name.starts_with("log-") || name.starts_with("audit-") || OF_THE_PROGRAM.contains(&name);
         if let Some((name, _)) = self.flags.iter().find(|(name, _)| is_foreign(name)) {
             return Err(format!(
                 "--{name} concerns a whole process, and only the program quorate has it; leave it out"

@@ -51,7 +51,7 @@ use crate::config::MemberConfig;
 use crate::history::OwnHistory;
 use crate::leases::{self, LeaseChange, Lessor};
 use crate::maintenance::defragment::DefragmentQueue;
-use crate::maintenance::disk_room;
+use crate::maintenance::quota;
 use crate::membership::follow::MembershipFollower;
 use crate::messages::{ApplyCommand, ApplyToRaft, ProposalOutcome, RaftToApply};
 use crate::metrics::{AlarmMetrics, Metrics, Operation};
@@ -513,7 +513,7 @@ impl ApplyLoop {
             self.context.tokens.follow(change, &result);
         }
         if over_quota {
-            disk_room::raise_for_quota(&self.context.proposer, self.context.own);
+            quota::raise_alarm(&self.context.proposer, self.context.own);
         }
         let unread = self.store.take_unread();
         waiters.answer_later(request_id, ProposalOutcome { result, apply_began_at: Some(start), unread }, now - start);

@@ -125,6 +125,10 @@ pub struct MemberConfig {
     pub desired: Option<Arc<dyn desired::DesiredSource>>,
     /// As a learner, ask to be promoted. As the leader, grant that to a learner with a peer credential.
     pub auto_promote: bool,
+    /// As a learner, stay one: count as healthy, and not towards `max_learners`.
+    pub is_standby: bool,
+    /// A healthy voter takes the leadership from a member whose priority is lower.
+    pub leader_priority: i32,
     /// True if the peer port accepts only connections with a verified certificate.
     pub has_verified_peers: bool,
     /// The peer credential without such certificates. Self-healing needs a credential while authentication is on.
@@ -217,6 +221,10 @@ pub struct MemberConfig {
     pub snapshots_are_ahead: bool,
     /// The history that the leader keeps when it compacts without being asked; `None` if it does not.
     pub auto_compaction: Option<AutoCompaction>,
+    /// Compact when history is what fills the quota, or that of a prefix.
+    pub compacts_when_full: bool,
+    /// Where calls are recorded; `None` if they are not.
+    pub audit: Option<crate::audit::AuditLog>,
     /// Defragment the database once after the start, if that frees at least this many bytes; `None` for never.
     pub bootstrap_defrag_threshold_bytes: Option<u64>,
     /// Bytes of rows that a defragmentation copies in one step.
@@ -253,6 +261,8 @@ impl MemberConfig {
             has_free_peer_port: false,
             desired: None,
             auto_promote: false,
+            is_standby: false,
+            leader_priority: 0,
             has_verified_peers: false,
             peer_secret: None,
             auto_repair: AutoRepair::Damaged,
@@ -296,6 +306,8 @@ impl MemberConfig {
             warning_apply_duration: Duration::from_millis(100),
             snapshots_are_ahead: false,
             auto_compaction: None,
+            compacts_when_full: false,
+            audit: None,
             bootstrap_defrag_threshold_bytes: None,
             defragment_slice_bytes: 8 << 20,
             watch_limits: WatchLimits::default(),

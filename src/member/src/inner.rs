@@ -8,7 +8,7 @@ pub use crate::files::{data_dir, kept};
 pub use crate::history::{CHOOSE, LogOutline, file as history_file};
 pub use crate::maintenance::corruption::ask;
 pub use crate::maintenance::save;
-pub use crate::membership::Seat;
+pub use crate::membership::{Seat, standbys};
 pub use crate::parts::MemberParts;
 pub use crate::peers::incoming::is_transfer;
 pub use crate::raise::keeps_revisions_marker;

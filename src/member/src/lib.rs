@@ -33,6 +33,7 @@
 mod admission;
 mod apply_loop;
 mod archiving;
+pub mod audit;
 mod auth;
 pub mod backup;
 mod barriers;
@@ -112,7 +113,7 @@ pub use version::{CLUSTER_VERSION, SERVER_VERSION};
 pub use watches::WatchStream;
 
 use health::Health;
-use maintenance::{disk_room, save};
+use maintenance::{quota, save};
 use parts::MemberParts;
 use version::Version;
 
@@ -288,13 +289,17 @@ impl Member {
         self.parts.prefix_limits.as_deref()
     }
 
-    /// Checks the quota before `request` is proposed. If the request does not fit, this member raises the NOSPACE
-    /// alarm.
+    /// Checks the quota before `request` is proposed. If the request does not fit, and no compaction makes room for it,
+    /// this member raises the NOSPACE alarm.
     ///
     /// # Errors
     /// `NoSpace`.
     pub async fn admit_to_quota(&self, request: &InternalRaftRequest) -> Result<(), Error> {
-        disk_room::admit_to_quota(&self.parts.proposer, &self.parts.core.reader, self.id(), request).await
+        if self.parts.core.reader.check_quota(request) {
+            return Ok(());
+        }
+        // Boxed, because each write copies this future.
+        Box::pin(quota::when_full(&self.parts.core, &self.parts.proposer, &self.parts.full_quotas, request)).await
     }
 }
 

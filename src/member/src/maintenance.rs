@@ -7,6 +7,8 @@ pub(crate) mod defragment;
 pub(crate) mod disk_room;
 pub(crate) mod erase;
 pub(crate) mod files_guard;
+pub(crate) mod full_quotas;
 pub(crate) mod hasher;
 pub(crate) mod leadership;
+pub(crate) mod quota;
 pub mod save;

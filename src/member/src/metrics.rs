@@ -43,6 +43,10 @@ pub struct Metrics {
     pub is_leader: IntGauge,
     /// 1 if this member does not vote.
     pub is_learner: IntGauge,
+    /// 1 if this member was started as a standby.
+    pub is_standby: IntGauge,
+    /// The configured priority.
+    pub leader_priority: IntGauge,
     /// Times that a leader appeared or changed.
     pub leader_changes: IntCounter,
     /// How long the cluster was without a leader before each election that this member has won, by reason.
@@ -148,6 +152,8 @@ impl Metrics {
             ),
             has_leader: gauge("etcd_server_has_leader", "Whether a leader exists: 1 is yes."),
             is_leader: gauge("etcd_server_is_leader", "Whether this member leads: 1 is yes."),
+            is_standby: gauge("quorate_server_is_standby", "Whether this member runs with --standby: 1 is yes."),
+            leader_priority: gauge("quorate_server_leader_priority", "The value of --leader-priority."),
             is_learner: gauge("etcd_server_is_learner", "Whether this member is a learner: 1 is yes."),
             leader_changes: counter("etcd_server_leader_changes_seen_total", "Leader changes seen."),
             proposals_committed: gauge("etcd_server_proposals_committed_total", "The last committed Raft index."),

@@ -10,7 +10,6 @@ pub use crate::files::data_dir::{
 pub use crate::files::etcd_db::{DATABASE, NO_DATABASE, link as link_as_etcd_db};
 pub use crate::files::new_log::{Identity, NewLog};
 pub use crate::history::file::begin_restored as begin_restored_history;
-pub use crate::maintenance::disk_room::monitor::NOTE as NOSPACE_FOR_DISK;
 pub use crate::maintenance::disk_room::volume::fit;
 pub use crate::old_entries::LoggedRequest;
 pub use crate::raise::{copy_marker, is_raise, keeps_revisions_marker};

@@ -18,6 +18,7 @@ use crate::leases::{LeaderClient, LeaderConnections, LeaseHandler, Lessor};
 use crate::maintenance::defragment::Defragmenter;
 use crate::maintenance::disk_room::DiskRoom;
 use crate::maintenance::erase::Eraser;
+use crate::maintenance::full_quotas::FullQuotas;
 use crate::maintenance::hasher::Hasher;
 use crate::maintenance::leadership::LeadershipTransfer;
 use crate::membership::Reconfigurer;
@@ -61,6 +62,7 @@ pub struct MemberParts {
     pub defragmenter: Defragmenter,
     pub eraser: Eraser,
     pub prefix_limits: Option<Arc<PrefixLimits>>,
+    pub full_quotas: Arc<FullQuotas>,
     /// The revision up to which compaction has removed rows.
     pub compacted: watch::Receiver<Revision>,
     /// True once the member may serve.
@@ -80,7 +82,7 @@ impl MemberParts {
         let Core { rt, config, own, reader, metrics, status, stopping, .. } = core;
         let own = *own;
         let HandleQueues { proposals, reads, raft_commands, apply_commands, compacted, ready } = queues;
-        let readers = Readers::new(rt);
+        let (readers, full_quotas) = (Readers::new(rt), FullQuotas::new(core));
         let linearizer = Arc::new(Linearizer {
             rt: rt.clone(),
             request_timeout: config.request_timeout(),
@@ -185,7 +187,8 @@ impl MemberParts {
             },
             eraser: Eraser { defragmenter: defragmenter.clone(), proposer: Arc::clone(&proposer), raft_commands },
             defragmenter,
-            prefix_limits: PrefixLimits::of(core, &linearizer),
+            prefix_limits: PrefixLimits::of(core, &linearizer, &full_quotas),
+            full_quotas,
             watches: WatchHubs::new(rt, config.watch_limits, metrics),
             transport: Arc::clone(transport),
             core: core.clone(),

@@ -300,6 +300,7 @@ impl RaftLoop {
             return false;
         };
         self.context.metrics.log.observe(&cost);
+        self.record.on_written(cost.writing + cost.syncing);
         if let Err(error) = result {
             // After a failed sync, the disk's content is unknown, and a second sync may report success without writing.
             // So the member stops.
@@ -335,7 +336,7 @@ impl RaftLoop {
     }
 
     fn on_peer_messages(&mut self, messages: &mut Vec<raftpb::Message>) {
-        if self.context.status.joins_by_snapshot.load(Ordering::Acquire) {
+        if self.context.status.joins_by_snapshot.load(Ordering::Acquire) || self.node.has_own_changes() {
             // Only a member with an empty log needs the first entry, and Raft sends it in answer to such a message.
             self.node.release_to(LogIndex(1));
         }

@@ -208,6 +208,8 @@ fn make_metrics(own: MemberId, config: &MemberConfig) -> Metrics {
     let metrics = Metrics::new();
     metrics.set_identity(&own.to_string(), config.server_version);
     metrics.quota_bytes.set(config.quota_bytes.unwrap_or(0) as f64);
+    metrics.is_standby.set(config.is_standby.into());
+    metrics.leader_priority.set(config.leader_priority.into());
     metrics
 }
 

@@ -8,7 +8,6 @@ pub mod ahead;
 pub mod append_traffic;
 pub mod read_age;
 
-use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use quorate_runtime::sync::{Notify, watch};
@@ -81,8 +80,8 @@ pub struct PublishedStatus {
     pub version_news: watch::Sender<u64>,
     /// Notified when a flush finds less than the reserve free. The monitor of the disk (`disk_room`) waits for it.
     pub disk_is_short: Notify,
-    /// The members that have told of an alarm for their disks since `disk_room::stand_in` last looked.
-    pub disk_alarms: watch::Sender<BTreeSet<MemberId>>,
+    /// True if this member has raised the alarm for its quota since that monitor last looked.
+    pub(crate) has_exceeded_quota: AtomicBool,
     /// What peers have promised, as of the last tick.
     pub promises: watch::Sender<Promises>,
     /// Counts appends from and to other members.
@@ -117,7 +116,7 @@ impl PublishedStatus {
             joins_by_snapshot: AtomicBool::default(),
             version_news: watch::Sender::default(),
             disk_is_short: Notify::new(),
-            disk_alarms: watch::Sender::default(),
+            has_exceeded_quota: AtomicBool::default(),
             promises: watch::Sender::default(),
             appends: AppendTraffic::default(),
             read_age: ReadAge::default(),

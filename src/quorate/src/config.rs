@@ -208,8 +208,23 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
         && !tls.peers.settings.is_empty()
         && settings.urls("listen-peer-urls").iter().all(|url| url.scheme().is_secure());
     member.prefix_rules = prefix_limits::source(settings.text("prefix-limits-file"))?;
-    member.auto_promote =
-        if settings.is_given("auto-promote") { settings.bool("auto-promote") } else { member.auto_join };
+    member.is_standby = settings.bool("standby");
+    member.auto_promote = if settings.is_given("auto-promote") {
+        settings.bool("auto-promote")
+    } else {
+        member.auto_join && !member.is_standby
+    };
+    if member.is_standby && member.auto_promote {
+        return Err("--standby stays a learner, and --auto-promote would make it a voter: leave one of them out".into());
+    }
+    if member.is_standby && member.initial_cluster_state == ClusterState::New {
+        return Err("--standby joins a running cluster as a learner: set --initial-cluster-state=existing".into());
+    }
+    let priority = settings.int("leader-priority");
+    member.leader_priority = i32::try_from(priority)
+        .ok()
+        .filter(|priority| (-1000..=1000).contains(priority))
+        .ok_or_else(|| format!("--leader-priority must be between -1000 and 1000 (set to {priority})"))?;
     let is_named = |repair: &AutoRepair| repair.name() == settings.text("auto-repair");
     member.auto_repair = AutoRepair::ALL.into_iter().find(is_named).unwrap_or(member.auto_repair);
     member.scrub_interval = settings.duration("scrub-interval").positive();
@@ -249,6 +264,7 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
         member.compact_hash_check_time = settings.duration("compact-hash-check-time").positive();
     }
     member.auto_compaction = auto_compaction(settings)?;
+    member.compacts_when_full = settings.bool("auto-compaction-when-full");
     member.lease_checkpoint_interval = settings.gate(LEASE_CHECKPOINT).then_some(LEASE_CHECKPOINT_INTERVAL);
     member.renewals_count_at_once = settings.gate(FAST_LEASE_KEEP_ALIVE);
     member.revocations_go_first = settings.gate(PRIORITY_REQUEST);

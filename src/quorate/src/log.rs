@@ -18,6 +18,7 @@
 
 use std::fmt::{self, Write as _};
 use std::io::{self, Write};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
@@ -40,6 +41,7 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::flags::Settings;
 
+pub mod audit;
 mod journal;
 mod rotation;
 
@@ -181,7 +183,8 @@ impl LogConfig {
             false => None,
             true => {
                 let files = outputs.iter().filter(|output| !matches!(output.as_str(), "stderr" | "stdout")).count();
-                if files > 1 || (files == 0 && outputs.len() == 1) {
+                let has_audit_log = !settings.words("audit-log-outputs").is_empty();
+                if files > 1 || (files == 0 && outputs.len() == 1 && !has_audit_log) {
                     return Err(
                         "--log-outputs requires a single file path when --log-rotate-config-json is defined".into()
                     );
@@ -260,7 +263,7 @@ pub struct RunningLog {
 impl RunningLog {
     /// Opens the outputs. From then on, all events and panics of the process are logged.
     pub fn start(config: LogConfig) -> Result<RunningLog, String> {
-        let outputs = Outputs::open(&config)?;
+        let outputs = Outputs::open("log-outputs", &config.outputs, config.rotation.as_ref(), 0o666)?;
         let (writer, guard) = NonBlockingBuilder::default()
             .buffered_lines_limit(QUEUE_LINES)
             .lossy(true)
@@ -318,13 +321,14 @@ fn log_panic(info: &panic::PanicHookInfo<'_>) {
 struct Outputs(Vec<Box<dyn Write + Send>>);
 
 impl Outputs {
-    fn open(config: &LogConfig) -> Result<Outputs, String> {
+    /// Opens the `names` that `flag` has given. A new file that is not rotated gets `mode`.
+    fn open(flag: &str, names: &[String], rotation: Option<&RotationConfig>, mode: u32) -> Result<Outputs, String> {
         let open_file = |path: &str| -> io::Result<Box<dyn Write + Send>> {
-            Ok(match &config.rotation {
+            Ok(match rotation {
                 Some(rotation) if path != "/dev/null" => {
                     Box::new(RotatingFile::open(Path::new(path), rotation.clone())?)
                 }
-                _ => Box::new(fs::OpenOptions::new().append(true).create(true).open(path)?),
+                _ => Box::new(fs::OpenOptions::new().append(true).create(true).mode(mode).open(path)?),
             })
         };
         let open = |name: &String| -> Result<Box<dyn Write + Send>, String> {
@@ -338,10 +342,10 @@ impl Outputs {
                         Err(format!("can't find journal (dial unixgram {socket}: connect: {error})"))
                     }
                 },
-                path => open_file(path).map_err(|error| format!("--log-outputs: cannot open {path:?}: {error}")),
+                path => open_file(path).map_err(|error| format!("--{flag}: cannot open {path:?}: {error}")),
             }
         };
-        Ok(Outputs(config.outputs.iter().map(open).collect::<Result<_, _>>()?))
+        Ok(Outputs(names.iter().map(open).collect::<Result<_, _>>()?))
     }
 }
 
@@ -656,8 +660,8 @@ mod tests {
 
     #[test]
     fn a_file_that_cannot_be_opened_is_named() {
-        let outputs = vec!["/nonexistent/dir/log".to_owned()];
-        let error = Outputs::open(&LogConfig { outputs, ..LogConfig::default() }).err().unwrap();
+        let outputs = ["/nonexistent/dir/log".to_owned()];
+        let error = Outputs::open("log-outputs", &outputs, None, 0o666).err().unwrap();
         assert!(error.contains("/nonexistent/dir/log"), "{error}");
     }
 }

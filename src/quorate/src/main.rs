@@ -45,6 +45,7 @@ use std::sync::Arc;
 use flags::environment::{self, VariableError};
 use flags::{CommandLineError, ServerAction, Settings, protections};
 use lifecycle::ExitReason;
+use log::audit::RunningAuditLog;
 use log::{LogConfig, RunningLog, fatal};
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_serve::{Process, Profiler};
@@ -195,8 +196,8 @@ fn member(words: &[String], mut settings: Settings) -> ExitReason {
             ExitReason::Status(1)
         }
         (Err(VariableError::Invalid(error)), _) | (Ok(()), Some(error)) => refuse(words, &error),
-        (Ok(()), None) => match config::build(&settings, config::route_address) {
-            Ok(mut config) => {
+        (Ok(()), None) => match configure(&settings) {
+            Ok((mut config, _audit_log)) => {
                 tracing::info!(args = ?words, "Running: ");
                 version::warn_if_no_release();
                 config.server.api.process = process(words, &settings, log.as_ref(), config.has_profiles);
@@ -208,6 +209,13 @@ fn member(words: &[String], mut settings: Settings) -> ExitReason {
     // Writes all waiting lines.
     drop(log);
     ending
+}
+
+/// Builds the configuration, and starts the audit log if there is one.
+fn configure(settings: &Settings) -> Result<(config::Config, Option<RunningAuditLog>), String> {
+    let mut config = config::build(settings, config::route_address)?;
+    let audit_log = RunningAuditLog::start(settings, &mut config.server)?;
+    Ok((config, audit_log))
 }
 
 /// Collects the API's access to this process: its variables, command line, log level and profiler.

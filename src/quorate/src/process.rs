@@ -176,7 +176,7 @@ pub fn shown_settings(settings: &Settings) -> Value {
     for name in ["auto-compaction-mode", "auto-compaction-retention"] {
         show(name, settings.text(name).to_owned());
     }
-    for name in ["pre-vote", "unsafe-no-fsync"] {
+    for name in ["auto-compaction-when-full", "pre-vote", "unsafe-no-fsync"] {
         show(name, settings.bool(name).to_string());
     }
     shown.into()

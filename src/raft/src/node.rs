@@ -68,7 +68,7 @@ mod failover;
 mod silence;
 mod types;
 
-pub use failover::Patience;
+pub use failover::{Patience, Rank};
 pub use types::{Committed, NodeConfig, NodeError, NodeStatus, Payload, PeerProgress, ReadyWork};
 
 /// The limit on the bytes of committed entries in one `Ready`, which the caller applies as one batch.
@@ -104,6 +104,8 @@ pub struct Node {
     confirmed: (u64, u64),
     /// The indexes of all configuration changes in the log that are not known to be committed.
     changes: BTreeSet<u64>,
+    /// See [`Node::has_own_changes`].
+    has_own_changes: bool,
     /// The index of the last configuration change that the caller was given to apply; 0 if there was none.
     change_given_at: u64,
     /// The last term that the caller was given to write.
@@ -185,6 +187,7 @@ impl Node {
         let committed = config.hard_state.commit();
         let changes = entries.iter().filter(|entry| is_change(entry) && entry.index > committed);
         let changes = changes.map(|entry| entry.index).collect();
+        let has_own_changes = entries.iter().any(is_own_change);
         let log = LogStorage::new(
             config.base,
             entries,
@@ -205,6 +208,7 @@ impl Node {
             told: (Term(0), LogIndex(0)),
             confirmed: (0, 0),
             changes,
+            has_own_changes,
             change_given_at: 0,
             term_written_by: None,
             takeover_request: None,
@@ -566,7 +570,16 @@ impl Node {
     fn note_changes(&mut self, entries: &[Entry]) {
         let Some(first) = entries.first() else { return };
         self.changes.retain(|index| *index < first.index);
-        self.changes.extend(entries.iter().filter(|entry| is_change(entry)).map(|entry| entry.index));
+        for entry in entries.iter().filter(|entry| is_change(entry)) {
+            self.changes.insert(entry.index);
+            self.has_own_changes |= is_own_change(entry);
+        }
+    }
+
+    /// True if the log may have a configuration change that etcd would refuse, because it adds a learner beside standbys.
+    /// A new member might be an etcd, so it must not replay such a log.
+    pub fn has_own_changes(&self) -> bool {
+        self.has_own_changes
     }
 
     /// Forgets the configuration changes that `commit` covers. True if there was one.
@@ -750,6 +763,11 @@ impl Node {
 
 fn is_change(entry: &Entry) -> bool {
     matches!(entry.get_entry_type(), EntryType::EntryConfChange | EntryType::EntryConfChangeV2)
+}
+
+fn is_own_change(entry: &Entry) -> bool {
+    const FIELD: &[u8] = br#""standbys":"#;
+    is_change(entry) && entry.context.windows(FIELD.len()).any(|bytes| bytes == FIELD)
 }
 
 /// A heartbeat commits only what its follower has confirmed. If more is `committed`, its unused `index` says so, and the

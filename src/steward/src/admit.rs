@@ -4,7 +4,7 @@
 //! logs.
 
 use quorate_member::ids;
-use quorate_member::inner::Seat;
+use quorate_member::inner::{Seat, standbys};
 use quorate_runtime::{bug, mark};
 use quorate_store::Member as StoredMember;
 use quorate_types::Url;
@@ -69,7 +69,9 @@ pub async fn answer(parts: &Parts, body: &[u8]) -> Result<Admission, Refusal> {
         )));
     }
     let learners = others.iter().filter(|member| member.is_learner).count();
-    let as_learner = learners < config.max_learners;
+    let staying = Vec::from_iter(others.iter().copied().cloned());
+    let as_learner = learners < config.max_learners
+        || Box::pin(standbys::for_a_new_learner(&core.rt, config, &staying)).await.is_some();
     // It joins as a voter only if the quorum is then no larger than it is now.
     let (voters, was_voter) = (others.len() - learners, old.first().is_some_and(|old| !old.is_learner));
     let keeps_quorum = voters % 2 == 0 || was_voter;

@@ -44,6 +44,9 @@ struct ChangeContext {
     member: Member,
     #[serde(rename = "isPromote", default)]
     is_promote: bool,
+    /// So many learners are standbys, and do not count towards the limit. etcd has no such field.
+    #[serde(default)]
+    standbys: usize,
 }
 
 /// The last downgrade request, as etcd stores it.
@@ -72,7 +75,7 @@ pub struct Membership {
 
 /// A configuration change whose context is parsed.
 enum MemberChange {
-    Add { member: Member, as_learner: bool },
+    Add { member: Member, as_learner: bool, standbys: usize },
     Promote,
     Update { peer_urls: Vec<String> },
     Remove,
@@ -94,7 +97,7 @@ fn parse(change: &ConfChange) -> Result<(MemberId, MemberChange), Error> {
                 MemberChange::Promote
             } else {
                 let as_learner = kind == ConfChangeType::ConfChangeAddLearnerNode && context.member.is_learner;
-                MemberChange::Add { member: context.member, as_learner }
+                MemberChange::Add { member: context.member, as_learner, standbys: context.standbys }
             }
         }
         Ok(ConfChangeType::ConfChangeUpdateNode) => MemberChange::Update { peer_urls: context()?.member.peer_urls },
@@ -192,8 +195,9 @@ impl Membership {
         match change {
             MemberChange::Add { .. } if self.get(id).is_some() => Err(Error::MemberExist),
             MemberChange::Add { member, .. } if url_in_use(&member.peer_urls) => Err(Error::PeerUrlExist),
-            MemberChange::Add { as_learner: true, .. }
-                if self.members.iter().filter(|member| member.is_learner).count() >= max_learners =>
+            MemberChange::Add { as_learner: true, standbys, .. }
+                if self.members.iter().filter(|member| member.is_learner).count()
+                    >= max_learners.saturating_add(*standbys) =>
             {
                 Err(Error::TooManyLearners)
             }

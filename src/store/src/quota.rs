@@ -16,7 +16,7 @@ const PUT_OVERHEAD_BYTES: u64 = 256;
 const LEASE_BYTES: u64 = 64;
 
 /// The number of bytes that a request may add; 0 if it cannot make the store larger.
-pub(crate) fn cost_bytes(request: &InternalRaftRequest) -> u64 {
+pub fn cost_bytes(request: &InternalRaftRequest) -> u64 {
     if let Some(put) = &request.put {
         put_cost_bytes(put)
     } else if let Some(txn) = &request.txn {

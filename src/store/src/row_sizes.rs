@@ -1,5 +1,5 @@
-//! The key and the size of each row, from which a member adds up the bytes of limited prefixes. Sizes are those that the
-//! quota counts. Both walks block on the disk.
+//! The key and the size of each row, from which a member adds up the bytes of limited prefixes and of their history.
+//! Sizes are those that the quota counts. All walks block on the disk.
 
 use std::ops::ControlFlow;
 
@@ -24,7 +24,43 @@ impl RowLengths {
     }
 }
 
+/// What a compaction at the newest revision would free.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OldRevisions {
+    /// The size of those rows.
+    pub bytes: u64,
+    /// The first compaction that frees half of them. `None` if there are none.
+    pub half_freed_at: Option<Revision>,
+}
+
 impl View {
+    /// Measures the history of the keys that begin with `prefix`. Reads no current value.
+    pub fn old_revisions(&self, prefix: &[u8]) -> Result<OldRevisions, StoreError> {
+        let end = match prefix.iter().rposition(|byte| *byte < u8::MAX) {
+            Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
+            None => vec![0],
+        };
+        let mut found = Vec::new();
+        let range = KeyRange::from_request(prefix, &end);
+        self.index().visit_old_rows(&range, self.compact_revision(), |key, row, gone_at| {
+            if gone_at <= self.revision() {
+                let encoded_len = match row {
+                    Some(row) => self.rows().len_without_caching(row)?,
+                    None => KeyValueRef { key, ..KeyValueRef::default() }.encoded_len(),
+                };
+                found.push((gone_at, ROW_OVERHEAD_BYTES + encoded_len as u64));
+            }
+            Ok::<_, StoreError>(())
+        })?;
+        found.sort_unstable();
+        let (bytes, mut freed_bytes) = (found.iter().map(|(_, bytes)| bytes).sum(), 0);
+        let half = found.iter().find(|(_, row_bytes)| {
+            freed_bytes += row_bytes;
+            2 * freed_bytes >= bytes
+        });
+        Ok(OldRevisions { bytes, half_freed_at: half.map(|(gone_at, _)| *gone_at) })
+    }
+
     /// Visits the rows of the keys in `ranges`, history included, until `visit` breaks. A range has the keys from its
     /// start to before its end. Rows that a compaction has hidden are left out, also if they are not deleted yet.
     ///

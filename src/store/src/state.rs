@@ -77,13 +77,13 @@ impl StoreState {
         self.rows.replace_durable(durable);
     }
 
-    /// The size that the quota limits. As in etcd, only a defragmentation reduces it, although the file may have given
-    /// the space back before.
+    /// etcd's `dbSize`. As in etcd, only a defragmentation reduces it, although the file may have given the space back
+    /// before.
     pub(crate) fn db_size_bytes(&self) -> u64 {
         quota::EMPTY_FILE_BYTES + self.row_bytes_high + self.v2.node_bytes()
     }
 
-    /// The part of `db_size_bytes` that holds rows and v2 keys.
+    /// The part of `db_size_bytes` that holds rows and v2 keys. The quota limits it.
     pub(crate) fn db_size_in_use_bytes(&self) -> u64 {
         quota::EMPTY_FILE_BYTES + self.row_bytes + self.v2.node_bytes()
     }

@@ -46,7 +46,7 @@ pub struct Store {
     pending_bytes_max: usize,
     pub(crate) published: Arc<PublishedState<StoreState, View>>,
     /// The size that the quota limits. Readers share this counter. Publications and finished jobs update it.
-    db_size_bytes: Arc<AtomicU64>,
+    in_use_bytes: Arc<AtomicU64>,
     /// Users and roles, for readers that need no view. Publications update it.
     auth: Arc<ArcSwap<Auth>>,
     /// The state that is checked before each v2 request is served. Publications update it.
@@ -160,7 +160,7 @@ impl Store {
         Ok(Self {
             pending_bytes_max: options.pending_bytes_max,
             options,
-            db_size_bytes: Arc::new(AtomicU64::new(state.db_size_bytes())),
+            in_use_bytes: Arc::new(AtomicU64::new(state.db_size_in_use_bytes())),
             auth: Arc::new(ArcSwap::new(Arc::clone(&state.auth))),
             v2_admission: Arc::new(ArcSwap::from_pointee(V2Admission::of(&state.v2, &state.membership))),
             applied: (state.applied_index, state.applied_term),
@@ -189,7 +189,7 @@ impl Store {
     /// If a job was taken and has not finished: its result belongs to the old state.
     pub fn succeed_with(&mut self, successor: Store) -> Retired {
         assert!(self.jobs.out.is_none(), "a job is out");
-        let (published, db_size_bytes) = (Arc::clone(&self.published), Arc::clone(&self.db_size_bytes));
+        let (published, in_use_bytes) = (Arc::clone(&self.published), Arc::clone(&self.in_use_bytes));
         let auth = Arc::clone(&self.auth);
         let old = std::mem::replace(self, successor);
         let hashes = published.lock().compaction_hashes.without_due();
@@ -198,7 +198,7 @@ impl Store {
         // Readers hold the `PublishedState` of the old store, so it must stay. It gets the successor's state.
         std::mem::swap(&mut *published.lock(), &mut *self.published.lock());
         self.published = published;
-        self.db_size_bytes = db_size_bytes;
+        self.in_use_bytes = in_use_bytes;
         self.auth = auth;
         self.v2_admission = old.v2_admission;
         self.leaves_unread = old.leaves_unread;
@@ -211,7 +211,7 @@ impl Store {
         StoreReader {
             published: self.published.clone(),
             quota_bytes: self.options.quota_bytes,
-            db_size_bytes: self.db_size_bytes.clone(),
+            in_use_bytes: self.in_use_bytes.clone(),
             auth: self.auth.clone(),
             v2_admission: self.v2_admission.clone(),
         }
@@ -417,7 +417,7 @@ impl Store {
         assert!(self.under_way.is_none(), "only complete entries are published");
         if !self.poisoned {
             let mut state = self.published.lock();
-            self.db_size_bytes.store(state.db_size_bytes(), Ordering::Relaxed);
+            self.in_use_bytes.store(state.db_size_in_use_bytes(), Ordering::Relaxed);
             if !Arc::ptr_eq(&self.auth.load(), &state.auth) {
                 self.auth.store(Arc::clone(&state.auth));
             }

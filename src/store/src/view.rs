@@ -300,13 +300,13 @@ impl View {
         self.v2.index
     }
 
-    /// The size that the quota limits: 16 KiB for an empty database, plus the largest size of all rows since the last
+    /// etcd's `dbSize`: 16 KiB for an empty database, plus the largest size of all rows since the last
     /// defragmentation, plus the size of the v2 keys.
     pub fn db_size_bytes(&self) -> u64 {
         self.db_size_bytes
     }
 
-    /// The part of `db_size_bytes` that holds rows and v2 keys.
+    /// The part of `db_size_bytes` that holds rows and v2 keys. The quota limits it.
     pub fn db_size_in_use_bytes(&self) -> u64 {
         self.db_size_in_use_bytes
     }
@@ -476,7 +476,7 @@ pub struct StoreReader {
     pub(crate) published: Arc<PublishedState<StoreState, View>>,
     pub(crate) quota_bytes: Option<u64>,
     /// The size that the quota limits.
-    pub(crate) db_size_bytes: Arc<AtomicU64>,
+    pub(crate) in_use_bytes: Arc<AtomicU64>,
     pub(crate) auth: Arc<ArcSwap<Auth>>,
     pub(crate) v2_admission: Arc<ArcSwap<V2Admission>>,
 }
@@ -571,7 +571,11 @@ impl StoreReader {
 
     /// True if a request fits the quota. Called before the request is proposed. Makes no view.
     pub fn check_quota(&self, request: &InternalRaftRequest) -> bool {
-        let db_size_bytes = self.db_size_bytes.load(Ordering::Relaxed);
-        quota::fits(self.quota_bytes, db_size_bytes, quota::cost_bytes(request))
+        quota::fits(self.quota_bytes, self.in_use_bytes(), quota::cost_bytes(request))
+    }
+
+    /// The size that the quota limits. Makes no view.
+    pub fn in_use_bytes(&self) -> u64 {
+        self.in_use_bytes.load(Ordering::Relaxed)
     }
 }

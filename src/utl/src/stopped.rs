@@ -157,15 +157,6 @@ pub async fn locked<L>(
     }
 }
 
-/// Lets the member in the folder `to` take back the NOSPACE alarm that the one in `from` has raised for its disk.
-pub fn copy_disk_alarm(rt: &Rt, from: &Path, to: &Path) -> Outcome {
-    let [note, copy] = [from, to].map(|member| member.join(offline::NOSPACE_FOR_DISK));
-    if from == to || !files::exists(rt, &note) {
-        return Ok(());
-    }
-    files::write(rt, &copy, b"")
-}
-
 /// The error for a directory that is in use.
 pub fn runs_on(data_dir: &Path) -> Failure {
     Failure::new(format!("a member runs on {}", data_dir.display())).advise("Stop it first. Nothing was changed")

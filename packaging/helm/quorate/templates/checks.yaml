@@ -34,6 +34,9 @@
 {{- if not (has (get (.Values.settings | default dict) "force-new-cluster" | toString) (list "" "false")) -}}
 {{- fail "force-new-cluster in settings would make a cluster of each pod: use continueFrom (docs/kubernetes.md)" -}}
 {{- end -}}
+{{- if hasKey (.Values.settings | default dict) "auto-compaction-when-full" -}}
+{{- fail "settings must not have auto-compaction-when-full: use the value compactWhenFull" -}}
+{{- end -}}
 {{- if and .Values.auth.users (not .Values.auth.enabled) -}}
 {{- fail "auth.users needs auth.enabled: without it every certificate has all rights" -}}
 {{- end -}}

@@ -73,6 +73,11 @@ spec:
             - name: ETCD_INITIAL_CLUSTER
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}, key: initial-cluster}
+            {{- if ne (toString .Values.compactWhenFull) "false" }}
+            {{- /* As one of the flags, it would keep a pod of an older release from starting again during the upgrade. */}}
+            - name: ETCD_AUTO_COMPACTION_WHEN_FULL
+              value: "true"
+            {{- end }}
             {{- if $archive.secret }}
             - name: AWS_SHARED_CREDENTIALS_FILE
               value: /etc/quorate/archive/credentials

@@ -86,7 +86,8 @@ impl Observer {
     }
 
     pub async fn raise_no_space(&self) -> Result<(), String> {
-        let member_id = self.status().await?.header.unwrap_or_default().member_id;
+        // A member of Quorate would take back an alarm in its own name.
+        let member_id = 0;
         let (action, alarm) = (pb::alarm_request::AlarmAction::Activate.into(), pb::AlarmType::Nospace.into());
         self.ask(question!(MaintenanceClient.alarm(pb::AlarmRequest { action, member_id, alarm }))).await.map(drop)
     }

@@ -255,6 +255,15 @@ impl SimClient {
         members.any(|member| member.view().v2_key_count() > Some(0))
     }
 
+    /// True if a running member uses over three quarters of its quota although its last compaction has finished.
+    pub(super) fn has_a_nearly_full_member(&self) -> bool {
+        self.stage.cluster.members().into_iter().filter_map(|machine| machine.member()).any(|member| {
+            let (view, quota_bytes) = (member.view(), member.config().quota_bytes.unwrap_or(u64::MAX));
+            view.finished_compact_revision() >= view.compact_revision()
+                && view.db_size_in_use_bytes() > quota_bytes / 4 * 3
+        })
+    }
+
     /// Draws a key of the shared key space.
     pub fn key(&mut self) -> Bytes {
         key_name(self.dice.below(self.options.keys))

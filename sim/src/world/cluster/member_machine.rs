@@ -19,6 +19,10 @@ impl MemberMachine {
         self.limits.settings.desired.is_some()
     }
 
+    pub(crate) fn is_standby(&self) -> bool {
+        self.limits.settings.is_standby
+    }
+
     /// The address at which the member serves clients.
     pub fn client_address(&self) -> Address {
         Address::Tcp(self.address)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use quorate_member::MemberConfig;
-use quorate_member::offline::{self, StoppedMember};
+use quorate_member::offline::StoppedMember;
 use quorate_runtime::Rt;
 use quorate_types::Revision;
 
@@ -75,7 +75,6 @@ impl Holdings {
                 ),
             ),
             ("alarms", format!("{:?}", view.alarms())),
-            ("note of the disk's alarm", rt.exists(&config.member_dir().join(offline::NOSPACE_FOR_DISK))?.to_string()),
             ("members", format!("{:?}, and removed {:?}", view.members(), view.removed())),
             (
                 "voters and learners",

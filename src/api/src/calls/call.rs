@@ -21,6 +21,7 @@ use quorate_serve::grpc::reader::MessageReader;
 use quorate_serve::grpc::{self, respond};
 use tonic::{Code, Status};
 
+use crate::audit::grpc::{Audited, AuditedCall};
 use crate::body::ApiBody;
 use crate::calls::admission::{self, admit};
 use crate::calls::deadline::{self, Deadline};
@@ -82,44 +83,47 @@ where
     Box::pin(async move {
         let GrpcCall { api, method, remote, deadline, request } = call;
         let api = api.for_call(request.headers());
-        // Pinned here, or `in_time` would have a second copy of it.
-        let answering = pin!(async {
-            let AdmittedCall { request, encoded, metered, reservation } =
-                receive_and_admit(&api, method, &remote, request, learner_may).await?;
-            // These calls may wait for days, and must not keep other requests waiting.
-            let _reservation = (!matches!(method, Method::Lock | Method::Campaign)).then_some(reservation);
-            // If the deadline passes, `metered` and `logged` are dropped. Then they record that the call was given up.
-            let mut metered = metered.with_deadline(deadline.clone());
-            let logged = LoggedCall::begin(Arc::clone(&api), method, remote, encoded);
-            let answered = match handler(Arc::clone(&api), request).await.map(Into::into) {
-                Ok(answer) if answer.listed.is_some() || is_long(&answer.answer) => {
-                    Box::pin(encode_in_parts(&api, answer, logged)).await
+        let mut audited = AuditedCall::begin(&api, method, &remote);
+        let answered = {
+            // Pinned here, or `in_time` would have a second copy of it.
+            let answering = pin!(async {
+                let AdmittedCall { request, encoded, metered, reservation } =
+                    receive_and_admit(&api, method, &remote, request, learner_may, &mut audited).await?;
+                // These calls may wait for days, and must not keep other requests waiting.
+                let _reservation = (!matches!(method, Method::Lock | Method::Campaign)).then_some(reservation);
+                // If the deadline passes, `metered` and `logged` are dropped. Then they record that the call was given up.
+                let mut metered = metered.with_deadline(deadline.clone());
+                let logged = LoggedCall::begin(Arc::clone(&api), method, remote, encoded);
+                let answered = match handler(Arc::clone(&api), request).await.map(Into::into) {
+                    Ok(answer) if answer.listed.is_some() || is_long(&answer.answer) => {
+                        Box::pin(encode_in_parts(&api, answer, logged, &mut audited)).await
+                    }
+                    answered => {
+                        let encoded = answered.and_then(|answer| api.answers.encode(answer));
+                        let framed = encoded.as_ref().ok().map(|(framed, _)| framed);
+                        audited.as_mut().zip(framed).into_iter().for_each(|(call, framed)| call.answered(framed));
+                        logged.end(framed, framed.map_or(0, |framed| framed.len() - PREFIX_BYTES));
+                        encoded.map(|(framed, reservation)| {
+                            (framed.len() - PREFIX_BYTES, large_answer::message(&api.answers, framed, reservation))
+                        })
+                    }
+                };
+                match &answered {
+                    Ok((size_bytes, _)) => {
+                        metered.sent(*size_bytes);
+                        metered.finish(Code::Ok);
+                    }
+                    Err(status) => metered.finish(status.code()),
                 }
-                answered => {
-                    let encoded = answered.and_then(|answer| api.answers.encode(answer));
-                    let framed = encoded.as_ref().ok().map(|(framed, _)| framed);
-                    logged.end(framed, framed.map_or(0, |framed| framed.len() - PREFIX_BYTES));
-                    encoded.map(|(framed, reservation)| {
-                        (framed.len() - PREFIX_BYTES, large_answer::message(&api.answers, framed, reservation))
-                    })
-                }
-            };
-            match &answered {
-                Ok((size_bytes, _)) => {
-                    metered.sent(*size_bytes);
-                    metered.finish(Code::Ok);
-                }
-                Err(status) => metered.finish(status.code()),
-            }
-            answered
-        });
-        Ok(
-            match deadline::in_time(deadline.as_ref(), answering).await.unwrap_or_else(|| Err(deadline::time_is_over()))
-            {
-                Ok((_, body)) => respond::answer(body),
-                Err(status) => respond::refuse(status),
-            },
-        )
+                answered
+            });
+            deadline::in_time(deadline.as_ref(), answering).await.unwrap_or_else(|| Err(deadline::time_is_over()))
+        };
+        AuditedCall::end(audited, answered.as_ref().err());
+        Ok(match answered {
+            Ok((_, body)) => respond::answer(body),
+            Err(status) => respond::refuse(status),
+        })
     })
 }
 
@@ -147,6 +151,7 @@ async fn encode_in_parts<M: Message + 'static>(
     api: &Api,
     answer: Reserved<M>,
     logged: LoggedCall,
+    audited: &mut Audited,
 ) -> Result<(usize, ApiBody), Status> {
     let Reserved { answer, reservation, listed } = answer;
     let is_long = is_long(&answer);
@@ -157,6 +162,9 @@ async fn encode_in_parts<M: Message + 'static>(
         Ok::<_, Status>((Content::of(&api.answers, parts, listed.map(|it| *it)).await?, size_bytes, outline))
     };
     let begun = begun.await;
+    if let (Some(call), Ok((.., outline))) = (audited, &begun) {
+        call.answered(outline);
+    }
     logged.end(begun.as_ref().ok().map(|(.., outline)| outline), begun.as_ref().map_or(0, |(_, bytes, _)| *bytes));
     begun.map(|(content, size_bytes, _)| (size_bytes, large_answer::in_parts(&api.answers, content, reservation)))
 }
@@ -174,12 +182,16 @@ where
         let GrpcCall { api, method, remote, deadline, request } = call;
         let api = api.for_call(request.headers());
         let wants_leader = admission::wants_leader(request.headers());
-        let admitted =
-            deadline::in_time(deadline.as_ref(), receive_and_admit(&api, method, &remote, request, learner_may)).await;
+        let mut audited = AuditedCall::begin(&api, method, &remote);
+        let admitted = receive_and_admit(&api, method, &remote, request, learner_may, &mut audited);
+        let admitted = deadline::in_time(deadline.as_ref(), admitted).await;
         let AdmittedCall { request, encoded, metered, .. } =
             match admitted.unwrap_or_else(|| Err(deadline::time_is_over())) {
                 Ok(admitted) => admitted,
-                Err(status) => return Ok(elsewhere::refuse(Some(method), status)),
+                Err(status) => {
+                    AuditedCall::end(audited, Some(&status));
+                    return Ok(elsewhere::refuse(Some(method), status));
+                }
             };
         let mut metered = metered.with_deadline(deadline.clone());
         let leader_lost = api.leader_watch.lost(wants_leader);
@@ -187,10 +199,12 @@ where
             Ok(messages) => {
                 let messages = api.count_stream(remote, method, &encoded, messages);
                 let messages = until_deadline(deadline, until_leader_lost(messages, leader_lost));
+                let messages = AuditedCall::at_first(audited, messages);
                 respond::answer(ApiBody::stream(messages, metered))
             }
             Err(status) => {
                 metered.finish(status.code());
+                AuditedCall::end(audited, Some(&status));
                 respond::refuse(status)
             }
         })
@@ -213,10 +227,12 @@ pub fn bidi(call: GrpcCall, handler: fn(Arc<Api>, RequestStream, LeaderLost) -> 
     Box::pin(async move {
         let admitted = deadline::in_time(deadline.as_ref(), admit(&api, &mut metered, &parts.headers, false)).await;
         if let Err(status) = admitted.unwrap_or_else(|| Err(deadline::time_is_over())) {
+            api.audit_refusal(method, &remote, &status);
             return Ok(respond::refuse(status));
         }
         if let Some(status) = elsewhere::refusal(&api, method, &parts.headers, &[]).await {
             metered.finish(status.code());
+            api.audit_refusal(method, &remote, &status);
             return Ok(respond::refuse(status));
         }
         let requests = MessageReader::new(body, encoding, api.message_bytes_max);
@@ -245,6 +261,7 @@ async fn receive_and_admit<Q>(
     remote: &ClientAddress,
     request: Request<RequestBody>,
     learner_may: fn(&Q) -> bool,
+    audited: &mut Audited,
 ) -> Result<AdmittedCall<Q>, Status>
 where
     Q: Message + Default + 'static,
@@ -255,6 +272,7 @@ where
     let (message, reservation) = receive(body, encoding, api.message_bytes_max, &api.requests, &asker).await?;
     elements::check(method, &message, api.elements_max)?;
     let request: Q = frame::decode(message.clone())?;
+    audited.iter_mut().for_each(|call| call.request = message.clone());
     let mut metered = api.metrics.begin(method, &parts.headers, message.len());
     admit(api, &mut metered, &parts.headers, learner_may(&request)).await?;
     // Boxed, because each call copies this future.

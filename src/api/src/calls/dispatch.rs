@@ -6,7 +6,8 @@
 use std::sync::Arc;
 
 use http::{HeaderName, HeaderValue, Request, Response};
-use quorate_proto::etcdserverpb::{DefragmentRequest, SnapshotRequest};
+use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_proto::etcdserverpb::{AlarmRequest, DefragmentRequest, RangeRequest, SnapshotRequest};
 use quorate_serve::grpc::compression::Encoding;
 use quorate_serve::grpc::respond;
 use quorate_serve::{CallKind, Method, knows_service};
@@ -102,8 +103,12 @@ fn snapshot(call: GrpcCall) -> ResponseFuture {
 
 /// Runs the handler of the method that is called.
 fn answer_method(mut call: GrpcCall) -> ResponseFuture {
+    // A standby answers what `etcdctl endpoint health` asks.
+    let is_standby = call.api.member.config().is_standby;
     match call.method {
-        Method::Range => of_keys(call, |range| range.serializable, Api::range_for),
+        Method::Range => {
+            of_keys(call, if is_standby { always } else { |range: &RangeRequest| range.serializable }, Api::range_for)
+        }
         Method::RangeStream => {
             let asker = call.asker();
             server_stream(call, never, |api, request| api.range_stream_for(asker, request))
@@ -121,9 +126,9 @@ fn answer_method(mut call: GrpcCall) -> ResponseFuture {
         Method::MemberAdd => unary(call, never, Api::member_add),
         Method::MemberRemove => unary(call, never, Api::member_remove),
         Method::MemberUpdate => unary(call, never, Api::member_update),
-        Method::MemberList => unary(call, never, Api::member_list),
+        Method::MemberList => unary(call, if is_standby { always } else { never }, Api::member_list),
         Method::MemberPromote => unary(call, never, Api::member_promote),
-        Method::Alarm => unary(call, never, Api::alarm),
+        Method::Alarm => unary(call, if is_standby { only_lists } else { never }, Api::alarm),
         Method::Status => unary(call, |_| true, Api::status),
         Method::MoveLeader => {
             // The handler itself returns an error at the deadline.
@@ -139,7 +144,7 @@ fn answer_method(mut call: GrpcCall) -> ResponseFuture {
         Method::AuthEnable => unary(call, never, Api::auth_enable),
         Method::AuthDisable => unary(call, never, Api::auth_disable),
         Method::AuthStatus => unary(call, never, Api::auth_status),
-        Method::Authenticate => unary(call, never, Api::authenticate),
+        Method::Authenticate => unary(call, if is_standby { always } else { never }, Api::authenticate),
         Method::UserAdd => unary(call, never, Api::user_add),
         Method::UserGet => unary(call, never, Api::user_get),
         Method::UserList => unary(call, never, Api::user_list),
@@ -170,4 +175,12 @@ fn answer_method(mut call: GrpcCall) -> ResponseFuture {
 /// The `learner_may` argument for methods that a learner must never answer.
 fn never<Q>(_: &Q) -> bool {
     false
+}
+
+fn always<Q>(_: &Q) -> bool {
+    true
+}
+
+fn only_lists(request: &AlarmRequest) -> bool {
+    request.action == AlarmAction::Get as i32
 }

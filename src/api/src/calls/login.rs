@@ -85,6 +85,7 @@ impl Api {
         let info = self.member.auth_info(&self.credentials).await?;
         if let Some(info) = &info {
             self.user.get_or_init(|| UserText::cut(info.username.as_bytes()));
+            self.note_user(&info.username);
         }
         Ok(info)
     }
@@ -130,6 +131,7 @@ impl Api {
             Some((name, password)) => self.member.check_password(&name, password).await.ok()?,
             None => self.member.auth_info(&Credentials { token: token(headers), common_name }).await.ok()??,
         };
+        self.note_user(&caller.username);
         self.member.auth().check_admin(&caller).ok().map(|()| caller.username)
     }
 

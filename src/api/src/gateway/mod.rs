@@ -118,7 +118,11 @@ pub async fn answer(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: Re
     }
     let framed = match receive(&api, body, limit_bytes).await.and_then(|(text, _reservation)| types.frame(&text)) {
         Ok(framed) => framed,
-        Err(status) => return refuse(&status),
+        Err(status) => {
+            // The text of the error may quote a value.
+            api.for_call(request.headers()).audit_refusal(method, &remote, &Status::new(status.code(), ""));
+            return refuse(&status);
+        }
     };
     let request = request.map(|()| RequestBody::new(Full::new(framed)));
     let response = dispatch(GrpcCall { api: Arc::clone(&api), method, remote, deadline, request }).await;

@@ -18,6 +18,7 @@ use quorate_runtime::net::ClientCertificate;
 use quorate_serve::pages::response::{JSON, error, refuse_method, respond};
 use quorate_serve::pages::{access, pprof};
 
+use crate::audit::pages::AuditedPage;
 use crate::body::ApiBody;
 use crate::calls::request_body::RequestBody;
 use crate::gateway::{openapi, websocket};
@@ -56,11 +57,20 @@ pub async fn answer(
         return Ok(refused);
     }
     let origin = access::origin(&parts);
+    let v2_path = api.has_v2.then(|| V2Path::of(&parts.uri)).flatten();
+    let audited = match (api.audit_log(), &v2_path) {
+        (Some(_), _) if parts.method == Method::OPTIONS => None,
+        (Some(_), Some(V2Path::Clean(path))) => Some(path.as_str()),
+        (Some(_), None) => Some(parts.uri.path()).filter(|path| is_for_root(path)),
+        _ => None,
+    };
+    let audited = audited.map(|path| Box::new(AuditedPage::begin(&api, &remote, &certificate, &parts, path)));
+    let api = audited.as_ref().map_or(api, |audited| Arc::clone(&audited.api));
     let mut response = if parts.method == Method::OPTIONS {
         // A browser sends OPTIONS to ask whether a page of another origin may use a path. The answer is the same for
         // all paths.
         Response::new(ApiBody::Empty)
-    } else if let Some(path) = api.has_v2.then(|| V2Path::of(&parts.uri)).flatten() {
+    } else if let Some(path) = v2_path {
         v2::answer(&api, remote, &certificate, path, parts, body).await
     } else if let Some(elsewhere) = clean_path::redirect(&parts.method, &parts.uri, &folders(&api)) {
         elsewhere
@@ -87,11 +97,18 @@ pub async fn answer(
     } else {
         Box::pin(answer_page(&api, &parts.method, &parts.uri, &parts.headers)).await
     };
+    if let Some(audited) = audited {
+        audited.end(&response);
+    }
     // A response that switches to a WebSocket gets no CORS headers.
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         api.access.tell_origin(origin.as_ref(), response.headers_mut());
     }
     Ok(response)
+}
+
+fn is_for_root(path: &str) -> bool {
+    path == debug::LOG_LEVEL || path.starts_with("/debug/") && path != VARIABLES
 }
 
 /// True if the page at `path` tells an operator the state of this member, and needs no other member for that.

@@ -22,6 +22,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_runtime::sync::mpsc;
 use quorate_runtime::sync::mpsc::error::TrySendError;
 use quorate_runtime::{BoxFuture, bug, select, tunable};
+use quorate_serve::Method;
 use quorate_serve::grpc::{frame, status};
 use quorate_store::{AuthInfo, KeyAccess};
 use quorate_types::{Error, LeaseId};
@@ -225,6 +226,8 @@ impl KeepAliveCall {
         };
         let (mut data, mut messages) = (BytesMut::new(), 0);
         for answer in answers {
+            let answer =
+                answer.inspect_err(|status| self.api.audit_refusal(Method::LeaseKeepAlive, &self.remote, status));
             match answer.and_then(|answer| frame::append(&mut data, &answer)) {
                 Ok(()) => messages += 1,
                 Err(status) if messages == 0 => return Err(status),

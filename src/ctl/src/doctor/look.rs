@@ -94,6 +94,16 @@ impl Look {
         self.number(|status| status.is_learner.into(), "etcd_server_is_learner") != 0
     }
 
+    /// True if it runs with `--standby`.
+    pub fn is_standby(&self) -> bool {
+        self.metrics.value("quorate_server_is_standby") > Some(0.0)
+    }
+
+    /// True if it compacts when history fills a quota.
+    pub fn compacts_when_full(&self) -> bool {
+        self.setting("auto-compaction-when-full") == Some("true")
+    }
+
     /// Its term of Raft.
     pub fn term(&self) -> Option<u64> {
         self.status.as_ref().map(|status| status.raft_term).or(self.variables["raft.status"]["term"].as_u64())
@@ -115,8 +125,11 @@ impl Look {
         self.number(revision, "etcd_debugging_mvcc_current_revision")
     }
 
-    /// The size that the quota limits.
+    /// The size that the quota limits. That is `dbSize` for etcd and Quorate 0.4.0, which has no metric for standbys.
     pub fn size_bytes(&self) -> u64 {
+        if self.metrics.value("quorate_server_is_standby").is_some() {
+            return self.used_bytes();
+        }
         self.number(|status| status.db_size.unsigned_abs(), "etcd_mvcc_db_total_size_in_bytes")
     }
 

@@ -35,6 +35,7 @@ use super::peer_urls::{self, RESOLVE_LIMIT};
 use crate::config::MemberConfig;
 use crate::files::start_error::StartError;
 use crate::ids;
+use crate::membership::standbys;
 use crate::version::Version;
 use crate::versions::cluster_version::OLDEST;
 
@@ -66,7 +67,8 @@ pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<JoinPlan, StartError
     if !is_compatible(rt, config, &others, cluster.get(own)).await {
         return Err(StartError::Incompatible);
     }
-    if cluster.members.iter().filter(|member| member.is_learner).count() > config.max_learners {
+    let learners = cluster.members.iter().filter(|member| member.is_learner).count();
+    if learners > config.max_learners && learners - standbys::among(rt, config, &others).await > config.max_learners {
         return Err(StartError::TooManyLearners);
     }
     Ok(JoinPlan { own, cluster_id: cluster.id, others, history: History::default() })

@@ -33,7 +33,7 @@ use std::sync::Arc;
 
 use quorate_proto::{raftpb, walpb};
 use quorate_raft::log::EntryId;
-use quorate_raft::node::{Node, NodeConfig, Patience};
+use quorate_raft::node::{Node, NodeConfig, Patience, Rank};
 use quorate_raft::wal::{Wal, WalOptions};
 use quorate_runtime::disk::{FileLock, remove_all};
 use quorate_runtime::spawn::{self, Worker};
@@ -283,7 +283,8 @@ fn assemble(
         random::generator(&**rt),
     )?;
     if config.fast_failover {
-        node.fail_over_fast(if config.election_ms_is_set { Patience::WholeTimeout } else { Patience::Adaptive });
+        let patience = if config.election_ms_is_set { Patience::WholeTimeout } else { Patience::Adaptive };
+        node.fail_over_fast(patience, Rank::new(config.leader_priority, config.election_ms));
     }
     let (index, term) = store.applied();
     if index > LogIndex(0) && !bug!("no-snapshot-to-give-after-a-start") {

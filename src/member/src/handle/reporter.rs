@@ -1,10 +1,11 @@
 //! Answers the questions of other members (`report`).
 
 use http::{HeaderMap, HeaderName, HeaderValue};
+use quorate_types::MemberId;
 
 use crate::Member;
 use crate::maintenance::disk_room;
-use crate::peers::report::{AGE, Age, Question, Reply, Report};
+use crate::peers::report::{AGE, Age, Office, Question, Reply, Report};
 
 /// The headers with which a process answers `GET /version` at the peer port while it waits to join, or repairs itself.
 pub fn report_without_data() -> HeaderMap {
@@ -18,6 +19,11 @@ impl Member {
             None => return HeaderMap::new(),
             Some(Question::Release) => Report::default(),
             Some(question) => {
+                if let Question::PriorityOf(id, priority) = question
+                    && self.view().members().iter().any(|member| member.id == id)
+                {
+                    self.parts.core.status.health.findings().priorities.insert(id, priority);
+                }
                 let reply = Box::pin(disk_room::answer::to(
                     &self.parts.core,
                     &self.parts.readers,
@@ -26,7 +32,7 @@ impl Member {
                 ))
                 .await;
                 let fitness = Some(self.parts.core.status.health.findings().own);
-                Report { reply, fitness, age: self.reported_age(), ..Report::default() }
+                Report { reply, fitness, age: self.reported_age(), office: Some(self.office()), ..Report::default() }
             }
         };
         Report { reads_v2: true, ..report }.headers()
@@ -37,6 +43,13 @@ impl Member {
     pub fn public_report(&self, asked: &HeaderMap) -> Option<(HeaderName, HeaderValue)> {
         Question::of(asked)?;
         Some((AGE, Report { age: self.reported_age(), ..Report::default() }.headers().remove(AGE)?))
+    }
+
+    fn office(&self) -> Office {
+        let (core, mut reaches) = (&self.parts.core, self.view().conf_state().voters.clone());
+        reaches.retain(|id| self.parts.transport.active_since(MemberId(*id)).is_some());
+        let (priority, is_standby) = (core.config.leader_priority, core.config.is_standby);
+        Office { id: core.own.0, priority, is_standby, is_pausing: core.status.health.findings().is_pausing, reaches }
     }
 
     fn reported_age(&self) -> Option<Age> {

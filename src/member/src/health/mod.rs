@@ -92,6 +92,14 @@ pub struct Findings {
     pub room: Room,
     /// What this member answers to a survey.
     pub own: Fitness,
+    /// When this member last had a symptom with which it should not take the lead from a healthy one.
+    pub troubled_at: Option<MonoTime>,
+    /// True while the last change of leader is too recent for a hand-over that can wait.
+    pub is_pausing: bool,
+    /// True once this member has begun to give the lead away for good, because it stops.
+    pub is_retiring: bool,
+    /// The priorities that followers have told this member.
+    pub priorities: BTreeMap<MemberId, i32>,
     /// The voters that have answered the last survey, each with the time of the question.
     pub peers: BTreeMap<MemberId, (MonoTime, Fitness)>,
     /// While this leader cannot commit: the voters that answer it, but take no entries. A survey then also asks whether

@@ -19,6 +19,7 @@ const BETTER_TIMES: u32 = 2;
 pub struct Patience {
     pub election: Duration,
     pub request: Duration,
+    pub heartbeat: Duration,
     /// False if a member that is cut off or behind keeps its clients, as in etcd.
     pub sends_clients_away: bool,
 }
@@ -65,6 +66,7 @@ pub enum Role {
 #[derive(Clone, Copy, Debug)]
 pub struct Peer {
     pub id: MemberId,
+    pub priority: i32,
     /// It can take over at once. A hand-over to any other would stop the writes for an election timeout.
     pub has_committed: bool,
     /// It has the whole log on its disk, also the entries that the leader is still writing.
@@ -128,6 +130,13 @@ pub fn troubles(of: &Symptoms, patience: &Patience) -> impl Iterator<Item = Reas
     all.into_iter().filter_map(move |(reason, holds)| (leads && holds).then_some(reason))
 }
 
+/// True if a leader with these symptoms might soon hand over. Such a member does not use its priority, or the lead would go
+/// back and forth.
+pub fn is_troubled(of: &Symptoms, patience: &Patience) -> bool {
+    let is_slow = of.write_age >= patience.heartbeat || of.backlog.lag >= patience.election / 2;
+    is_slow || of.room != Room::Enough || of.is_damaged || of.database_hangs || health(of, patience) != Health::Serving
+}
+
 /// The peer to hand over to, if one is better than this member.
 pub fn successor(of: &Symptoms, peers: &[Peer], patience: &Patience) -> Option<(MemberId, Reason)> {
     troubles(of, patience).find_map(|reason| {
@@ -148,8 +157,8 @@ pub fn successor(of: &Symptoms, peers: &[Peer], patience: &Patience) -> Option<(
             }
         };
         let rank = |peer: &&Peer| match peer.told {
-            Some((Fitness::Lags(lag), _)) => (2, Reverse(lag), peer.has_all, Reverse(peer.id)),
-            told => (u8::from(told.is_none()), Reverse(Duration::ZERO), peer.has_all, Reverse(peer.id)),
+            Some((Fitness::Lags(lag), _)) => (2, peer.priority, Reverse(lag), peer.has_all, Reverse(peer.id)),
+            told => (u8::from(told.is_none()), peer.priority, Reverse(Duration::ZERO), peer.has_all, Reverse(peer.id)),
         };
         peers.iter().filter(is_better).max_by_key(rank).map(|peer| (peer.id, reason))
     })
@@ -159,7 +168,8 @@ pub fn successor(of: &Symptoms, peers: &[Peer], patience: &Patience) -> Option<(
 mod tests {
     use super::*;
 
-    const PATIENCE: Patience = Patience { election: ms(1000), request: ms(7000), sends_clients_away: true };
+    const PATIENCE: Patience =
+        Patience { election: ms(1000), request: ms(7000), heartbeat: ms(100), sends_clients_away: true };
 
     const fn ms(count: u64) -> Duration {
         Duration::from_millis(count)
@@ -205,7 +215,8 @@ mod tests {
     fn a_leader_hands_over_only_to_a_better_peer() {
         use Reason::*;
         let leader = Symptoms { role: Role::Leader, ..Symptoms::default() };
-        let silent = Peer { id: MemberId(2), has_committed: true, has_all: true, told: None, could_commit: false };
+        let silent =
+            Peer { id: MemberId(2), priority: 0, has_committed: true, has_all: true, told: None, could_commit: false };
         let lags = |lag_ms, age_ms| Peer { told: Some((Fitness::Lags(ms(lag_ms)), ms(age_ms))), ..silent };
         let (well, unfit) = (lags(0, 0), Peer { told: Some((Fitness::Unfit, ms(0))), ..silent });
         let (writing, behind) =
@@ -256,7 +267,14 @@ mod tests {
             let found = successor(&symptoms, &[peer], &PATIENCE);
             assert_eq!(found, expected.map(|reason| (peer.id, reason)), "{symptoms:?} beside {peer:?}");
         }
-        for (worse, better) in [(unfit, silent), (silent, lags(300, 0)), (lags(300, 0), well)] {
+        let preferred = |peer| Peer { priority: 1, ..peer };
+        for (worse, better) in [
+            (unfit, silent),
+            (silent, lags(300, 0)),
+            (lags(300, 0), well),
+            (well, preferred(lags(300, 0))),
+            (preferred(unfit), well),
+        ] {
             let peers = [worse, Peer { id: MemberId(3), ..better }];
             assert_eq!(successor(&full, &peers, &PATIENCE), Some((MemberId(3), NoRoom)), "{peers:?}");
         }

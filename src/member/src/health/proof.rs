@@ -54,7 +54,8 @@ mod tests {
 
     /// The seconds of proof, in all and with a leader, after these looks. Each comes some seconds after the one before.
     fn after(looks: &[(u32, Look)]) -> (u64, u64) {
-        let patience = Patience { election: SECOND, request: 7 * SECOND, sends_clients_away: true };
+        let patience =
+            Patience { election: SECOND, request: 7 * SECOND, heartbeat: SECOND / 10, sends_clients_away: true };
         let (mut proof, mut now) = (Proof::default(), MonoTime::from_nanos(0));
         proof.note(now, BEHIND, &patience);
         for (secs, look) in looks {

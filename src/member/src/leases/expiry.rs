@@ -16,10 +16,11 @@ use futures_util::future::join_all;
 use prometheus::IntCounter;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, LeaseCheckpoint, LeaseCheckpointRequest, LeaseRevokeRequest};
 use quorate_runtime::{Rt, bug, mark, select, tunable};
-use quorate_store::StoreReader;
+use quorate_store::{Response, StoreReader};
 use quorate_types::{Error, LeaseId, Term};
 
 use super::lessor::{Lessor, now};
+use crate::audit::{AuditLine, AuditLog};
 use crate::auth::root_header;
 use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
@@ -47,6 +48,7 @@ pub struct LeaseRevoker {
     pub stopping: Arc<StopSignal>,
     /// Counts the leases that this member revoked because they had ended.
     pub expired: IntCounter,
+    pub audit: Option<AuditLog>,
 }
 
 impl LeaseRevoker {
@@ -101,9 +103,14 @@ impl LeaseRevoker {
         let header = root_header(&self.reader);
         let request = InternalRaftRequest { header, lease_revoke, ..InternalRaftRequest::default() };
         match self.proposer.propose_decided(decision.map(Box::new), Box::new(request)).await {
-            Ok(_) => {
+            Ok(response) => {
                 mark!("lease_ended");
                 self.expired.inc();
+                if let (Some(audit), Response::LeaseRevoke(response)) = (&self.audit, response) {
+                    let revision = response.header.map_or(0, |header| header.revision);
+                    let line = AuditLine { operation: "LeaseExpiry", lease: id.0, revision, ..AuditLine::default() };
+                    audit.record(self.rt.wall_now(), &line);
+                }
             }
             // A client has revoked it, or another member leads now.
             Err(Error::LeaseNotFound | Error::NotLeader | Error::Stopped) => {}

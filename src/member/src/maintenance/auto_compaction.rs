@@ -79,7 +79,7 @@ impl AutoCompactor {
             let Some(revision) = notes.due(rt.mono_now()) else { continue };
             tracing::info!(revision, compact_period = shown, "starting auto periodic compaction");
             let begun_at = rt.mono_now();
-            match self.compact(revision).await {
+            match compact(&self.proposer, revision).await {
                 Ok(()) => {
                     let took = GoDuration::from(rt.mono_now() - begun_at).to_string();
                     tracing::info!(revision, compact_period = shown, took, "completed auto periodic compaction");
@@ -111,7 +111,7 @@ impl AutoCompactor {
             }
             tracing::info!(revision, revision_compaction_retention = kept, "starting auto revision compaction");
             let begun_at = rt.mono_now();
-            match self.compact(revision).await {
+            match compact(&self.proposer, revision).await {
                 Ok(()) => {
                     last = revision;
                     let took = GoDuration::from(rt.mono_now() - begun_at).to_string();
@@ -135,19 +135,19 @@ impl AutoCompactor {
             }
         }
     }
+}
 
-    /// Compacts at `revision`. Succeeds also if a client has compacted as much meanwhile.
-    async fn compact(&self, revision: i64) -> Result<(), Error> {
-        let compaction = CompactionRequest { revision, physical: false };
-        let request = InternalRaftRequest { compaction: Some(compaction), ..Default::default() };
-        match self.proposer.propose(request).await {
-            Ok(_) => {
-                mark!("compacted_by_itself");
-                Ok(())
-            }
-            Err(Error::Compacted) => Ok(()),
-            Err(error) => Err(error),
+/// Compacts at `revision`. Succeeds also if a client has compacted as much meanwhile.
+pub(super) async fn compact(proposer: &Proposer, revision: i64) -> Result<(), Error> {
+    let compaction = CompactionRequest { revision, physical: false };
+    let request = InternalRaftRequest { compaction: Some(compaction), ..Default::default() };
+    match proposer.propose(request).await {
+        Ok(_) => {
+            mark!("compacted_by_itself");
+            Ok(())
         }
+        Err(Error::Compacted) => Ok(()),
+        Err(error) => Err(error),
     }
 }
 

@@ -22,11 +22,11 @@
 //!
 //! *Who raises the alarm.* Each member raises it in its own name, for one of two reasons:
 //!
-//! 1. The database has outgrown its quota. The member raises the alarm when it applies an entry that did not fit
-//!    ([`raise_for_quota`]); or earlier, when the API asks about a request that does not fit
-//!    ([`admit_to_quota`]). As in etcd, an operator disarms this alarm.
+//! 1. The database has outgrown its quota (`quota`).
 //! 2. Less than the reserve is free, and the other voters with room are no majority (`others`). If they are one, the
 //!    member steps aside instead. Either ends when twice the reserve is free (`monitor`).
+//!
+//! The member takes its alarm back once neither reason holds, so nobody needs to know which one it was.
 //!
 //! A learner never raises the alarm: it may be a trial in the cluster of somebody else. The others take back the alarm of a
 //! member that was removed, is down or lacks room (`stand_in`).
@@ -42,14 +42,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
-use quorate_proto::etcdserverpb::{AlarmType, InternalRaftRequest};
+use quorate_proto::etcdserverpb::AlarmType;
 use quorate_runtime::spawn::{self, Worker, WorkerGone};
 use quorate_runtime::{Rt, mark, tunable};
 use quorate_store::{StoreReader, View};
-use quorate_types::{Error, MemberId};
+use quorate_types::MemberId;
 
-use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
 
 /// Time between two looks at the free space.
@@ -125,42 +123,8 @@ fn log_bytes_max(volume_bytes: u64) -> u64 {
     volume_bytes / LOG_VOLUME_PART
 }
 
-/// etcd's line for an alarm that the quota causes.
-const OVER_QUOTA: &str = "message exceeded backend quota; raising alarm";
-
-/// Raises the NOSPACE alarm of the member `own`, which has applied an entry that did not fit its quota. Does not wait
-/// until the alarm is applied.
-pub fn raise_for_quota(proposer: &Arc<Proposer>, own: MemberId) {
-    if proposer.status.raft().is_learner {
-        return;
-    }
-    tracing::warn!("{OVER_QUOTA}");
-    proposer.raise_alarm(AlarmType::Nospace, own);
-}
-
-/// Refuses `request` if it does not fit the quota, and then raises the NOSPACE alarm of the member `own`.
-pub async fn admit_to_quota(
-    proposer: &Proposer,
-    reader: &StoreReader,
-    own: MemberId,
-    request: &InternalRaftRequest,
-) -> Result<(), Error> {
-    if reader.check_quota(request) {
-        return Ok(());
-    }
-    mark!("quota_used_up");
-    // The client gets its error even if this fails. The next write that exceeds the quota will try again.
-    if !is_raised_by(reader, own) {
-        tracing::warn!("{OVER_QUOTA}");
-        if let Err(error) = proposer.propose_alarm(AlarmAction::Activate, AlarmType::Nospace, own).await {
-            tracing::warn!(%error, "failed to raise the NOSPACE alarm");
-        }
-    }
-    Err(Error::NoSpace)
-}
-
 /// True if the NOSPACE alarm of `member` stands.
-fn is_raised_by(reader: &StoreReader, member: MemberId) -> bool {
+pub(super) fn is_raised_by(reader: &StoreReader, member: MemberId) -> bool {
     reader.view().alarms().iter().any(|raised| raised.member_id == member.0 && raised.alarm() == AlarmType::Nospace)
 }
 

@@ -10,6 +10,7 @@
 //! Source: etcd `server/etcdserver/server.go` (`MoveLeader`, `TryTransferLeadershipOnShutdown`), `util.go`
 //! (`longestConnected`).
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,9 +68,10 @@ impl LeadershipTransfer {
     /// Hands leadership over before a clean stop, while this member still serves. Does nothing unless this member leads
     /// and there are other voters.
     ///
-    /// The voters are tried in turn until one takes over, beginning with the voter that has been connected for the
-    /// longest time. Gives up after an election timeout.
+    /// The voters are tried in turn until one takes over, by their priority, and then beginning with the voter that has
+    /// been connected for the longest time. Gives up after an election timeout.
     pub async fn transfer_leadership(&self) {
+        self.status.health.findings().is_retiring = true;
         let leader = self.status.leader();
         let skip = |why: &'static str| {
             let leader = leader.unwrap_or_default();
@@ -83,15 +85,16 @@ impl LeadershipTransfer {
         if voters.clone().count() < 2 {
             return skip("skipped leadership transfer for single voting member cluster");
         }
-        let mut candidates: Vec<(MonoTime, MemberId)> =
-            voters.filter_map(|voter| Some((self.transport.active_since(voter.id)?, voter.id))).collect();
+        let priority = |id| Reverse(self.status.health.findings().priorities.get(&id).copied().unwrap_or(0));
+        let mut candidates: Vec<(Reverse<i32>, MonoTime, MemberId)> =
+            voters.filter_map(|it| Some((priority(it.id), self.transport.active_since(it.id)?, it.id))).collect();
         candidates.sort_unstable();
         let limit = self.config.election_timeout();
         let mut failure = Error::Unhealthy;
         // Each candidate gets an equal share of the time. A candidate that answers needs only a small part of its
         // share.
         let share = limit / u32::try_from(candidates.len().max(1)).unwrap_or(u32::MAX);
-        for (_, candidate) in candidates {
+        for (.., candidate) in candidates {
             match self.hand_over(candidate, share).await {
                 Ok(()) => {
                     let _ = timeout(&*self.rt, limit * LEASE_TIMEOUTS, self.lessor.hand_over_now().changed()).await;

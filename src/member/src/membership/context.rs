@@ -2,7 +2,8 @@
 //! change that it proposes.
 //!
 //! These bytes are in the log of every member, and members of etcd read them. So they are the same as etcd's: the order
-//! of the fields, the fields that are left out, `null` for Go's nil list, and Go's escapes. Only `--auto-join` adds a field.
+//! of the fields, the fields that are left out, `null` for Go's nil list, and Go's escapes. Only `--auto-join` and standbys
+//! add fields.
 //!
 //! Source: etcd `server/etcdserver/api/membership`.
 
@@ -29,6 +30,9 @@ pub struct ConfChangeContext<'a> {
     /// See [`expected_voters`]. This field is not etcd's, and members ignore it when they apply the change.
     #[serde(rename = "ifVoters", skip_serializing_if = "Option::is_none")]
     pub if_voters: Option<RangeInclusive<usize>>,
+    /// The number of learners that do not count towards `--max-learners`; see `standbys`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standbys: Option<usize>,
 }
 
 /// The number of voters that the leader must have to take the change with this `context`, if it names one.
@@ -39,7 +43,15 @@ pub fn expected_voters(context: &[u8]) -> Option<RangeInclusive<usize>> {
 
 impl<'a> ConfChangeContext<'a> {
     fn naming(id: MemberId) -> Self {
-        Self { id: id.0, peer_urls: None, is_learner: false, name: "", is_promote: false, if_voters: None }
+        Self {
+            id: id.0,
+            peer_urls: None,
+            is_learner: false,
+            name: "",
+            is_promote: false,
+            if_voters: None,
+            standbys: None,
+        }
     }
 
     /// The context of a change that adds `member`.

@@ -22,6 +22,7 @@ pub mod follow;
 pub mod promotion;
 pub mod report;
 mod rules;
+pub mod standbys;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -32,7 +33,7 @@ use prometheus::{IntCounter, IntCounterVec};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use quorate_raft::transport::Transport;
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_runtime::{Rt, bug, tunable};
+use quorate_runtime::{Rt, bug, mark, tunable};
 use quorate_store::{Member as StoredMember, Response, StoreReader};
 use quorate_types::{Error, LogIndex, MemberId};
 
@@ -123,6 +124,11 @@ impl Reconfigurer {
         let mut context = ConfChangeContext::of(&member);
         if let Seat::VoterBeside(voters) = seat {
             context.if_voters = Some(voters);
+        }
+        if is_learner {
+            let members = self.reader.view().members().to_vec();
+            context.standbys = Box::pin(standbys::for_a_new_learner(&self.rt, &self.config, &members)).await;
+            context.standbys.inspect(|_| mark!("learner_added_beside_a_standby"));
         }
         let members = self.configure(change_type, id, Some(context.encode())).await?;
         Ok((member, members))

@@ -11,6 +11,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use quorate_raft::transport::READS_V2;
 use quorate_runtime::Rt;
 use quorate_types::{ClusterId, MemberId, Revision};
+use serde::{Deserialize, Serialize};
 
 use super::peer_http;
 use crate::health::Fitness;
@@ -21,9 +22,11 @@ const ROOM: HeaderName = HeaderName::from_static("x-quorate-room");
 const LAG: HeaderName = HeaderName::from_static("x-quorate-lag-ms");
 /// The fields of an [`Age`], separated by spaces.
 pub const AGE: HeaderName = HeaderName::from_static("x-quorate-age-ms");
+/// An [`Office`] in JSON.
+const OFFICE: HeaderName = HeaderName::from_static("x-quorate-office");
 const V2: HeaderName = HeaderName::from_static(READS_V2);
 
-const ALARM_OF: &str = "alarm of ";
+const PRIORITY_OF: &str = "priority of ";
 const KEEP_ALARM: &str = "keep alarm";
 
 /// What one member asks another.
@@ -35,8 +38,8 @@ pub enum Question {
     State { without: Vec<MemberId> },
     /// Would it raise its NOSPACE alarm again?
     KeepsAlarm,
-    /// Tells that the NOSPACE alarm of this member is for its disk (`disk_room::stand_in`).
-    AlarmOf(MemberId),
+    /// How is it? Also tells the leader the priority of the member that asks.
+    PriorityOf(MemberId, i32),
 }
 
 impl Question {
@@ -49,7 +52,7 @@ impl Question {
             Self::State { without } if without.is_empty() => (ROOM, "?".to_owned()),
             Self::State { without } => (ROOM, Vec::from_iter(without.iter().map(|id| id.0.to_string())).join(",")),
             Self::KeepsAlarm => (ROOM, KEEP_ALARM.to_owned()),
-            Self::AlarmOf(id) => (ROOM, format!("{ALARM_OF}{}", id.0)),
+            Self::PriorityOf(id, priority) => (ROOM, format!("{PRIORITY_OF}{} {priority}", id.0)),
         };
         HeaderMap::from_iter([(name, HeaderValue::try_from(text).expect("it has only letters, digits and signs"))])
     }
@@ -58,8 +61,9 @@ impl Question {
     pub fn of(headers: &HeaderMap) -> Option<Self> {
         let Some(text) = headers.get(ROOM) else { return headers.contains_key(V2).then_some(Self::Release) };
         let (text, id) = (text.to_str().unwrap_or_default(), |id: &str| id.parse().ok().map(MemberId));
-        Some(match text.strip_prefix(ALARM_OF).and_then(id) {
-            Some(id) => Self::AlarmOf(id),
+        let told = text.strip_prefix(PRIORITY_OF).and_then(|rest| rest.split_once(' '));
+        Some(match told.and_then(|(of, priority)| id(of).zip(priority.parse().ok())) {
+            Some((id, priority)) => Self::PriorityOf(id, priority),
             None if text == KEEP_ALARM => Self::KeepsAlarm,
             None => Self::State { without: text.split(',').map(id).collect::<Option<_>>().unwrap_or_default() },
         })
@@ -104,6 +108,21 @@ pub struct Report {
     pub reply: Reply,
     pub fitness: Option<Fitness>,
     pub age: Option<Age>,
+    /// `None` from a member that knows neither priorities nor standbys.
+    pub office: Option<Office>,
+}
+
+/// What a member is meant to be, and what a successor must know if it leads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Office {
+    pub id: u64,
+    pub priority: i32,
+    pub is_standby: bool,
+    /// The last change of leader is too recent for another one that can wait.
+    pub is_pausing: bool,
+    /// The voters to which it is connected.
+    pub reaches: Vec<u64>,
 }
 
 /// What a watcher would find at a member.
@@ -130,6 +149,7 @@ impl Report {
             reply: Reply::ALL.into_iter().find(|reply| text(ROOM) == Some(reply.word())).unwrap_or_default(),
             fitness: text(LAG).map(|ms| time(ms).map_or(Fitness::Unfit, Fitness::Lags)),
             age: text(AGE).and_then(age),
+            office: text(OFFICE).and_then(|json| serde_json::from_str(json).ok()),
         }
     }
 
@@ -141,6 +161,7 @@ impl Report {
             (V2, self.reads_v2.then(|| "true".to_owned())),
             (ROOM, Some(self.reply.word().to_owned())),
             (LAG, self.fitness.map(lag)),
+            (OFFICE, self.office.as_ref().and_then(|office| serde_json::to_string(office).ok())),
             (AGE, self.age.map(|told| format!("{} {} {}", told.cluster, ms(told.age), told.compacted))),
         ];
         all.into_iter().filter_map(|(name, text)| Some((name, HeaderValue::try_from(text?).ok()?))).collect()
@@ -181,7 +202,7 @@ mod tests {
             (Question::STATE, ("x-quorate-room", "?")),
             (Question::State { without: vec![MemberId(7), MemberId(26)] }, ("x-quorate-room", "7,26")),
             (Question::KeepsAlarm, ("x-quorate-room", "keep alarm")),
-            (Question::AlarmOf(MemberId(26)), ("x-quorate-room", "alarm of 26")),
+            (Question::PriorityOf(MemberId(26), -1), ("x-quorate-room", "priority of 26 -1")),
         ] {
             assert_eq!(question.headers(), headers(&[header]));
             assert_eq!(Question::of(&headers(&[header])), Some(question));
@@ -206,7 +227,8 @@ mod tests {
         for (reply, fitness) in Reply::ALL.into_iter().zip([Fitness::Unfit, Fitness::Lags(time)].into_iter().cycle()) {
             let (fitness, age) =
                 (Some(fitness), Some(Age { cluster: ClusterId(0xabc), age: time, compacted: Revision(7) }));
-            let report = Report { release: None, reads_v2: true, reply, fitness, age };
+            let office = Some(Office { id: 7, priority: -1, is_standby: true, is_pausing: true, reaches: vec![2, 3] });
+            let report = Report { release: None, reads_v2: true, reply, fitness, age, office };
             assert_eq!(Report::of(&report.headers(), b""), report);
         }
     }

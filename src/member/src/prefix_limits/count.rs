@@ -35,6 +35,8 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 pub(super) struct Tally {
     pub rules: Arc<PrefixRules>,
     revision: Revision,
+    /// The last compaction before the count; `None` before the first count.
+    pub compacted: Option<Revision>,
     pub stored: BTreeMap<Vec<u8>, Stored>,
 }
 
@@ -53,11 +55,12 @@ impl Stored {
 
 impl Tally {
     pub fn new(rules: Arc<PrefixRules>) -> Self {
-        Self { rules, revision: Revision(0), stored: BTreeMap::new() }
+        Self { rules, revision: Revision(0), compacted: None, stored: BTreeMap::new() }
     }
 
     fn of(view: &View, rules: &Arc<PrefixRules>, known: &RowLengths) -> Result<(Self, RowLengths), StoreError> {
-        let mut tally = Self { revision: view.revision(), ..Self::new(Arc::clone(rules)) };
+        let (revision, compacted) = (view.revision(), Some(view.compact_revision()));
+        let mut tally = Self { revision, compacted, ..Self::new(Arc::clone(rules)) };
         // An empty prefix is shown too, so that a misspelt rule can be noticed.
         rules.all().filter(|rule| !rule.is_for_children()).for_each(|rule| tally.add(rule.prefix(), 0));
         let lengths = view.visit_sizes(&rules.counted_ranges(), known, |key, bytes| {
@@ -335,7 +338,7 @@ mod tests {
             }
             let config = Arc::new(MemberConfig { prefix_rules: Some(Arc::new(Tenants)), ..config });
             let core = crate::shared::Core { config, ..member.parts.core.clone() };
-            let limits = PrefixLimits::of(&core, &member.parts.linearizer).unwrap();
+            let limits = PrefixLimits::of(&core, &member.parts.linearizer, &member.parts.full_quotas).unwrap();
             let writing = async {
                 for (key, bytes, fits) in [
                     ("/t/new/1", 9000, true),

@@ -24,7 +24,7 @@ use quorate_runtime::sync::{Notify, watch};
 use quorate_runtime::{bug, mark, select, tunable};
 use quorate_store::AuthInfo;
 use quorate_types::usage::LimitedPrefix;
-use quorate_types::{Error, escaped_key};
+use quorate_types::{Error, Revision, escaped_key};
 
 pub(crate) use self::count::run;
 use self::count::{LimitMetrics, Tally};
@@ -32,6 +32,7 @@ use self::early::{EarlyCounts, Stage};
 use crate::calls::linearizer::Linearizer;
 use crate::config::prefix_rules::Rule;
 pub use crate::config::prefix_rules::{PrefixRules, PrefixRulesSource};
+use crate::maintenance::full_quotas::{FullQuotas, QuotaUse};
 use crate::readers::WorkerPool;
 use crate::shared::Core;
 use crate::{Place, Queue, Ticket};
@@ -66,6 +67,7 @@ pub enum NotAdmitted {
 pub struct PrefixLimits {
     core: Core,
     linearizer: Arc<Linearizer>,
+    full_quotas: Arc<FullQuotas>,
     source: Arc<dyn PrefixRulesSource>,
     metrics: LimitMetrics,
     books: Mutex<Books>,
@@ -141,7 +143,7 @@ impl Drop for Admitted<'_> {
 
 impl PrefixLimits {
     /// `None` if the member's settings have no rules.
-    pub(crate) fn of(core: &Core, linearizer: &Arc<Linearizer>) -> Option<Arc<Self>> {
+    pub(crate) fn of(core: &Core, linearizer: &Arc<Linearizer>, full_quotas: &Arc<FullQuotas>) -> Option<Arc<Self>> {
         let source = core.config.prefix_rules.clone()?;
         let books = Books {
             tally: Tally::new(Arc::new(source.first())),
@@ -157,6 +159,7 @@ impl PrefixLimits {
         Some(Arc::new(Self {
             core: core.clone(),
             linearizer: Arc::clone(linearizer),
+            full_quotas: Arc::clone(full_quotas),
             source,
             metrics,
             books: Mutex::new(books),
@@ -189,12 +192,13 @@ impl PrefixLimits {
             self.check_permission(request).map_err(NotAdmitted::Failed)?;
         }
         let Core { rt, config, stopping, .. } = &self.core;
+        let mut full = None;
         let passed = select! {
             biased;
-            passed = clock::timeout(&**rt, config.request_timeout(), self.pass(caller, &costs)) => passed,
+            passed = clock::timeout(&**rt, config.request_timeout(), self.pass_with_room(caller, &costs, &mut full)) => passed,
             () = stopping.asked() => return Err(NotAdmitted::Failed(Error::Stopped)),
         };
-        let passed = passed.unwrap_or(Err(NotAdmitted::Failed(Error::Timeout)));
+        let passed = passed.unwrap_or(Err(full.map_or(NotAdmitted::Failed(Error::Timeout), NotAdmitted::Full)));
         let (prefix, limit) = match &passed {
             Err(NotAdmitted::Full(prefix)) => (prefix, "bytes"),
             Err(NotAdmitted::TooFast(prefix)) => (prefix, "puts-per-second"),
@@ -214,6 +218,30 @@ impl PrefixLimits {
         let user = AuthInfo { username: header.username.clone(), revision: header.auth_revision };
         request.put.iter().try_for_each(|put| auth.check_write(&user, &put.key))?;
         request.txn.iter().try_for_each(|txn| auth.check_read_txn(&user, txn))
+    }
+
+    /// Tries again whenever a compaction has made room. `full` gets the prefix for which the write has waited last.
+    async fn pass_with_room(
+        &self,
+        caller: Option<u64>,
+        costs: &Costs,
+        full: &mut Option<Vec<u8>>,
+    ) -> Result<Admitted<'_>, NotAdmitted> {
+        loop {
+            let prefix = match self.pass(caller, costs).await {
+                Err(NotAdmitted::Full(prefix)) if self.core.config.compacts_when_full => full.insert(prefix),
+                passed => return passed,
+            };
+            let cost = &costs[&*prefix];
+            let fits = || self.books().fits(prefix, cost);
+            // An empty prefix is not in the books, so nothing would tell the write that it waits in vain.
+            if Some(cost.bytes) <= cost.rule.bytes {
+                self.full_quotas.until_room(prefix, cost.bytes, fits).await;
+            }
+            if !fits() {
+                return Err(NotAdmitted::Full(prefix.clone()));
+            }
+        }
     }
 
     async fn pass(&self, caller: Option<u64>, costs: &Costs) -> Result<Admitted<'_>, NotAdmitted> {
@@ -252,6 +280,18 @@ impl PrefixLimits {
         }
     }
 
+    /// The use of the `wanted` quotas, unless the books are from before the compaction at `compacted`.
+    pub(crate) fn uses_since(
+        &self,
+        compacted: Revision,
+        wanted: impl Fn(&[u8], QuotaUse) -> bool,
+    ) -> Vec<(Vec<u8>, QuotaUse)> {
+        let books = self.books();
+        let all = books.tally.stored.iter().filter(|_| books.tally.compacted == Some(compacted));
+        let uses = all.map(|(prefix, it)| (prefix, QuotaUse { used_bytes: it.bytes, limit_bytes: it.limit_bytes }));
+        uses.filter(|(prefix, of)| wanted(prefix, *of)).map(|(prefix, of)| (prefix.clone(), of)).collect()
+    }
+
     /// The `count` fullest prefixes with a limit on bytes that are within `within` or contain it. Its time grows with the
     /// number of children, so call it on a worker.
     pub(crate) fn fullest(&self, within: &[u8], count: usize) -> Vec<LimitedPrefix> {
@@ -271,10 +311,14 @@ impl PrefixLimits {
 }
 
 impl Books {
+    fn fits(&self, prefix: &[u8], cost: &Cost) -> bool {
+        let early = || self.early.as_ref().map_or(0, |early| early.bytes_of(prefix));
+        let stored = || early() + self.tally.stored.get(prefix).map_or(0, |stored| stored.bytes);
+        cost.rule.bytes.is_none_or(|max| stored() + cost.bytes <= max)
+    }
+
     fn check_room(&self, costs: &Costs) -> Result<(), NotAdmitted> {
-        let early = |prefix: &[u8]| self.early.as_ref().map_or(0, |early| early.bytes_of(prefix));
-        let stored = |prefix: &[u8]| early(prefix) + self.tally.stored.get(prefix).map_or(0, |stored| stored.bytes);
-        let full = costs.iter().find(|(it, cost)| cost.rule.bytes.is_some_and(|max| stored(it) + cost.bytes > max));
+        let full = costs.iter().find(|(prefix, cost)| !self.fits(prefix, cost));
         full.map_or(Ok(()), |(prefix, _)| Err(NotAdmitted::Full(prefix.clone())))
     }
 

@@ -34,6 +34,8 @@ pub struct HealthRecord {
     /// The commit index, while this leader has entries beyond it.
     committed: Unchanged,
     was_stalled: bool,
+    /// The longest write of the WAL that has ended since the last look.
+    longest_write: Duration,
     first_look_at: Option<MonoTime>,
     proof: Proof,
     /// When the peers were last asked for a proof.
@@ -58,6 +60,10 @@ impl HealthRecord {
             self.changes.pop_front();
         }
         self.changes.push_back(now);
+    }
+
+    pub(crate) fn on_written(&mut self, took: Duration) {
+        self.longest_write = self.longest_write.max(took);
     }
 
     /// A hand-over costs a moment without writes, and disks may take turns at being slow. So the pause before the next
@@ -86,6 +92,7 @@ impl RaftLoop {
         let patience = Patience {
             election: limits.election,
             request: limits.request_timeout,
+            heartbeat: limits.heartbeat,
             sends_clients_away: limits.fast_failover,
         };
         let since_start = now - *self.record.first_look_at.get_or_insert(now);
@@ -140,7 +147,16 @@ impl RaftLoop {
         let health = policy::health(&symptoms, &patience);
         let worst_lag = self.record.worst_lag(now, backlog.lag.max(hang.unwrap_or_default()), limits.election);
         let is_fit = health == Health::Serving && !symptoms.is_damaged;
-        shared.findings().own = if is_fit { Fitness::Lags(worst_lag) } else { Fitness::Unfit };
+        {
+            let mut findings = shared.findings();
+            findings.own = if is_fit { Fitness::Lags(worst_lag) } else { Fitness::Unfit };
+            findings.is_pausing = symptoms.is_pausing;
+            // A slow write may have begun and ended between two looks.
+            let write_age = symptoms.write_age.max(std::mem::take(&mut self.record.longest_write));
+            if policy::is_troubled(&Symptoms { write_age, ..symptoms }, &patience) {
+                findings.troubled_at = Some(now);
+            }
+        }
         self.context.metrics.health_state.set(health.metric());
         let (before, is_aside) = (shared.replace(health), health == Health::Aside);
         if health != before {
@@ -189,6 +205,7 @@ impl RaftLoop {
         let voters = self.node.progress().into_iter().filter(|peer| !peer.is_learner && peer.id != self.context.own);
         let peers = voters.filter(|peer| peer.is_active).map(|peer| Peer {
             id: peer.id,
+            priority: findings.priorities.get(&peer.id).copied().unwrap_or(0),
             has_committed: peer.matched >= self.raft_status.committed,
             has_all: peer.matched >= last,
             told: findings

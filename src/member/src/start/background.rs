@@ -12,8 +12,9 @@
 //! | `survey` | asks the other voters how fit they are, while this leader has a trouble |
 //! | `files_guard` | stops the member if its files are removed |
 //! | `leases` | revokes leases that have ended |
-//! | `v2` | lets v2 keys expire, and takes the lead from an etcd that lacks them |
-//! | `auto_compaction` | compacts without being asked |
+//! | `v2` | lets v2 keys expire |
+//! | `claim` | takes the lead from a member of lower priority, or from an etcd that lacks the v2 keys |
+//! | `auto_compaction`, `full_quotas` | compact without being asked |
 //! | `backup` | writes a snapshot for a tool that asks for one in the data directory |
 //! | `prefix_limits` | reads the limits of prefixes, and counts their bytes |
 //! | `defragment` | defragments once after the start, if the settings say so |
@@ -34,7 +35,7 @@ use crate::parts::MemberParts;
 use crate::shared::Core;
 use crate::start::publish::Publisher;
 use crate::start::waiting::StartReporter;
-use crate::tasks::survey;
+use crate::tasks::{claim, survey};
 use crate::v2::ExpiryProposer;
 use crate::versions::cluster_version::VersionMonitor;
 
@@ -133,6 +134,7 @@ pub fn spawn(
         proposer: proposer(),
         stopping: stopping(),
         expired: metrics.leases_expired.clone(),
+        audit: config.audit.clone(),
     };
     rt.spawn(Box::pin(lease_revoker.run()));
     let expiry_proposer = ExpiryProposer {
@@ -145,7 +147,7 @@ pub fn spawn(
         stopping: stopping(),
     };
     rt.spawn(Box::pin(expiry_proposer.run()));
-    rt.spawn(Box::pin(crate::tasks::v2_lead::take_from_etcd(Arc::clone(parts))));
+    rt.spawn(Box::pin(claim::run(Arc::clone(parts))));
     let auto_compactor = AutoCompactor {
         rt: rt.clone(),
         kept: config.auto_compaction,
@@ -155,6 +157,9 @@ pub fn spawn(
         stopping: stopping(),
     };
     rt.spawn(Box::pin(auto_compactor.run()));
+    if config.compacts_when_full {
+        rt.spawn(Box::pin(Arc::clone(&parts.full_quotas).run(parts.prefix_limits.clone(), proposer())));
+    }
     let backup_responder = BackupResponder {
         disk_room: parts.defragmenter.disk_room.clone(),
         cluster_id,

@@ -69,6 +69,8 @@ const NOT_IN_FILES: &[&str] = &["config-file", "raft-read-timeout", "raft-write-
 /// Flags whose values are YAML lists in the file. Other lists are texts with commas.
 const LISTS: &[&str] = &[
     "log-outputs",
+    "audit-log-outputs",
+    "audit-read-prefixes",
     "cipher-suites",
     "discovery-endpoints",
     "client-cert-allowed-cn",

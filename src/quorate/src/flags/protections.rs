@@ -34,6 +34,8 @@ const PROTECTIONS: &[&str] = &[
     "archive-recipients",
     "desired-state-file",
     "prefix-limits-file",
+    "audit-log-outputs",
+    "audit-read-prefixes",
 ];
 
 /// The end of the names of the file's two sections for TLS.
@@ -119,7 +121,11 @@ fn resembled(name: &str) -> Option<&'static Flag> {
         let (whole, words) = (letters(known), Vec::from_iter(known.split('-')));
         let typos_max = whole.len() / LETTERS_PER_TYPO;
         // `ETCD_CLIENT_CERT` is a name that scripts use for their own certificate, so the last word may not be missing.
-        let lacks_word = |place: usize| [&words[..place], &words[place + 1..]].concat().concat() == own;
+        let lacks_word = |place: usize| {
+            let rest = [&words[..place], &words[place + 1..]].concat();
+            // Without its first word, the flag of the audit log is that of the other log.
+            rest.concat() == own && rest != ["log", "outputs"]
+        };
         own.contains(&whole)
             || own.len().abs_diff(whole.len()) <= typos_max && strsim::osa_distance(&own, &whole) <= typos_max
             || words.len() >= 3 && (0..words.len() - 1).any(lacks_word)

@@ -167,6 +167,12 @@ const MEMBER: &[Flag] = &[
         "true",
         "Replace a dead, silent or slow leader at once, and retry the requests that were lost with that leader (false: use etcd's timing).",
     ),
+    flag(
+        "leader-priority",
+        Int,
+        "0",
+        "Preference for this member as the leader, from -1000 to 1000. A healthy voter takes the leadership from a member with a lower priority.",
+    ),
     flag("initial-election-tick-advance", Bool, "true", "Shorten the wait for the first election after a start.")
         .no_effect("the first election waits for a whole timeout, except in a cluster of one member"),
     flag("listen-peer-urls", Urls, "http://localhost:2380", "Comma-separated URLs to listen on for peer traffic."),
@@ -325,6 +331,12 @@ const CLUSTERING: &[Flag] = &[
         "Key history that automatic compaction retains: a number of hours, a duration such as 30m, or a number of revisions (0: no automatic compaction).",
     ),
     flag(
+        "auto-compaction-when-full",
+        Bool,
+        "false",
+        "Compact the key history when it fills the storage quota, or the quota of a prefix.",
+    ),
+    flag(
         "v2-deprecation",
         OneOfRepeating(&["write-only", "write-only-skip-check", "write-only-drop-data", "gone", "not-yet"]),
         "write-only",
@@ -341,6 +353,7 @@ const MENDING: &[Flag] = &[
     flag("auto-join-instance", Text, "", "Identifier of this instance, such as the UID of its pod. With --auto-join, a removed member joins again when the identifier changes."),
     flag("desired-state-file", Text, "", "Path to a JSON file that declares the members, the users and the disaster recovery steps. The member reloads the file while it runs."),
     flag("auto-promote", Bool, "false", "Promote this learner to a voter once it has caught up. The default is the value of --auto-join."),
+    flag("standby", Bool, "false", "Keep this learner as a standby. It is never promoted automatically, does not count towards --max-learners, and answers health checks."),
     flag("peer-secret-file", Text, "", "Path to a file with a secret of at least 16 bytes that all members share. While authentication is enabled, peers without verified certificates need it for --auto-repair, --auto-join and --auto-promote. The default is root's password in the desired state."),
 ];
 
@@ -515,13 +528,25 @@ const LOGGING: &[Flag] = &[
     ),
     flag("log-level", Text, "info", "Log level: debug, info, warn, error, panic or fatal."),
     flag("log-format", Text, "json", "Format of the log output: json or console."),
-    flag("enable-log-rotation", Bool, "false", "Enable rotation of the log file that --log-outputs names."),
+    flag(
+        "enable-log-rotation",
+        Bool,
+        "false",
+        "Enable rotation of the files that --log-outputs and --audit-log-outputs name.",
+    ),
     flag(
         "log-rotation-config-json",
         Text,
         r#"{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}"#,
         "Log rotation settings as JSON: the size at which the file is rotated (maxsize, in megabytes), and the old files to retain (maxage, in days; maxbackups).",
     ),
+    flag(
+        "audit-log-outputs",
+        Words,
+        "",
+        "Comma-separated destinations of the audit log: stderr, stdout, systemd/journal or file paths. It records changes, logins, refusals and administrative calls.",
+    ),
+    flag("audit-read-prefixes", Words, "", "Comma-separated key prefixes whose reads the audit log also records."),
     flag(
         "warning-unary-request-duration",
         Duration,

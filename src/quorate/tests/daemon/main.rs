@@ -2,6 +2,7 @@
 
 mod administration;
 mod archive;
+mod audit;
 mod backups;
 mod client;
 mod command_line;

@@ -4,11 +4,13 @@
 //! (`silence`). It forgets the leader and asks for pre-votes at once. The others answer only if they have lost the
 //! leader too, so a hiccup that one follower sees changes nothing.
 //!
-//! Followers doubt at nearly the same moment, and would split the vote. So they have an order: the best log first, and
-//! then the lowest id. A member withdraws when a better rival asks, and answers a lesser rival with its own request.
+//! Followers doubt at nearly the same moment, and would split the vote. So they have an order: the best log first, then
+//! the highest [`Rank`], and then the lowest id. A member withdraws when a better rival asks, and answers a lesser rival with its own request.
 //!
 //! All of this only decides when to ask for pre-votes, which is always safe. Raft's own timer keeps running, and is alone
 //! again after two election timeouts.
+
+use std::cmp::Reverse;
 
 use quorate_runtime::{bug, mark};
 use quorate_types::MemberId;
@@ -33,9 +35,23 @@ pub enum Patience {
     Adaptive,
 }
 
+/// How much the operator wants a member to lead. A request for pre-votes has it in its unused `reject_hint`, where 0 is
+/// no rank.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rank(u64);
+
+impl Rank {
+    /// Among equal priorities the shorter election timeout wins, as it would in etcd.
+    pub fn new(priority: i32, election_ms: u64) -> Self {
+        let haste = u64::from(u32::MAX).saturating_sub(election_ms).max(1);
+        Self(u64::from(priority.abs_diff(i32::MIN)) << 32 | haste)
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Failover {
     patience: Patience,
+    rank: Rank,
     gaps: Gaps,
     /// The leader whose message came last.
     followed: Option<Followed>,
@@ -62,9 +78,9 @@ struct Doubt {
 impl Node {
     /// Switches the fast failover on. From now on, proposals that go to the leader are also bound to its term: see
     /// [`Node::binds_proposals_to`].
-    pub fn fail_over_fast(&mut self, patience: Patience) {
+    pub fn fail_over_fast(&mut self, patience: Patience, rank: Rank) {
         let gaps = Gaps::new(self.election_ticks);
-        self.failover = Some(Failover { patience, gaps, followed: None, replaced: None });
+        self.failover = Some(Failover { patience, rank, gaps, followed: None, replaced: None });
     }
 
     /// Reports that the process of `peer` has ended: its streams are closed, and its port refuses connections.
@@ -160,10 +176,16 @@ impl Node {
         }
         // An error would mean that this member may not campaign.
         let _ = self.raw.campaign();
+        let rank = self.rank();
         let new = self.raw.raft.msgs[sent..].iter_mut();
         for request in new.filter(|message| message.get_msg_type() == MessageType::MsgRequestPreVote) {
             request.set_context(IN_ORDER.into());
+            request.set_reject_hint(rank);
         }
+    }
+
+    fn rank(&self) -> u64 {
+        self.failover.as_ref().map_or(0, |failover| failover.rank.0)
     }
 
     /// Looks at a peer's message before Raft does. Returns false if Raft must not get it.
@@ -197,11 +219,14 @@ impl Node {
         if doubt.is_none_or(|doubt| doubt.ticks >= 2 * election_ticks) {
             return true;
         }
+        // A rival without a rank goes by the ids alone, and both must come to the same result.
+        let rank = if request.reject_hint == 0 { 0 } else { self.rank() };
         let raft = &mut self.raw.raft;
+        let goes_first = (request.reject_hint, Reverse(request.from)) > (rank, Reverse(raft.id));
         let (own, rivals) =
             ((raft.raft_log.last_term(), raft.raft_log.last_index()), (request.log_term, request.index));
         let follows_order = request.context == IN_ORDER;
-        if rivals > own || rivals == own && (request.from < raft.id || !follows_order) {
+        if rivals > own || rivals == own && (goes_first || !follows_order) {
             if raft.state == StateRole::PreCandidate {
                 mark!("doubter_withdraws");
                 let elapsed = raft.election_elapsed;

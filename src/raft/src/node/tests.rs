@@ -270,7 +270,7 @@ fn a_candidate_that_applies_its_own_removal_gives_up() {
     const LEADER: u64 = 7;
     const VOTER: u64 = 8;
     let mut node = follower_among(vec![LEADER, VOTER, ME.0]);
-    node.fail_over_fast(Patience::Adaptive);
+    node.fail_over_fast(Patience::Adaptive, Rank::new(0, 1000));
     let message = |kind: raftpb::MessageType, from, term| raftpb::Message {
         r#type: Some(kind.into()),
         from: Some(from),

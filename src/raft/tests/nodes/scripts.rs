@@ -8,7 +8,7 @@ use std::path::Path;
 
 use goldenscript::{Command, Context};
 use quorate_proto::raftpb::Message;
-use quorate_raft::node::Patience;
+use quorate_raft::node::{Patience, Rank};
 use quorate_types::MemberId;
 
 use super::{ELECTION_TICKS, Group, entry, remove};
@@ -38,6 +38,9 @@ impl goldenscript::Runner for Script {
             }
             ("cut", &[from, to]) => drop(group.cut.insert((from, to))),
             ("isolate", &[id]) => group.cut_off(id),
+            ("rank", &[id, priority, election_ms]) => {
+                group.node(id).fail_over_fast(Patience::Adaptive, Rank::new(i32::try_from(priority)?, election_ms));
+            }
             ("heal", []) => group.heal(),
             ("deliver_lost", []) => group.on_their_way.extend(self.lost.drain(..)),
             ("gone", [id, seen_by @ ..]) => seen_by.iter().for_each(|by| group.node(*by).on_gone(MemberId(*id))),
@@ -79,9 +82,17 @@ fn describe(message: &Message) -> String {
 
 #[test]
 fn scripts_show_what_they_expect() {
-    for name in ["killed_leader", "best_log_first", "hiccup", "lost_proposal", "removed_leader"] {
+    for name in [
+        "killed_leader",
+        "best_log_first",
+        "highest_priority",
+        "shortest_timeout",
+        "hiccup",
+        "lost_proposal",
+        "removed_leader",
+    ] {
         let mut group = Group::led(3);
-        group.peers.values_mut().for_each(|peer| peer.node.fail_over_fast(Patience::Adaptive));
+        group.peers.values_mut().for_each(|peer| peer.node.fail_over_fast(Patience::Adaptive, Rank::new(0, 1000)));
         (0..6 * ELECTION_TICKS).for_each(|_| group.tick());
         group.sent.clear();
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts").join(name);

@@ -423,7 +423,7 @@ impl Store {
         };
         let state = self.published.lock();
         self.jobs.upkeep.look(state.db_size_in_use_bytes(), state.db_size_bytes(), self.file_bytes, now);
-        self.db_size_bytes.store(state.db_size_bytes(), Ordering::Relaxed);
+        self.in_use_bytes.store(state.db_size_in_use_bytes(), Ordering::Relaxed);
         if let Some(view) = self.published.shown() {
             self.published.replace(if self.under_way.is_none() && view.applied() == self.applied {
                 // A new view shows the space that a compaction has freed, and releases the old index.

@@ -215,7 +215,7 @@ fn space_comes_back_when_every_second_key_is_compacted() {
         compact(&mut bench);
         bench.run_jobs().unwrap();
         assert!(space_per_byte(&bench) < 1.3, "{len} bytes: {}", space_per_byte(&bench));
-        assert_eq!(bench.store.reader().view().db_size_bytes(), db_size, "the quota counts as etcd does");
+        assert_eq!(bench.store.reader().view().db_size_bytes(), db_size, "dbSize is that of etcd");
         assert!(values(&verified(bench).store).unwrap() == left);
     }
 }

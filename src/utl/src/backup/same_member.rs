@@ -12,7 +12,7 @@ use quorate_types::HumanBytes;
 
 use crate::failure::{Failure, Outcome};
 use crate::new_dir::NewDir;
-use crate::stopped::{self, ClaimedMember};
+use crate::stopped::ClaimedMember;
 use crate::{files, progress};
 
 /// The suffixes of the files that are copied. Other files are temporary.
@@ -58,7 +58,6 @@ pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outc
     for dir in dirs(new_config) {
         files::sync_dir(rt, &dir)?;
     }
-    stopped::copy_disk_alarm(rt, &from.member_dir(), &new_config.member_dir())?;
     new.finish()?;
     tracing::info!(from = %data_dir.display(), to = %to.display(), size = %HumanBytes(total_bytes), "copied the member");
     Ok(())

@@ -33,7 +33,7 @@ use super::in_place::InPlace;
 use super::{name, other};
 use crate::failure::{Failure, Outcome};
 use crate::files::{self, exists};
-use crate::stopped::{self, Owner};
+use crate::stopped::Owner;
 
 /// The paths that a conversion uses.
 pub struct Swap {
@@ -182,8 +182,6 @@ impl Swap {
         let snap = self.snap.as_ref().map_or_else(|| self.new.join("snap"), |snap| snap.new.clone());
         let wal = self.log.as_ref().map_or_else(|| self.new.join("wal"), |log| log.new.clone());
         rt.create_dir_all(&snap).map_err(Failure::io("mkdir", &snap))?;
-        // An etcd ignores that file, and leaves it for the way back.
-        stopped::copy_disk_alarm(rt, &self.member, member)?;
         Ok(NewFiles { member: member.clone(), snap, wal })
     }
 

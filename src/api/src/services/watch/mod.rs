@@ -193,6 +193,7 @@ impl WatchCall {
         let done = match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => {
                 let forbidden = self.rights.check(&self.api, &create).await.err();
+                self.api.audit_watch(&self.incoming.remote, &create, forbidden.map(grpc::status).as_ref());
                 self.record.ask(&self.api, &create);
                 self.watches.create(NewWatch { forbidden, ..new_watch(create) })
             }

@@ -169,7 +169,10 @@ async fn user_of_password(api: &Api, head: &RequestHead) -> Option<User> {
     }
     let error = match Directory(api).user(&name, Freshness::Local).await {
         Ok(user) => match api.member.fits_password(password, &user.password).await {
-            true => return Some(user),
+            true => {
+                api.note_user(&user.name);
+                return Some(user);
+            }
             false => "incorrect password",
         },
         Err(_) => "no such user",

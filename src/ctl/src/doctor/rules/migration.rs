@@ -3,6 +3,7 @@
 use crate::doctor::facts::{Facts, HashVerdict, MemberFacts};
 use crate::doctor::finding::Finding;
 use crate::doctor::finding::Level::{Critical, Note, Warning};
+use crate::doctor::look::Look;
 use crate::layout::{NextCommand, listed};
 
 /// Runs after all other rules, because its advice depends on their findings.
@@ -23,6 +24,14 @@ pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
     let before = obstacle(found);
     let learners = facts.answering().filter(|(member, _)| member.listed.is_learner);
     found.extend(learners.map(|(member, _)| learner(facts, member, before)));
+    let voting = facts.answering().filter(|(member, look)| look.is_standby() && !member.listed.is_learner);
+    found.extend(voting.map(|(member, _)| {
+        let text = format!(
+            "{} runs with --standby, but it is a voter. Remove the flag, or remove the member and add it with --learner.",
+            member.name()
+        );
+        Finding::new(Warning, "standby", vec![member.name()], text)
+    }));
     let way = way_to_quorate(facts, obstacle(found));
     found.extend(way);
 }
@@ -83,8 +92,15 @@ fn learner(facts: &Facts, member: &MemberFacts, obstacle: Option<&str>) -> Findi
         }
         None => return finding(Note, "learner", format!("{name} is a learner. Its data were not compared.")),
     };
+    let is_behind = !member.has_leader() || facts.is_behind(member);
+    if member.look().is_some_and(Look::is_standby) {
+        let (level, state) = if is_behind { (Warning, "but it is behind") } else { (Note, "and keeps up") };
+        let text =
+            format!("The standby {name} has the same data as the voters (hash at revision {revision}), {state}.");
+        return finding(level, "standby", text);
+    }
     let agrees = format!("The learner {name} has the same data as the voters (hash at revision {revision})");
-    if !member.has_leader() || facts.is_behind(member) {
+    if is_behind {
         finding(Note, "learner", format!("{agrees}, but it is behind. Do not promote it yet."))
     } else if let Some(kind) = obstacle {
         finding(Note, "learner", format!("{agrees}. Do not promote it before {kind} is mended."))

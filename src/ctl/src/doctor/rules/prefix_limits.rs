@@ -21,9 +21,14 @@ pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
         let [bytes, limit] = [*bytes, *limit].map(|bytes| HumanBytes(bytes as u64));
         let others =
             if near.len() > 1 { format!(" {} prefixes have 80 % or more.", near.len()) } else { String::new() };
+        let advice = match facts.answering().any(|(_, look)| look.compacts_when_full()) {
+            true => "Delete keys, or raise the limit.",
+            false => {
+                "Old revisions count too: set --auto-compaction-when-full, delete keys and compact, or raise the limit."
+            }
+        };
         let text = format!(
-            "The prefix {prefix} has {bytes}, and its limit is {limit}.{others} At the limit, its puts are refused. Delete \
-             keys and compact, or raise the limit."
+            "The prefix {prefix} has {bytes}, and its limit is {limit}.{others} At the limit, its puts are refused. {advice}"
         );
         found.push(Finding::new(Warning, "prefix-limit", Vec::new(), text).then(NextCommand::own("du")));
     }

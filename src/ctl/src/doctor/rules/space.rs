@@ -59,7 +59,7 @@ pub fn growth(facts: &Facts, member: &MemberFacts) -> Option<Growth> {
 /// True unless there was no compaction for a day, or none ever, and none is configured.
 fn is_compacted(facts: &Facts, look: &Look) -> bool {
     let value = |name| look.metrics.value(name).filter(|value| *value > 0.0);
-    if look.settings().get("auto-compaction-retention").is_some_and(|kept| kept != "0") {
+    if look.settings().get("auto-compaction-retention").is_some_and(|kept| kept != "0") || look.compacts_when_full() {
         return true;
     }
     if let Some(last) = value("etcd_debugging_mvcc_db_compaction_last") {

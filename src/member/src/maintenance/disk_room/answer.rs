@@ -40,10 +40,6 @@ pub async fn to(core: &Core, readers: &Readers, transport: &Transport, question:
         Question::KeepsAlarm if status.is_needed_without_room.load(Ordering::Relaxed) && is_raised_by(reader, *own) => {
             return Reply::KeepsAlarm;
         }
-        Question::AlarmOf(alarmed) if members.iter().any(|member| member.id == alarmed) => {
-            status.disk_alarms.send_modify(|alarms| _ = alarms.insert(alarmed));
-            return own_answer;
-        }
         Question::State { without } if !without.is_empty() && without.iter().all(is_voter) => without,
         _ => return own_answer,
     };

@@ -5,25 +5,16 @@
 //! message of Raft, as if it were cut off. Otherwise it takes part, and raises the NOSPACE alarm. It asks again at each
 //! look, so it comes back if another voter fails, and takes its alarm back if that voter returns.
 //!
-//! Only the alarms that this task has raised are taken back; an alarm for the quota is the operator's to disarm. Both
-//! look alike in the log. So a file beside the database, the *note*, says that this member has raised an alarm for its
-//! disk. The note is written before the alarm is proposed, and it outlives a restart.
-//!
-//! The note is removed only when no alarm of this member can still be on its way through the log. A proposal may take
-//! effect long after it was made, even after this member died and started again. So the task waits for three request
-//! timeouts after its start and its last proposal. Then it takes the alarm back, or a linearizable read shows that there is none.
-//!
-//! While the note is there, an alarm for the quota is taken back as well. The next write that does not fit raises it
-//! again.
+//! The task takes this member's alarm back, whoever has raised it, once the quota has room and the disk is no reason for it.
 
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::disk::{OpenMode, remove_all};
 use quorate_runtime::{Rt, mark, select};
 use quorate_store::StoreReader;
 use quorate_types::MemberId;
@@ -34,11 +25,12 @@ use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
 use crate::health::Room;
+use crate::maintenance::quota;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 
-/// The file in the folder `member` that says that the member has raised NOSPACE for its disk, and will take it back.
-pub const NOTE: &str = "nospace-for-disk";
+/// The quota must have had room for this long. Scripts that compact and then disarm expect to find the alarm.
+const ROOM_LASTS: Duration = Duration::from_secs(2);
 
 /// The others have this many election timeouts to find a leader without this member.
 const ELECTION_TIMEOUTS_MAX: u32 = 4;
@@ -57,21 +49,14 @@ pub struct DiskRoomMonitor {
 
 /// What the task knows from its earlier looks.
 struct MonitorState {
-    note: Note,
-    /// When this member's alarm was last proposed; at first, when the task started.
-    calm_since: MonoTime,
+    /// When this member last proposed the alarm for its disk.
+    raised_at: Option<MonoTime>,
+    /// When the quota last lacked room.
+    full_at: Option<MonoTime>,
     /// Since when the others have had room, but no leader.
     leaderless_since: Option<MonoTime>,
     /// The lowest `dbSizeInUse` since this member was last needed without room. `None` if it was not, or has room again.
     needed_at_bytes: Option<u64>,
-}
-
-/// Whether the note is there. Only this task writes and removes it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Note {
-    Unknown,
-    Missing,
-    There,
 }
 
 impl DiskRoomMonitor {
@@ -83,18 +68,13 @@ impl DiskRoomMonitor {
             biased;
             () = self.stopping.asked() => {}
             () = self.watch(&room) => {}
-            () = stand_in::for_unable_members(&self, &room) => {}
+            () = stand_in::for_unable_members(&self) => {}
         }
     }
 
     async fn watch(&self, room: &DiskRoom) {
         let mut had_failed = false;
-        let mut state = MonitorState {
-            note: Note::Unknown,
-            calm_since: self.rt.mono_now(),
-            leaderless_since: None,
-            needed_at_bytes: None,
-        };
+        let mut state = MonitorState { raised_at: None, full_at: None, leaderless_since: None, needed_at_bytes: None };
         let mut interval = CLOSE_LOOK_INTERVAL;
         loop {
             select! {
@@ -128,11 +108,12 @@ impl DiskRoomMonitor {
         stand_in::for_removed_members(self).await;
         let reserve_bytes = reserve_bytes(&self.config);
         let free_bytes = room.free_bytes().await?;
-        if state.note == Note::Unknown {
-            state.note = if room.on_worker(has_note).await? { Note::There } else { Note::Missing };
+        if self.status.has_exceeded_quota.swap(false, Ordering::Relaxed) || !self.quota_has_room() {
+            state.full_at = Some(self.rt.mono_now());
         }
         let before = self.room();
-        let has_lacked = before != Room::Enough || state.note == Note::There && self.is_raised();
+        // An alarm from before the start is for the disk, unless the quota explains it.
+        let has_lacked = before != Room::Enough || state.full_at.is_none() && self.is_raised();
         let lacks_room = free_bytes < if has_lacked { 2 * reserve_bytes } else { reserve_bytes };
         // Set before the others are asked: of two members that fill up together, at least one learns of the other.
         let taking_part = if lacks_room { Room::Short } else { Room::Enough };
@@ -152,24 +133,18 @@ impl DiskRoomMonitor {
             let reason = if lacks_room { "the others are no majority without it" } else { "there is room again" };
             tracing::info!(free_bytes, reason, "this member takes part in its cluster again");
         }
-        // The proposing member gives a proposal up after the request timeout, and so does the leader to which it was forwarded.
-        let is_calm = self.rt.mono_now() - state.calm_since >= 3 * self.config.request_timeout();
-        let mut is_over = false;
         if lacks_room && is_needed {
-            self.raise(room, state, free_bytes).await?;
-        } else if state.note == Note::There && self.is_raised() {
-            let why = if lacks_room { "the others can go on alone" } else { "there is room on the disk again" };
-            tracing::info!(free_bytes, "{why}: taking the NOSPACE alarm back");
-            mark!("disk_alarm_taken_back");
-            is_over = self.propose_alarm(AlarmAction::Deactivate, self.own).await && is_calm;
+            self.raise(state, free_bytes).await;
+        } else if self.is_raised() && state.full_at.is_none_or(|at| self.rt.mono_now() - at >= ROOM_LASTS) {
+            let why = if lacks_room { "the others can go on alone" } else { "there is room again" };
+            tracing::info!(member_id = %self.own, free_bytes, in_use_bytes, "{why}: taking the NOSPACE alarm back");
+            match state.full_at {
+                Some(_) => mark!("quota_alarm_taken_back"),
+                None => mark!("disk_alarm_taken_back"),
+            }
+            self.propose_alarm(AlarmAction::Deactivate, self.own).await;
         } else if lacks_room && !hears_on {
             self.step_aside(state, free_bytes).await;
-        } else if state.note == Note::There {
-            is_over = is_calm && self.linearizer.linearize().await.is_ok() && !self.is_raised();
-        }
-        if is_over {
-            state.note = Note::Unknown;
-            room.on_worker(|rt, config| remove_note(rt, config, NOTE)).await?;
         }
         Ok(free_bytes)
     }
@@ -196,57 +171,29 @@ impl DiskRoomMonitor {
         Some(!Box::pin(others::ask_through(&self.rt, self.own, &members, &self.config)).await)
     }
 
-    async fn raise(&self, room: &DiskRoom, state: &mut MonitorState, free_bytes: u64) -> io::Result<()> {
-        if self.is_raised() {
-            // For those that were down when it was raised.
-            self.tell_of_alarm(state);
-            return Ok(());
-        }
+    async fn raise(&self, state: &mut MonitorState, free_bytes: u64) {
         // A member that does not know the members yet may be a learner.
-        if self.reader.view().members().iter().all(|member| member.id != self.own || member.is_learner) {
-            return Ok(());
+        if self.is_raised() || self.reader.view().members().iter().all(|it| it.id != self.own || it.is_learner) {
+            return;
         }
         tracing::warn!(
             free_bytes,
             reserve_bytes = reserve_bytes(&self.config),
             "the disk is nearly full: raising the NOSPACE alarm; it is taken back when twice the reserve is free"
         );
-        state.note = Note::Unknown;
-        room.on_worker(|rt, config| write_note(rt, config, NOTE)).await?;
-        state.note = Note::There;
-        self.tell_of_alarm(state);
         mark!("disk_alarm_raised");
-        // If this member is cut off, the news are lost, but the proposal waits.
-        let telling = async {
-            loop {
-                self.rt.sleep(LOOK_INTERVAL / 4).await;
-                self.tell_of_alarm(state);
-            }
-        };
-        select! {
-            biased;
-            _ = self.propose_alarm(AlarmAction::Activate, self.own) => {}
-            () = telling => {}
-        }
-        state.calm_since = self.rt.mono_now();
-        Ok(())
-    }
-
-    /// Does not wait, because the disk is filling up.
-    fn tell_of_alarm(&self, state: &MonitorState) {
-        if state.note == Note::There {
-            let (rt, own, members) = (self.rt.clone(), self.own, self.reader.view().members().to_vec());
-            let limit = self.config.peer_dial_timeout();
-            self.rt.spawn(Box::pin(async move { others::tell_of_alarm(&rt, own, &members, limit).await }));
-        }
+        self.propose_alarm(AlarmAction::Activate, self.own).await;
+        state.raised_at = Some(self.rt.mono_now());
     }
 
     async fn step_aside(&self, state: &mut MonitorState, free_bytes: u64) {
         if self.room() == Room::Spared {
             return;
         }
-        // From then on this member would not learn that its alarm stands.
-        if state.note == Note::There && (self.linearizer.linearize().await.is_err() || self.is_raised()) {
+        // From then on this member would not learn that its alarm stands, and an etcd does not take it back. The proposing
+        // member gives a proposal up after the request timeout, and so does the leader to which it was forwarded.
+        let may_come = state.raised_at.is_some_and(|at| self.rt.mono_now() - at < 3 * self.config.request_timeout());
+        if may_come && (self.linearizer.linearize().await.is_err() || self.is_raised()) {
             return;
         }
         mark!("member_steps_aside");
@@ -274,27 +221,13 @@ impl DiskRoomMonitor {
         is_raised_by(&self.reader, self.own)
     }
 
-    /// True if the change was applied.
-    pub(super) async fn propose_alarm(&self, action: AlarmAction, accused: MemberId) -> bool {
-        let proposed = self.proposer.propose_alarm(action, AlarmType::Nospace, accused).await;
-        proposed.inspect_err(|error| tracing::warn!(%error, "could not change the NOSPACE alarm; trying again")).is_ok()
+    pub(super) fn quota_has_room(&self) -> bool {
+        quota::has_room(&self.config, &self.reader)
     }
-}
 
-pub(super) fn write_note(rt: &Rt, config: &MemberConfig, name: &str) -> io::Result<()> {
-    rt.open(&config.member_dir().join(name), OpenMode::OpenOrCreate)?;
-    rt.sync_dir(&config.member_dir())
-}
-
-fn has_note(rt: &Rt, config: &MemberConfig) -> io::Result<bool> {
-    match rt.metadata(&config.member_dir().join(NOTE)) {
-        Ok(_) => Ok(true),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(error),
+    pub(super) async fn propose_alarm(&self, action: AlarmAction, accused: MemberId) {
+        if let Err(error) = self.proposer.propose_alarm(action, AlarmType::Nospace, accused).await {
+            tracing::warn!(%error, "could not change the NOSPACE alarm; trying again");
+        }
     }
-}
-
-pub(super) fn remove_note(rt: &Rt, config: &MemberConfig, name: &str) -> io::Result<()> {
-    remove_all(&**rt, &config.member_dir().join(name))?;
-    rt.sync_dir(&config.member_dir())
 }

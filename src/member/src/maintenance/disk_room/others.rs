@@ -48,12 +48,6 @@ pub async fn ask_through(rt: &Rt, own: MemberId, members: &[StoredMember], confi
     join_all(asking).await.iter().flatten().any(|report| report.reply == Reply::Majority)
 }
 
-/// Tells the other members that the NOSPACE alarm of `own` is for its disk (`stand_in`).
-pub async fn tell_of_alarm(rt: &Rt, own: MemberId, members: &[StoredMember], limit: Duration) {
-    let (others, news) = (members.iter().filter(|member| member.id != own), Question::AlarmOf(own));
-    join_all(others.map(|member| report::ask(rt, &member.peer_urls, &news, limit))).await;
-}
-
 /// `None` if the member lacks room, or does not answer.
 async fn knows_a_leader(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<bool> {
     let reply = report::ask(rt, &member.peer_urls, &Question::STATE, limit).await?.reply;

@@ -167,6 +167,17 @@ impl KeyHistory {
         all.skip(self.droppable(at)).map(|row| row.alive().then(|| row.row()))
     }
 
+    /// The old rows that remain after a compaction at `at`, each with the first compaction that would remove it. A
+    /// tombstone is `None`.
+    pub(super) fn old_rows(&self, at: Revision) -> impl Iterator<Item = (Option<RowRevision>, Revision)> {
+        let all = self.older.iter().flat_map(|older| older.iter()).chain([OldRow::new(self.row(), self.alive)]);
+        let mut rows = all.skip(self.droppable(at)).peekable();
+        std::iter::from_fn(move || match rows.next()? {
+            row if row.alive() => Some((Some(row.row()), rows.peek()?.row().revision())),
+            row => Some((None, Revision(row.row().main + 1))),
+        })
+    }
+
     /// Removes the oldest `rows_count` rows and adds their revisions to `dropped`. False if no row remains.
     #[must_use]
     pub(super) fn drop_oldest(&mut self, rows_count: usize, dropped: &mut Vec<RowRevision>) -> bool {

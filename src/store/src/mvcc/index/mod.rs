@@ -156,6 +156,22 @@ impl KeyIndex {
         result
     }
 
+    /// As [`KeyIndex::visit_history`], but only for the rows that are no current value. `visit` also gets the first
+    /// compaction that would remove the row.
+    pub(crate) fn visit_old_rows<E>(
+        &self,
+        range: &KeyRange<'_>,
+        compacted: Revision,
+        mut visit: impl FnMut(&[u8], Option<RowRevision>, Revision) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let mut result = Ok(());
+        self.tree.walk(range, scan::WithOldRows, |key, history| {
+            result = history.old_rows(compacted).try_for_each(|(row, gone_at)| visit(key, row, gone_at));
+            if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        });
+        result
+    }
+
     /// Removes rows that no read at revision `at` or later can see, and returns their revisions. Begins at key `from`;
     /// `None` is the first key.
     ///

@@ -71,6 +71,16 @@ pub(super) struct AliveNow;
 #[derive(Clone, Copy)]
 pub(super) struct AliveAt(pub Revision);
 
+/// Lets a walk enter the subtrees with rows that a compaction may remove.
+#[derive(Clone, Copy)]
+pub(super) struct WithOldRows;
+
+impl SubtreeFilter for WithOldRows {
+    fn enters(self, summary: SubtreeSummary) -> bool {
+        summary.stale > 0
+    }
+}
+
 impl SubtreeFilter for AliveNow {
     fn enters(self, summary: SubtreeSummary) -> bool {
         summary.live > 0

@@ -1,0 +1,85 @@
+//! What a healed cluster must do without a command: give the lead to the highest priority, and compact the history that fills
+//! a quota.
+
+use std::time::Duration;
+
+use quorate_member::Member;
+use quorate_proto::etcdserverpb as pb;
+use quorate_types::usage::UsageQuery;
+
+use crate::checkers::judges;
+use crate::workloads::tenants::{LIMIT_BYTES, TENANTS};
+use crate::world::clock;
+use crate::world::cluster::Cluster;
+
+/// The longest pause after many changes of leader is 64 election timeouts, and there may be one for each priority.
+const LIMIT: Duration = Duration::from_secs(200);
+
+/// The lead must then stay for longer than the pause between two requests for it.
+const STAYS: Duration = Duration::from_secs(12);
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The bytes of a row besides its encoded key-value, and those of an empty database.
+const ROW_BYTES: u64 = 33;
+const EMPTY_BYTES: u64 = 16 << 10;
+
+/// Waits until all is done. Returns what is not.
+pub(super) async fn undone(cluster: &Cluster) -> Option<String> {
+    let deadline = clock::now().plus(LIMIT);
+    loop {
+        let mut undone = wrong_leader(cluster);
+        for member in running(cluster).filter(|member| member.config().compacts_when_full) {
+            undone = undone.or(full_of_history(&member).await);
+        }
+        match undone {
+            None => break,
+            Some(what) if clock::now() >= deadline => return Some(format!("{LIMIT:?} after the faults {what}")),
+            Some(_) => clock::sleep(LOOK_INTERVAL).await,
+        }
+    }
+    if running(cluster).all(|member| member.config().leader_priority == 0) {
+        return None;
+    }
+    judges!("audit: leaders by priority", true);
+    let leader = cluster.leader();
+    clock::sleep(STAYS).await;
+    (cluster.leader() != leader)
+        .then(|| format!("the lead has gone from {leader:?} to {:?} without a fault", cluster.leader()))
+}
+
+fn running(cluster: &Cluster) -> impl Iterator<Item = Member> {
+    cluster.members().into_iter().filter_map(|machine| machine.member())
+}
+
+fn wrong_leader(cluster: &Cluster) -> Option<String> {
+    let priority = |member: &Member| member.config().leader_priority;
+    running(cluster).find(|member| priority(member) != 0)?;
+    let may_lead = |member: &Member| !member.raft_status().is_learner && member.damage().is_none();
+    let best = running(cluster).filter(may_lead).max_by_key(priority)?;
+    let leader = cluster.leader().and_then(|leader| cluster.machine(leader).member());
+    let (name, leads) = (&best.config().name, leader.as_ref().map(priority));
+    (leads < Some(priority(&best)))
+        .then(|| format!("the leader has the priority {leads:?}, and {name} has {}", priority(&best)))
+}
+
+/// A quota that history fills, as the manual defines it. The sizes come from other code than the member's decision.
+async fn full_of_history(member: &Member) -> Option<String> {
+    let (config, view) = (member.config(), member.view());
+    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+    let living: u64 = view.range(&all).ok()?.kvs.iter().map(|row| ROW_BYTES + row.len() as u64).sum();
+    // v2 keys count too, and have no history.
+    let whole = config.quota_bytes.filter(|_| view.v2_key_count().is_none());
+    let used = view.db_size_in_use_bytes();
+    let mut quotas =
+        Vec::from_iter(whole.map(|limit| ("the database", used, used.saturating_sub(EMPTY_BYTES + living), limit)));
+    drop(view);
+    for tenant in TENANTS.into_iter().filter(|_| config.prefix_rules.is_some()) {
+        let total = member.usage(UsageQuery { prefix: tenant.into(), depth: 1, limit: 1 }).await.ok()?.v3;
+        quotas.push((tenant, total.live_bytes + total.history_bytes, total.history_bytes, LIMIT_BYTES));
+    }
+    // The deletions of the newest revision outlast a compaction, so the history must be clearly above a tenth.
+    let (name, used, history, limit) =
+        quotas.into_iter().find(|(_, used, history, limit)| 4 * used > 3 * limit && 5 * history > *limit)?;
+    Some(format!("{name} has {used} of {limit} bytes at {}, and {history} are history", config.name))
+}

@@ -1,0 +1,31 @@
+//! The audit log of simulated members. It keeps every line, so the checker `audit_log` can demand each one.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use quorate_member::audit::{AuditLog, AuditOutput};
+
+thread_local! {
+    /// Each run has a thread of its own.
+    static LINES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
+}
+
+#[derive(Debug)]
+struct Kept;
+
+impl AuditOutput for Kept {
+    fn write(&self, line: &[u8]) {
+        // A call may end while its thread does.
+        _ = LINES.try_with(|lines| lines.borrow_mut().push(String::from_utf8_lossy(line).into_owned()));
+    }
+}
+
+/// An audit log that also records the reads under `prefix`.
+pub(crate) fn of(prefix: &str) -> AuditLog {
+    AuditLog { output: Arc::new(Kept), read_prefixes: [prefix.to_owned()].into() }
+}
+
+/// The lines of all members of this run.
+pub(crate) fn take() -> Vec<String> {
+    LINES.take()
+}

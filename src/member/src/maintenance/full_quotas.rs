@@ -1,0 +1,229 @@
+//! Compacts when history is what fills a quota: the store's, or that of a prefix (`--auto-compaction-when-full`).
+//!
+//! A quota is *full* if three quarters of it are used, or if a write does not fit. History is what fills it if old
+//! revisions take a tenth of it. Then the older half of that history goes, but no revision that is younger than
+//! [`KEPT`]. A write that does not fit waits for that compaction.
+//!
+//! A compaction takes the history of all keys. So nothing is compacted for a prefix that is full of current values.
+//!
+//! Each voter decides for itself, because the limits are not replicated and the leader may be an etcd. Members that decide
+//! at the same moment choose nearly the same revision.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use quorate_runtime::clock::{self, MonoTime};
+use quorate_runtime::{mark, select, spawn};
+use quorate_store::{OldRevisions, StoreError};
+use quorate_types::{Revision, escaped_key};
+
+use super::auto_compaction::compact;
+use crate::calls::proposer::Proposer;
+use crate::prefix_limits::PrefixLimits;
+use crate::shared::Core;
+
+/// The prefix that stands for the quota of the whole store.
+pub const WHOLE: &[u8] = b"";
+
+/// No younger revision is compacted, so a flood cannot overtake other clients' lists and watches. It is slowed down to
+/// this pace instead. The time is below the five seconds after which most clients give a write up.
+pub const KEPT: Duration = Duration::from_secs(3);
+
+const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How often a waiting write looks for room.
+const WAIT_INTERVAL: Duration = Duration::from_millis(50);
+
+/// A measurement counts for this many times as long as it took. That bounds the work for a quota that stays full.
+const RESTS_TIMES: u32 = 50;
+
+/// The use of one quota.
+#[derive(Clone, Copy)]
+pub(crate) struct QuotaUse {
+    pub used_bytes: u64,
+    pub limit_bytes: u64,
+}
+
+impl QuotaUse {
+    pub fn is_nearly_full(self) -> bool {
+        self.used_bytes >= self.limit_bytes / 4 * 3
+    }
+}
+
+/// The history of one quota, since the last compaction.
+#[derive(Clone, Copy)]
+struct Measured {
+    of: QuotaUse,
+    history: OldRevisions,
+    valid_until: MonoTime,
+}
+
+impl Measured {
+    /// The compaction that helps a write of `cost_bytes`, if there is one.
+    fn cure(&self, cost_bytes: u64) -> Option<Revision> {
+        let (QuotaUse { used_bytes, limit_bytes }, OldRevisions { bytes, half_freed_at }) = (self.of, self.history);
+        let would_fit = used_bytes.saturating_sub(bytes) + cost_bytes < limit_bytes;
+        half_freed_at.filter(|_| bytes >= limit_bytes / 10 && would_fit)
+    }
+}
+
+#[derive(Default)]
+struct Findings {
+    /// The revision of the last compaction before the measurements.
+    compacted: Revision,
+    measured: BTreeMap<Vec<u8>, Measured>,
+    /// The smallest write that has waited for each quota since the last look.
+    wanted: BTreeMap<Vec<u8>, u64>,
+}
+
+/// What the task and the waiting writes tell each other.
+pub struct FullQuotas {
+    core: Core,
+    findings: Mutex<Findings>,
+}
+
+impl FullQuotas {
+    pub(crate) fn new(core: &Core) -> Arc<Self> {
+        Arc::new(Self { core: core.clone(), findings: Mutex::default() })
+    }
+
+    fn findings(&self) -> MutexGuard<'_, Findings> {
+        self.findings.lock().expect("no holder of the lock panics")
+    }
+
+    /// Waits until a write of `cost_bytes` `fits` the quota of `prefix`, or until no compaction will help it in time.
+    pub(crate) async fn until_room(&self, prefix: &[u8], cost_bytes: u64, fits: impl Fn() -> bool) {
+        let Core { rt, config, stopping, .. } = &self.core;
+        let waiting = async {
+            while config.compacts_when_full && !stopping.is_asked() && !fits() && self.asks_for(prefix, cost_bytes) {
+                mark!("write_waits_for_a_compaction");
+                rt.sleep(WAIT_INTERVAL).await;
+            }
+        };
+        _ = clock::timeout(&**rt, config.request_timeout(), waiting).await;
+    }
+
+    /// Asks the task for room. False if it has found that no compaction helps.
+    fn asks_for(&self, prefix: &[u8], cost_bytes: u64) -> bool {
+        let mut findings = self.findings();
+        let smallest = findings.wanted.entry(prefix.to_vec()).or_insert(cost_bytes);
+        *smallest = cost_bytes.min(*smallest);
+        findings.measured.get(prefix).is_none_or(|measured| measured.cure(cost_bytes).is_some())
+    }
+
+    /// Runs until the member stops.
+    pub(crate) async fn run(self: Arc<Self>, limits: Option<Arc<PrefixLimits>>, proposer: Arc<Proposer>) {
+        select! {
+            biased;
+            () = self.core.stopping.asked() => {}
+            () = self.keep_room(limits.as_deref(), &proposer) => {}
+        }
+    }
+
+    async fn keep_room(self: &Arc<Self>, limits: Option<&PrefixLimits>, proposer: &Proposer) {
+        let Core { rt, reader, status, stopping, .. } = &self.core;
+        let worker = rt.background_worker("full-quotas");
+        let (mut young, mut old_enough) = (VecDeque::new(), Revision(0));
+        loop {
+            rt.sleep(LOOK_INTERVAL).await;
+            let (view, now) = (reader.view(), rt.mono_now());
+            young.push_back((now, view.revision()));
+            while let Some((_, revision)) = young.pop_front_if(|(at, _)| now - *at >= KEPT) {
+                old_enough = revision;
+            }
+            let (compacted, is_settled) =
+                (view.compact_revision(), view.finished_compact_revision() >= view.compact_revision());
+            drop(view);
+            let full = self.full(limits, compacted, is_settled);
+            if full.is_empty() || status.raft().is_learner {
+                continue;
+            }
+            let own = Arc::clone(self);
+            let Ok(found) = spawn::run_on(&*worker, move || own.cures(full)).await else { return };
+            let cures = found.unwrap_or_else(|error| {
+                // A snapshot or a defragmentation may have replaced the database. The next look reads the new one.
+                if !matches!(error, StoreError::Closed { .. }) {
+                    stopping.read_failed("the measurement of a full quota", &error);
+                }
+                Vec::new()
+            });
+            let due = cures.into_iter().filter(|(revision, _)| *revision <= old_enough).max();
+            // Another member may have compacted meanwhile.
+            let Some((revision, prefix)) = due.filter(|_| reader.view().compact_revision() == compacted) else {
+                continue;
+            };
+            let prefix = escaped_key(&prefix);
+            tracing::info!(revision = revision.0, prefix, "starting auto compaction, because history fills a quota");
+            match compact(proposer, revision.0).await {
+                Ok(()) => mark!("full_quota_compacted"),
+                Err(error) => {
+                    tracing::warn!(revision = revision.0, prefix, %error, "failed auto compaction of a full quota");
+                    rt.sleep(KEPT).await;
+                }
+            }
+        }
+    }
+
+    /// The full quotas, each with the size of the write that waits for it. A use counts only once it shows what the last
+    /// compaction has freed: for the whole store, that is when the compaction `is_settled`.
+    fn full(&self, limits: Option<&PrefixLimits>, compacted: Revision, is_settled: bool) -> Vec<FullQuota> {
+        let wanted = std::mem::take(&mut self.findings().wanted);
+        let is_full = |prefix: &[u8], of: QuotaUse| of.is_nearly_full() || wanted.contains_key(prefix);
+        let whole = self.core.config.quota_bytes.filter(|_| is_settled);
+        let whole = whole.map(|limit_bytes| QuotaUse { used_bytes: self.core.reader.in_use_bytes(), limit_bytes });
+        let mut full = BTreeMap::from_iter(whole.filter(|of| is_full(WHOLE, *of)).map(|of| (WHOLE.to_vec(), of)));
+        full.extend(limits.into_iter().flat_map(|limits| limits.uses_since(compacted, is_full)));
+        let mut findings = self.findings();
+        let is_current = std::mem::replace(&mut findings.compacted, compacted) == compacted;
+        findings.measured.retain(|prefix, _| is_current && full.contains_key(prefix));
+        let with_write = |(prefix, of)| FullQuota { cost_bytes: wanted.get(&prefix).copied().unwrap_or(0), prefix, of };
+        full.into_iter().map(with_write).collect()
+    }
+
+    /// The compactions that would help, each with its prefix. Blocking.
+    fn cures(&self, full: Vec<FullQuota>) -> Result<Vec<(Revision, Vec<u8>)>, StoreError> {
+        let (rt, mut cures) = (&self.core.rt, Vec::new());
+        for FullQuota { prefix, of, cost_bytes } in full {
+            let (begun_at, known) = (rt.mono_now(), self.findings().measured.get(&prefix).copied());
+            let measured = match known.filter(|known| begun_at < known.valid_until) {
+                Some(known) => known,
+                None => {
+                    let history = self.core.reader.view().old_revisions(&prefix)?;
+                    let measured =
+                        Measured { of, history, valid_until: begun_at + RESTS_TIMES * (rt.mono_now() - begun_at) };
+                    self.findings().measured.insert(prefix.clone(), measured);
+                    measured
+                }
+            };
+            // A write that can never fit is no reason to compact, and no reason not to.
+            let cure = measured.cure(cost_bytes).or(measured.cure(0).filter(|_| of.is_nearly_full()));
+            cures.extend(cure.map(|revision| (revision, prefix)));
+        }
+        Ok(cures)
+    }
+}
+
+struct FullQuota {
+    prefix: Vec<u8>,
+    of: QuotaUse,
+    /// The size of the write that waits; 0 if none does.
+    cost_bytes: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_history_that_stands_in_the_way_is_compacted() {
+        for (used_bytes, bytes, cost_bytes, helps) in
+            [(990, 100, 20, true), (990, 99, 20, false), (990, 500, 509, true), (990, 500, 510, false)]
+        {
+            let history = OldRevisions { bytes, half_freed_at: Some(Revision(7)) };
+            let of = QuotaUse { used_bytes, limit_bytes: 1000 };
+            let cure = Measured { of, history, valid_until: MonoTime::from_nanos(0) }.cure(cost_bytes);
+            assert_eq!(cure, helps.then_some(Revision(7)), "{bytes} of {used_bytes} for {cost_bytes}");
+        }
+    }
+}
