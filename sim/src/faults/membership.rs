@@ -181,6 +181,19 @@ impl Operator {
         }
     }
 
+    /// Promotes each standby that joins, because none does so by itself. Never returns.
+    pub(crate) async fn promote_standbys(&mut self) {
+        loop {
+            clock::sleep(JOINS_WITHIN).await;
+            let standbys = self.stage.cluster.members().into_iter().filter(|machine| machine.is_standby());
+            let learners =
+                standbys.filter_map(|machine| machine.member()).filter(|member| member.raft_status().is_learner);
+            for id in Vec::from_iter(learners.map(|member| member.id().0)) {
+                self.promote(id).await;
+            }
+        }
+    }
+
     /// False if no downgrade is under way. As in etcd, it keeps members of the newer release from joining.
     async fn cancel_downgrade(&mut self) -> bool {
         let is_under_way = is_downgrading(&self.stage.cluster);

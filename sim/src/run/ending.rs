@@ -48,7 +48,11 @@ pub(super) async fn stop_all(cluster: &Cluster) {
 /// Waits without limit until all members are sound. A downgrade that is under way may keep one from joining.
 pub(super) async fn mended(operator: &mut Operator, cluster: &Arc<Cluster>) {
     versions::settle(operator).await;
-    lost_data::settle(cluster).await;
+    quorate_runtime::select! {
+        biased;
+        () = lost_data::settle(cluster) => {}
+        () = operator.promote_standbys() => {}
+    }
 }
 
 /// Waits, without a call, until each member that runs has applied as much as the leader. A write would hide that one of them

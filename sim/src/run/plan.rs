@@ -115,8 +115,8 @@ const RUDE_PERCENT: u64 = 60;
 /// The percentage of runs whose members have different leader priorities.
 const PRIORITY_PERCENT: u64 = 25;
 
-/// Among runs in which no data is lost, the percentage whose added learners are standbys.
-const STANDBY_PERCENT: u64 = 40;
+/// The percentage of runs whose added learners are standbys.
+const STANDBY_PERCENT: u64 = 30;
 
 /// The percentage of runs in full depth that have an audit log.
 const AUDIT_PERCENT: u64 = 60;
@@ -274,8 +274,7 @@ impl Plan {
         let of = &mut limits.settings;
         of.compacts_when_full = (has_quota || of.prefix_rules.is_some()) && hosting.percent(50);
         of.leader_priority = i32::from(members > 1 && hosting.percent(PRIORITY_PERCENT));
-        // A standby that has lost its data is a learner again, and the run ends only with sound voters.
-        of.is_standby = !loses_data && hosting.percent(STANDBY_PERCENT);
+        of.is_standby = hosting.percent(STANDBY_PERCENT);
         of.audit = (limits.depth == Depth::Full && hosting.percent(AUDIT_PERCENT)).then(|| audit_log::of("k"));
         let mut links = Dice::new(options.seed, "distances");
         // etcd's rule: a heartbeat interval is at least a round trip.

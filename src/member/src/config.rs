@@ -26,6 +26,9 @@ use crate::version::SERVER_VERSION;
 /// [`MemberConfig::revocations_go_first`].
 const APPLY_GAP_MAX: u64 = 5000;
 
+/// About the most bytes of writes that are admitted and not applied yet.
+const QUOTA_SLACK_BYTES_MAX: u64 = 64 << 20;
+
 /// Whether a member without data founds a cluster or joins one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterState {
@@ -402,6 +405,13 @@ impl MemberConfig {
     pub fn store_options(&self) -> StoreOptions {
         StoreOptions {
             quota_bytes: self.quota_bytes,
+            // Writes that were admitted together can exceed the quota. The alarm would stop all writes for what the next
+            // compaction mends.
+            quota_slack_bytes: self
+                .quota_bytes
+                .filter(|_| self.compacts_when_full)
+                .unwrap_or(0)
+                .min(QUOTA_SLACK_BYTES_MAX),
             flush_interval: self.flush_interval,
             quiet_flush_interval: self.quiet_flush_interval,
             pending_bytes_max: self.pending_bytes_max,

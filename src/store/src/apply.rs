@@ -165,7 +165,7 @@ pub(crate) fn start(
                 mark!("entry_refused_for_lack_of_rights");
                 return Ok(SliceOutcome::answer(Err(error)));
             }
-            let fits = quota::fits(options.quota_bytes, state.db_size_in_use_bytes(), quota::cost_bytes(&request));
+            let fits = entry_fits(state, options, quota::cost_bytes(&request));
             if !fits && bug!("entry-refused-by-own-size") {
                 return Ok(SliceOutcome::Done(ApplyOutcome { result: Err(Error::NoSpace), over_quota: true }));
             }
@@ -253,7 +253,7 @@ fn start_v2(
     if let Some(error) = v2_refusal_by_alarm(state, &request) {
         return Ok(SliceOutcome::answer(Err(error)));
     }
-    let fits = quota::fits(options.quota_bytes, state.db_size_in_use_bytes(), v2::cost_bytes(&request));
+    let fits = entry_fits(state, options, v2::cost_bytes(&request));
     if v2::may_stop_halfway(&request) {
         show(state);
     }
@@ -268,6 +268,10 @@ fn start_v2(
         V2Progress::More(removal) => SliceOutcome::Unfinished(Box::new(SlicedEntry::V2(removal))),
         V2Progress::NotBegun => SliceOutcome::Unfinished(Box::new(SlicedEntry::V2Waiting(request))),
     })
+}
+
+fn entry_fits(state: &StoreState, options: &StoreOptions, cost_bytes: u64) -> bool {
+    quota::fits(options.quota_bytes, state.db_size_in_use_bytes().saturating_sub(options.quota_slack_bytes), cost_bytes)
 }
 
 /// Turns a success into `NoSpace` if the request exceeded the quota.

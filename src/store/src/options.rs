@@ -9,6 +9,9 @@ use crate::backend::BackendOptions;
 pub struct StoreOptions {
     /// The quota: the store must stay below this size in bytes. `None` is no limit.
     pub quota_bytes: Option<u64>,
+    /// Entries may exceed the quota by this much before they are reported. [`StoreReader::check_quota`](crate::StoreReader::check_quota) allows
+    /// no slack.
+    pub quota_slack_bytes: u64,
     /// The shortest time from the end of one flush to the start of the next. It is longer after a flush that took long.
     pub flush_interval: Duration,
     /// The time between two flushes while little is pending. The log has made these entries durable already.
@@ -40,6 +43,7 @@ impl Default for StoreOptions {
     fn default() -> Self {
         Self {
             quota_bytes: Some(2 << 30),
+            quota_slack_bytes: 0,
             flush_interval: Duration::from_millis(100),
             quiet_flush_interval: Duration::from_secs(5),
             pending_bytes_max: 64 << 20,

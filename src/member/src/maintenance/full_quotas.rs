@@ -169,7 +169,10 @@ impl FullQuotas {
     /// compaction has freed: for the whole store, that is when the compaction `is_settled`.
     fn full(&self, limits: Option<&PrefixLimits>, compacted: Revision, is_settled: bool) -> Vec<FullQuota> {
         let wanted = std::mem::take(&mut self.findings().wanted);
-        let is_full = |prefix: &[u8], of: QuotaUse| of.is_nearly_full() || wanted.contains_key(prefix);
+        let is_full = |prefix: &[u8], of: QuotaUse| {
+            of.is_nearly_full()
+                || wanted.get(prefix).is_some_and(|cost_bytes| of.used_bytes + cost_bytes >= of.limit_bytes)
+        };
         let whole = self.core.config.quota_bytes.filter(|_| is_settled);
         let whole = whole.map(|limit_bytes| QuotaUse { used_bytes: self.core.reader.in_use_bytes(), limit_bytes });
         let mut full = BTreeMap::from_iter(whole.filter(|of| is_full(WHOLE, *of)).map(|of| (WHOLE.to_vec(), of)));
