@@ -8,6 +8,7 @@
 
 pub(crate) mod page;
 pub(crate) mod prefix;
+mod standing;
 pub(crate) mod tally;
 pub(crate) mod touched;
 pub(crate) mod viewers;

@@ -14,6 +14,7 @@ use quorate_serve::pages::{query, response};
 use serde::Serialize;
 
 use super::prefix::{self, Grouping};
+use super::standing::Standing;
 use super::tally::{Counts, KEY_BYTES_MAX, Label, Place};
 use super::viewers::VIEWERS_MAX;
 use crate::body::ApiBody;
@@ -27,6 +28,8 @@ struct Page {
     /// How long the member has counted.
     nanos: u64,
     rows: Vec<PageRow>,
+    #[serde(flatten)]
+    standing: Standing,
 }
 
 #[derive(Default, Serialize)]
@@ -87,7 +90,8 @@ pub async fn answer(api: &Api, certificate: &ClientCertificate, parts: &Parts) -
     let rest = Some(tally.rest()).filter(|rest| *rest != Counts::default());
     let rest = rest.map(|rest| PageRow { folded: true, ..counted(rest) });
     let rows = tally.rows().map(|(label, counts)| row(label, counts)).chain(rest).collect();
-    let page = Page { member_id: api.member.id().0, nanos, rows };
+    let page =
+        Page { member_id: api.member.id().0, nanos, rows, standing: Standing::of(api.member.metrics().registry()) };
     let text = serde_json::to_vec(&page).expect("the page has only texts and numbers");
     response::respond(StatusCode::OK, response::JSON, Bytes::from(text))
 }

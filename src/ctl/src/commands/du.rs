@@ -12,7 +12,7 @@ use quorate_cli::flag::Flag;
 use quorate_cli::terminal::{shell_word, shell_word_of_escaped};
 use quorate_proto::etcdserverpb::StatusResponse;
 use quorate_runtime::Rt;
-use quorate_types::usage::{Amount, Usage, UsageQuery, UsageTally};
+use quorate_types::usage::{Amount, LimitedPrefix, Usage, UsageQuery, UsageTally};
 use quorate_types::{Error, HumanBytes, escaped_key};
 use serde_json::{Value, json};
 
@@ -204,13 +204,13 @@ fn text(usage: &Usage, query: &UsageQuery, status: Option<&StatusResponse>) -> S
         let quota = quota.map(|quota| format!(" The quota is {}.", HumanBytes(quota))).unwrap_or_default();
         about += &format!(" The database has {size}, of which a defragmentation frees {free}.{quota}");
     }
-    format!("{table}\n{}{}", limits(usage), paragraph("", &about))
+    format!("{table}\n{}{}", limits(&usage.limits), paragraph("", &about))
 }
 
 /// The table of limited prefixes, if there are any.
-fn limits(usage: &Usage) -> String {
+pub(super) fn limits(limits: &[LimitedPrefix]) -> String {
     let mut rows = vec![["USED", "", "LIMIT", "LIMITED PREFIX"].map(str::to_owned).to_vec()];
-    for it in &usage.limits {
+    for it in limits {
         let percent = format!("{:.0}%", it.bytes as f64 * 100.0 / it.limit_bytes as f64);
         rows.push(vec![
             HumanBytes(it.bytes).to_string(),
@@ -219,7 +219,7 @@ fn limits(usage: &Usage) -> String {
             it.prefix.clone(),
         ]);
     }
-    if usage.limits.is_empty() { String::new() } else { layout::table(">>><", 3, &rows) + "\n" }
+    if limits.is_empty() { String::new() } else { layout::table(">>><", 3, &rows) + "\n" }
 }
 
 fn free_bytes(status: &StatusResponse) -> u64 {

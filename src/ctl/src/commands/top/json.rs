@@ -1,5 +1,6 @@
 //! The output of `top --write-out json`. Names are escaped as in the tables.
 
+use quorate_types::usage::LimitedPrefix;
 use serde::Serialize;
 
 use super::lines;
@@ -16,6 +17,8 @@ struct Report<'a> {
     resources: Vec<Row<'a>>,
     namespaces: Vec<Row<'a>>,
     details: Vec<&'a Entry>,
+    limits: &'a [LimitedPrefix],
+    archive_lag_seconds: Option<f64>,
     next: Vec<String>,
 }
 
@@ -48,6 +51,20 @@ pub fn of(summary: &Summary, program: &str, order: Order, limit: usize) -> Strin
     let members =
         summary.members.iter().map(|(name, trouble)| Member { name, error: trouble.as_ref().map(Trouble::text) });
     let (members, total) = (members.collect(), summary.total());
-    let report = Report { members, total, prefixes, clients, users, resources, namespaces, details, next };
+    let (limits, archive_lag_seconds) =
+        (&summary.limits[..summary.limits.len().min(limit)], summary.archive_lag_seconds);
+    let report = Report {
+        members,
+        total,
+        prefixes,
+        clients,
+        users,
+        resources,
+        namespaces,
+        details,
+        limits,
+        archive_lag_seconds,
+        next,
+    };
     serde_json::to_string(&report).expect("the report has only texts and numbers")
 }

@@ -6,10 +6,13 @@ use quorate_cli::terminal::{shell_word, wrapping};
 use quorate_types::{GoDuration, HumanBytes};
 use ratatui_core::text::Span;
 
-use super::summary::{Entry, Group, Order, Rates, Summary, View, shown};
+use super::summary::{Entry, Group, Order, Rates, Summary, View, fullness, shown};
+use crate::commands::du;
 
 /// The width of printed tables.
 const PRINTED_COLUMNS: usize = 80;
+/// The limited prefixes that the heading names.
+const FULLEST: usize = 3;
 
 /// The columns after the name, each with its width.
 const COLUMNS: [(&str, usize); 6] =
@@ -19,13 +22,19 @@ const COLUMNS: [(&str, usize); 6] =
 pub fn report(summary: &Summary, program: &str, order: Order, limit: usize) -> String {
     let mut lines = heading(summary, order, PRINTED_COLUMNS);
     let entries = summary.entries(order);
+    let more = |rows: usize| (rows > limit).then(|| format!("and {} more (--limit 0 shows all)", rows - limit));
     for view in summary.views().iter().filter(|_| !entries.is_empty()) {
         let table = summary.table(*view, order);
         lines.extend([String::new(), titles(*view, PRINTED_COLUMNS)]);
         lines.extend(table.iter().take(limit).map(|group| row(group, PRINTED_COLUMNS)));
-        if table.len() > limit {
-            lines.push(format!("and {} more (--limit 0 shows all)", table.len() - limit));
-        }
+        lines.extend(more(table.len()));
+    }
+    if !summary.limits.is_empty() {
+        lines.push(String::new());
+        lines.extend(
+            du::limits(&summary.limits[..summary.limits.len().min(limit)]).trim_end().lines().map(str::to_owned),
+        );
+        lines.extend(more(summary.limits.len()));
     }
     lines.push(String::new());
     lines.extend(conclusion(summary, program, entries.first().copied()));
@@ -43,7 +52,8 @@ pub fn conclusion(summary: &Summary, program: &str, entry: Option<&Entry>) -> Ve
     lines
 }
 
-/// Who has counted and for how long, the totals, and a line for each member whose counts are missing.
+/// Who has counted and for how long, the totals, the backup, the quotas, and a line for each member whose counts are
+/// missing.
 pub fn heading(summary: &Summary, order: Order, width: usize) -> Vec<String> {
     let (answers, members, total) = (summary.answers(), summary.members.len(), summary.total());
     let below = match &summary.question.prefix[..] {
@@ -60,6 +70,12 @@ pub fn heading(summary: &Summary, order: Order, width: usize) -> Vec<String> {
             width,
         ),
     ];
+    lines.extend(
+        summary.archive_lag_seconds.map(|secs| fitted(&format!("The backup is {} s behind.", count(secs)), width)),
+    );
+    let fullest = summary.limits.iter().take(FULLEST).map(|it| format!("{} {:.0}%", it.prefix, 100.0 * fullness(it)));
+    let fullest = Vec::from_iter(fullest).join(", ");
+    lines.extend((!fullest.is_empty()).then(|| fitted(&format!("Fullest quotas: {fullest}"), width)));
     for (name, trouble) in &summary.members {
         lines.extend(trouble.iter().flat_map(|trouble| wrapped(&format!("Without {name}: {}", trouble.text()), width)));
     }
@@ -179,6 +195,7 @@ mod tests {
     use std::time::Duration;
 
     use base64::Engine as _;
+    use quorate_types::usage::LimitedPrefix;
 
     use super::super::members::{MemberCounts, Page, PageRow, Question, Trouble};
     use super::*;
@@ -194,7 +211,12 @@ mod tests {
             nanos: calls * 1_000_000,
             ..PageRow::default()
         };
-        let page = Page { member_id: 1, nanos: seconds * 1_000_000_000, rows: rows.iter().map(row).collect() };
+        let page = Page {
+            member_id: 1,
+            nanos: seconds * 1_000_000_000,
+            rows: rows.iter().map(row).collect(),
+            ..Page::default()
+        };
         MemberCounts { name: name.into(), page: Ok(page) }
     }
 
@@ -223,6 +245,27 @@ and 1 more (--limit 0 shows all)
         assert!(text.starts_with(wanted), "{text}");
         assert!(text.contains("Busiest: list /a/ from 10.0.0.7 as ann, 75 calls/s, 150 kB/s out.\n"), "{text}");
         assert!(text.ends_with("  ctl top /a/\n  # which process, on 10.0.0.7\n  ss -tnp sport = :4711\n"), "{text}");
+    }
+
+    #[test]
+    fn the_lowest_lag_and_the_fullest_view_of_each_tenant_are_shown() {
+        let member = |lag, used: [u64; 3]| {
+            let limited =
+                |(prefix, bytes): (&str, u64)| LimitedPrefix { prefix: prefix.into(), bytes, limit_bytes: 1000 };
+            let limits = ["/t/a/", "/t/\x1b/", "/t/c/"].into_iter().zip(used).map(limited).collect();
+            MemberCounts { name: "m".into(), page: Ok(Page { archive_lag_seconds: lag, limits, ..Page::default() }) }
+        };
+        let text =
+            printed(vec![member(Some(11.0), [500, 900, 0]), member(Some(0.4), [600, 800, 0]), member(None, [0; 3])]);
+        let wanted = r"The backup is 0.4 s behind.
+Fullest quotas: /t/\x1b/ 90%, /t/a/ 60%, /t/c/ 0%
+
+ USED        LIMIT  LIMITED PREFIX
+900 B  90%  1.0 kB  /t/\x1b/
+600 B  60%  1.0 kB  /t/a/
+and 1 more (--limit 0 shows all)
+";
+        assert!(text.contains(wanted), "{text}");
     }
 
     #[test]

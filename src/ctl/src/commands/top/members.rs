@@ -14,6 +14,7 @@ use quorate_runtime::Rt;
 use quorate_runtime::clock::MonoTime;
 use quorate_types::Error;
 use quorate_types::secrets::shown_value;
+use quorate_types::usage::LimitedPrefix;
 use serde::Deserialize;
 use tonic::{Response, Status};
 use tower_service::Service as _;
@@ -37,11 +38,14 @@ pub struct Question {
 }
 
 /// What a member has counted. docs/top.md describes the fields.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
 pub struct Page {
     pub member_id: u64,
     pub nanos: u64,
     pub rows: Vec<PageRow>,
+    pub archive_lag_seconds: Option<f64>,
+    #[serde(default)]
+    pub limits: Vec<LimitedPrefix>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -2,16 +2,19 @@
 //!
 //! All texts that come from members are escaped here, so none can control the terminal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::ops::AddAssign;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use quorate_types::escaped_key;
+use quorate_types::usage::LimitedPrefix;
 use serde::Serialize;
 
 use super::members::{MemberCounts, PageRow, Question, Trouble};
 use crate::failure::Failure;
+use crate::layout::harmless;
 use crate::text::quoted;
 
 /// The name for counts that a member has merged, because it had no room for their rows.
@@ -173,13 +176,23 @@ pub struct Summary {
     pub question: Question,
     /// Each member's name, and why its counts are missing.
     pub members: Vec<(String, Option<Trouble>)>,
+    /// The lowest lag of any member, because those that do not write the archive learn of its progress late.
+    pub archive_lag_seconds: Option<f64>,
+    /// The limited prefixes, the fullest first, each as the member sees it on which it is fullest.
+    pub limits: Vec<LimitedPrefix>,
     entries: Vec<Entry>,
+}
+
+/// The used part of a quota.
+pub fn fullness(limited: &LimitedPrefix) -> f64 {
+    limited.bytes as f64 / limited.limit_bytes.max(1) as f64
 }
 
 impl Summary {
     pub fn of(question: Question, counts: Vec<MemberCounts>) -> Self {
         let mut entries: BTreeMap<Usage, (Option<SocketAddr>, Rates)> = BTreeMap::new();
-        for page in counts.iter().filter_map(|member| member.page.as_ref().ok()) {
+        let pages = || counts.iter().filter_map(|member| member.page.as_ref().ok());
+        for page in pages() {
             let rate = |count: u64| count as f64 * 1e9 / page.nanos.max(1) as f64;
             for row in &page.rows {
                 entries.entry(Usage::of(row)).or_insert((row.client, Rates::default())).1 += Rates {
@@ -192,12 +205,22 @@ impl Summary {
                 };
             }
         }
+        let archive_lag_seconds = pages().filter_map(|page| page.archive_lag_seconds).min_by(f64::total_cmp);
+        let limits = pages().flat_map(|page| &page.limits);
+        let mut limits = Vec::from_iter(limits.map(|it| LimitedPrefix { prefix: harmless(&it.prefix), ..it.clone() }));
+        limits.sort_by(|left, right| fullness(right).total_cmp(&fullness(left)));
+        let (below, mut seen) = (escaped_key(&question.prefix), BTreeSet::new());
+        limits.retain(|it| {
+            (it.prefix.starts_with(&below) || below.starts_with(&it.prefix)) && seen.insert(it.prefix.clone())
+        });
         let escaped = |trouble| match trouble {
             Trouble::Other(text) => Trouble::Other(shown(text)),
             trouble => trouble,
         };
         Self {
             question,
+            archive_lag_seconds,
+            limits,
             members: counts.into_iter().map(|member| (shown(member.name), member.page.err().map(escaped))).collect(),
             entries: entries.into_iter().map(|(usage, (address, rates))| Entry { usage, address, rates }).collect(),
         }
