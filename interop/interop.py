@@ -71,7 +71,7 @@ GROUPS = {
     "wal": ("the write-ahead log is compatible", wal.check),
     "bolt": ("the snapshot format is compatible", bolt.check),
     "utl": ("quorateutl: restoring and converting data of etcd and quorate", utl.check),
-    "recovery": ("the archive, history and undelete", recovery.check),
+    "recovery": ("the archive, history, undelete, export and import", recovery.check),
     "bootstrap": ("creating, joining and forcing clusters", bootstrap.check),
     "discovery": ("founding members find each other", discovery.check),
     "syscalls": ("no answer before its fdatasync", syscalls.check),

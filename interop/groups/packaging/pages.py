@@ -4,7 +4,7 @@ import os
 import re
 import subprocess
 import textwrap
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from harness.install import ROOT
 from harness.machine import COMMAND_SECS_MAX, Machine
@@ -48,17 +48,24 @@ def run(host: Machine, command: str, given: str) -> subprocess.CompletedProcess[
 
 def follow(report: Report, host: Machine, page: str, text: str, own: Mapping[str, str] | None = None, given: str = "") -> str:
     """Runs a block in /root, and returns its output. `own` has what a reader must replace, and `given` is what the reader types."""
+    return follow_with(report, lambda command: run(host, command, given), page, text, own, f" on {host.name}")
+
+
+def follow_with(
+    report: Report, execute: Callable[[str], subprocess.CompletedProcess[str]], page: str, text: str, own: Mapping[str, str] | None = None, place: str = "",
+) -> str:
+    """Runs each command of a block with `execute`, and returns their output."""
     said = ""
     for printed, result in steps(page, text):
         command, shown = printed, result
         for example, value in (own or {}).items():
             command, shown = command.replace(example, value), shown.replace(example, value)
-        done = run(host, command, given)
+        done = execute(command)
         output = done.stdout + done.stderr
         # The status of doctor is its verdict.
-        has_status = "quoratectl doctor" in command or (done.returncode != 0) == ("Error: " in shown)
+        has_status = "quoratectl doctor" in command or (done.returncode != 0) == bool(re.search("Error(:| from server) ", shown))
         missing = [line for line in shown.splitlines() if not shows(output, line)]
-        title = f"{page} on {host.name}: {textwrap.shorten(printed, 90)}"
+        title = f"{page}{place}: {textwrap.shorten(printed, 90)}"
         report.check(title, has_status and not missing, f"exit {done.returncode}; not shown: {missing}\n{output}")
         said += output
     return said

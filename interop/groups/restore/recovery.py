@@ -1,9 +1,9 @@
-"""The archive, `history` and `undelete` on real processes (docs/backup.md, recovery.md and undelete.md)."""
+"""The archive, `history`, `undelete`, `export` and `import` on real processes (docs/backup.md, recovery.md, undelete.md and export.md)."""
 
 import argparse
 from pathlib import Path
 
-from groups.restore import recovery_archive, recovery_losses, recovery_namespace, recovery_page, recovery_partial, recovery_undelete
+from groups.restore import recovery_archive, recovery_export, recovery_losses, recovery_namespace, recovery_page, recovery_partial, recovery_undelete
 from groups.restore.recovery_tools import Tools, seaweedfs
 from harness import install
 from harness.report import Report
@@ -18,6 +18,11 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
     report.test(recovery_undelete.check_users, tools)
     for name, program in (("quorate", options.server), ("etcd-3.7", etcd), ("etcd-of-debian", Path(install.etcd()))):
         report.test(recovery_partial.check_parts, tools, name, program)
+        report.test(recovery_export.check_export_move, tools, name, program)
+    report.test(recovery_export.check_export_sources, tools)
+    report.test(recovery_export.check_export_refusals, tools)
+    report.test(recovery_export.check_export_limits, tools)
+    report.test(recovery_export.check_export_memory, tools)
     report.test(recovery_partial.check_long_history, tools, "etcd-of-debian", Path(install.etcd()))
     report.test(recovery_partial.check_no_space, tools)
     report.test(recovery_partial.check_gaps, tools)

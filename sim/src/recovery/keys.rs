@@ -76,6 +76,10 @@ pub async fn play(scene: &Scene) -> Verdict {
         Vec::from_iter(plan.keys.iter().map(|planned| &planned.pair.key)),
         Vec::from_iter(wanted.keys.keys()),
     )?;
+    let is_later = |key: &&Bytes| !wanted.keys.contains_key(*key) && matches!(form, Form::At(_));
+    same("the later keys", Vec::from_iter(plan.later.iter().filter(|key| !taken.contains_key(*key))), {
+        Vec::from_iter(newer.iter().filter(is_later))
+    })?;
     let to_write = || plan.keys.iter().filter(|planned| planned.is_written());
     same("the keys that are counted", written.keys + written.changed, to_write().count())?;
     let contested = to_write().filter(|planned| taken.contains_key(&planned.pair.key)).count();

@@ -2,13 +2,14 @@
 //!
 //! A model records each state of some keys with its true time. `archive` asks the tools for these states. Then the keys are
 //! deleted, and `keys` or `namespace` writes them back with `undelete`, under faults and beside other clients. `parts`
-//! plays a deletion that a compaction has cut.
+//! plays a deletion that a compaction has cut. `tenant` exports a prefix and imports it.
 
 mod archive;
 mod keys;
 mod namespace;
 mod parts;
 mod scene;
+mod tenant;
 pub(crate) mod tools;
 
 use std::sync::Arc;
@@ -35,9 +36,10 @@ async fn script(stage: Arc<Stage>) -> Vec<Violation> {
     let (world, scene) = (&stage.world, Scene::new(&stage));
     let playing = Box::pin(async {
         scene.start().await;
-        match world.dice("kind of recovery").below(8) {
+        match world.dice("kind of recovery").below(12) {
             0 => parts::play(&scene).await,
             1 | 2 => namespace::play(&scene).await,
+            3..=6 => Box::pin(tenant::play(&scene)).await,
             _ => keys::play(&scene).await,
         }
     });

@@ -9,8 +9,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_client::Connection;
-use quorate_member::MemberConfig;
-use quorate_proto::etcdserverpb::{DeleteRangeRequest, InternalRaftRequest, PutRequest, RangeRequest};
+use quorate_member::{MemberConfig, PrefixRules, PrefixRulesSource};
+use quorate_proto::etcdserverpb::{
+    DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, PutRequest, RangeRequest,
+};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::Rt;
 use quorate_undelete::{KeyRange, Live, Past as _, Server, UndeleteError};
@@ -49,9 +51,24 @@ pub fn key(number: u64) -> Bytes {
     format!("app/{number:02}").into()
 }
 
+/// Rate limits at which the operator's tools must wait.
+#[derive(Debug)]
+struct Paced;
+
+impl PrefixRulesSource for Paced {
+    fn first(&self) -> PrefixRules {
+        PrefixRules::parse("app/ puts-per-second=10\ncopy/ puts-per-second=10").expect("valid rules")
+    }
+
+    fn read(&self) -> Result<PrefixRules, String> {
+        Ok(self.first())
+    }
+}
+
 pub fn setup(world: &World) -> Setup {
     let settings = MemberConfig {
         max_txn_ops: *world.dice("settings").pick(&[2, 5, 128]),
+        prefix_rules: world.dice("rate limits").percent(50).then(|| Arc::new(Paced) as _),
         wal_segment_bytes: 64 << 10,
         archive: Some(settings::archive(SNAPSHOT_INTERVAL, RETENTION, 1 << 20)),
         ..settings::defaults()
@@ -84,6 +101,11 @@ impl Scene {
         request.lease_grant.map(|asked| recorder.begin(preset::CLIENT, LeaseRequest::Grant(asked)));
         request.lease_revoke.map(|asked| recorder.begin(preset::CLIENT, LeaseRequest::Revoke(asked)));
         member.propose(Box::new(request)).await.map(drop).map_err(text)
+    }
+
+    /// Tells the checkers that a tool may grant this lease, which has ended, once more.
+    pub fn expect_grant(&self, grant: LeaseGrantRequest) {
+        self.stage.recorder.begin(preset::CLIENT, LeaseRequest::Grant(grant));
     }
 
     /// Puts a value, or deletes the key.
@@ -121,7 +143,7 @@ impl Scene {
         };
         stage.end();
         futures_util::future::join_all(striking).await;
-        self.world.tell(format!("undelete ends after {interruptions} interruptions, {} faults", stage.strikes().len()));
+        self.world.tell(format!("the tool ends after {interruptions} interruptions, {} faults", stage.strikes().len()));
         outcome.map_err(text)
     }
 }
@@ -144,9 +166,10 @@ impl Members {
         &self,
         call: impl AsyncFnOnce(Connection) -> Result<Response<T>, Status>,
     ) -> Result<T, Status> {
+        let turn = self.turn.get();
         let calling = async {
             let known = self.connection.borrow().clone();
-            let address = self.cluster.machines[self.turn.get() % self.cluster.machines.len()].client_address();
+            let address = self.cluster.machines[turn % self.cluster.machines.len()].client_address();
             let connection = match known {
                 Some(connection) => connection,
                 None => Connection::connect(&self.rt, address)
@@ -157,7 +180,9 @@ impl Members {
             call(connection).await.map(Response::into_inner)
         };
         let answer = by(clock::now().plus(Duration::from_secs(1)), Box::pin(calling)).await;
-        answer.unwrap_or_else(|| Err(Status::unavailable("no answer"))).inspect_err(|_| self.reconnect())
+        // Of several calls that fail at one member, only the first moves on to the next.
+        let move_on = |_: &Status| _ = (self.turn.get() == turn).then(|| self.reconnect());
+        answer.unwrap_or_else(|| Err(Status::unavailable("no answer"))).inspect_err(move_on)
     }
 }
 

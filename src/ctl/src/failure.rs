@@ -17,7 +17,8 @@ pub enum Exit {
     BadFeature = 4,
     /// The server cancelled a watch, or a snapshot was not completed.
     Interrupted = 5,
-    /// `undelete` has not brought back every key, or `history` has a gap. etcdctl does not have this status.
+    /// `undelete` or `import` has not written every key, `export` has unchecked values, or `history` has a gap. etcdctl
+    /// does not have this status.
     Incomplete = 7,
     /// The arguments are not valid.
     BadArguments = 128,

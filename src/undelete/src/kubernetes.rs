@@ -39,6 +39,11 @@ pub(crate) fn has_owner(value: &[u8]) -> bool {
     metadata(value).is_some_and(|metadata| !metadata.owners.is_empty())
 }
 
+/// True for the key that a running kube-apiserver renews every ten seconds, and that expires 15 seconds after its end.
+pub(crate) fn is_sign_of_api_server(pair: &KeyValue) -> bool {
+    pair.lease != 0 && pair.key.rsplit(|byte| *byte == b'/').nth(1) == Some(b"masterleases")
+}
+
 /// The resource of a key, such as `pods` or `example.com/widgets`. Without a `root`, that is the key's first segment.
 pub(crate) fn resource<'a>(key: &'a [u8], root: Option<&[u8]>) -> Option<&'a [u8]> {
     let rest = match root {

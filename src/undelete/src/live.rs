@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use quorate_client::{Connection, WatchStream};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest};
+use quorate_proto::etcdserverpb::lease_client::LeaseClient;
+use quorate_proto::etcdserverpb::{
+    LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, RangeRequest, RangeResponse, ResponseHeader, WatchCreateRequest,
+};
 use quorate_proto::mvccpb::event::EventType;
 use quorate_runtime::{Rt, clock};
 use quorate_types::Error;
@@ -25,6 +28,10 @@ const PROBE_REVISION: i64 = -2;
 const QUIET_TIMES: u32 = 100;
 /// How often in a row a watch is opened without any event.
 const WATCH_ATTEMPTS: u32 = 5;
+/// The pause after a refusal for too many requests. A prefix saves up the puts of a second, so none of its rate is lost.
+const RATE_PAUSE: Duration = Duration::from_millis(250);
+/// A larger answer to a page is not read, and an eighth of its keys is asked for.
+const PAGE_BYTES_MAX: usize = 8 << 20;
 
 /// The way to a cluster.
 #[expect(async_fn_in_trait, reason = "callers await the futures on their own thread")]
@@ -37,6 +44,9 @@ pub trait Server {
 
     /// Gives up the present connection.
     fn reconnect(&self);
+
+    /// Called each time that a call waits for a rate limit.
+    fn note_rate_limit(&self) {}
 }
 
 /// A running cluster.
@@ -46,7 +56,34 @@ pub(crate) fn kv(connection: Connection) -> KvClient<Connection> {
     KvClient::with_origin(connection.clone(), connection.origin()).max_decoding_message_size(i32::MAX as usize)
 }
 
+pub(crate) fn leases(connection: Connection) -> LeaseClient<Connection> {
+    LeaseClient::with_origin(connection.clone(), connection.origin()).max_decoding_message_size(i32::MAX as usize)
+}
+
 impl<S: Server> Live<S> {
+    /// Makes a call that may be executed twice, and waits for as long as a rate limit refuses it.
+    pub(crate) async fn call<T>(
+        &self,
+        call: impl AsyncFn(Connection) -> Result<Response<T>, Status>,
+    ) -> Result<T, UndeleteError> {
+        loop {
+            match self.0.call(&call).await.map_err(UndeleteError::from) {
+                Err(error) if error.is(Error::TooManyRequests) => self.0.note_rate_limit(),
+                answer => return answer,
+            }
+            self.0.rt().sleep(RATE_PAUSE).await;
+        }
+    }
+
+    /// The lease with this id, unless it has ended. With `keys`, the answer has the keys of the lease.
+    pub(crate) async fn lease(&self, id: i64, keys: bool) -> Result<Option<LeaseTimeToLiveResponse>, UndeleteError> {
+        let request = LeaseTimeToLiveRequest { id, keys };
+        match self.call(async |connection| leases(connection).lease_time_to_live(request).await).await {
+            Err(error) if error.is(Error::LeaseNotFound) => Ok(None),
+            answer => Ok(Some(answer?).filter(|lease| lease.ttl >= 0)),
+        }
+    }
+
     /// The cluster's id and its newest revision. Fails unless the user may read `keys`.
     pub async fn header(&self, keys: &KeyRange) -> Result<ResponseHeader, UndeleteError> {
         let request = RangeRequest {
@@ -74,7 +111,7 @@ impl<S: Server> Live<S> {
         };
         let open =
             async |connection| Ok(Response::new(WatchStream::with_watch(&connection, true, request.clone()).await?));
-        let (mut stream, mut quiet_times) = (self.0.call(open).await?, 0);
+        let (mut stream, mut quiet_times) = (self.call(open).await?, 0);
         let probe = WatchCreateRequest { start_revision: PROBE_REVISION, ..request.clone() };
         // `probes` were cancelled since the last event.
         let (mut own_id, mut probes, mut is_probing) = (None, 0, false);
@@ -144,8 +181,23 @@ impl<S: Server> Past for Live<S> {
         Ok(Span { oldest, newest })
     }
 
-    async fn range(&self, request: RangeRequest) -> Result<RangeResponse, UndeleteError> {
-        Ok(self.0.call(async |connection| kv(connection).range(request.clone()).await).await?)
+    async fn range(&self, mut request: RangeRequest) -> Result<RangeResponse, UndeleteError> {
+        loop {
+            let bytes_max = if request.limit > 1 { PAGE_BYTES_MAX } else { i32::MAX as usize };
+            let read = async |link| kv(link).max_decoding_message_size(bytes_max).range(request.clone()).await;
+            match self.call(read).await {
+                Err(UndeleteError::Call(status))
+                    if request.limit > 1 && status.message().contains("message length too large") =>
+                {
+                    request.limit = (request.limit / 8).max(1);
+                }
+                answer => return answer,
+            }
+        }
+    }
+
+    async fn lease_ttl(&self, id: i64) -> Result<Option<i64>, UndeleteError> {
+        Ok(self.lease(id, false).await?.map(|lease| lease.granted_ttl))
     }
 
     async fn changes(&self, keys: &KeyRange, span: Span, visit: &mut dyn FnMut(Change)) -> Result<(), UndeleteError> {

@@ -7,8 +7,11 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_types::Error;
 use tonic::Status;
 
-/// Keys that are read at a time. With the largest values a page has 200 MB.
-const PAGE_KEYS: i64 = 128;
+/// The keys of the first page, when their size is not known yet.
+pub(crate) const FIRST_PAGE_KEYS: usize = 128;
+/// Further pages have as many keys as fit into [`PAGE_BYTES`], going by the page before, up to this number.
+const PAGE_KEYS_MAX: usize = 2000;
+const PAGE_BYTES: usize = 1 << 20;
 
 /// Why keys could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -109,11 +112,14 @@ pub trait Past {
     /// The revisions that can be read. A user needs only the right to read `keys`.
     async fn span(&self, keys: &KeyRange) -> Result<Span, UndeleteError>;
 
-    /// Answers a range request.
+    /// Answers a range request. With a limit, it may return fewer keys and say that there are more.
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse, UndeleteError>;
 
     /// Calls `visit` for each change of `keys` from the oldest revision of `span` to the newest, in order.
     async fn changes(&self, keys: &KeyRange, span: Span, visit: &mut dyn FnMut(Change)) -> Result<(), UndeleteError>;
+
+    /// The TTL in seconds with which a lease was granted, unless the lease has ended.
+    async fn lease_ttl(&self, id: i64) -> Result<Option<i64>, UndeleteError>;
 
     /// About when `revision` was made, in milliseconds since 1970, if the history has times.
     fn time_ms(&self, _revision: i64) -> Option<u64> {
@@ -140,32 +146,61 @@ pub(crate) async fn visit_keys(
     mut visit: impl FnMut(KeyValue) -> Result<(), UndeleteError>,
 ) -> Result<(), UndeleteError> {
     assert!(revision > 0, "revision 0 would mean the newest one");
-    let mut key = keys.key.clone();
-    loop {
-        let request = RangeRequest {
-            key: key.clone(),
-            range_end: keys.end.clone(),
-            revision,
-            limit: PAGE_KEYS,
-            ..RangeRequest::default()
-        };
-        let page = match past.range(request).await {
+    let mut pages = Pages::new(keys, revision, FIRST_PAGE_KEYS);
+    while let Some(page) = pages.next(past).await? {
+        page.iter().try_for_each(|pair| visit(decoded(pair)?))?;
+    }
+    Ok(())
+}
+
+/// Reads a range of keys page by page.
+pub(crate) struct Pages<'a> {
+    keys: &'a KeyRange,
+    request: RangeRequest,
+    /// True once the last page was returned.
+    pub is_done: bool,
+    /// The keys after the page that was returned last.
+    pub keys_left: u64,
+}
+
+impl<'a> Pages<'a> {
+    /// With the revision 0, each page shows the newest state.
+    pub fn new(keys: &'a KeyRange, revision: i64, first_page_keys: usize) -> Self {
+        let (key, range_end, limit) = (keys.key.clone(), keys.end.clone(), first_page_keys as i64);
+        let request = RangeRequest { key, range_end, revision, limit, ..RangeRequest::default() };
+        Self { keys, request, is_done: false, keys_left: 0 }
+    }
+
+    pub fn without_values(mut self) -> Self {
+        self.request.keys_only = true;
+        self
+    }
+
+    /// The next keys, encoded. An empty range has one empty page.
+    pub async fn next(&mut self, past: &impl Past) -> Result<Option<Vec<Bytes>>, UndeleteError> {
+        if self.is_done {
+            return Ok(None);
+        }
+        let wanted = self.request.revision;
+        let page = match past.range(self.request.clone()).await {
             Err(error) if error.is(Error::Compacted) => {
-                return Err(UndeleteError::Compacted { wanted: revision, oldest: past.span(keys).await?.oldest });
+                return Err(UndeleteError::Compacted { wanted, oldest: past.span(self.keys).await?.oldest });
             }
             Err(error) if error.is(Error::FutureRev) => {
-                return Err(UndeleteError::Future { wanted: revision, newest: past.span(keys).await?.newest });
+                return Err(UndeleteError::Future { wanted, newest: past.span(self.keys).await?.newest });
             }
             page => page?,
         };
-        for pair in &page.kvs {
-            let pair = decoded(pair)?;
-            key = successor(&pair.key);
-            visit(pair)?;
+        self.keys_left = page.count.unsigned_abs().saturating_sub(page.kvs.len() as u64);
+        match page.kvs.last().filter(|_| page.more) {
+            Some(last) => {
+                let bytes: usize = page.kvs.iter().map(Bytes::len).sum();
+                self.request.key = successor(&decoded_in_place(last.clone())?.key);
+                self.request.limit = (PAGE_BYTES * page.kvs.len() / bytes.max(1)).clamp(1, PAGE_KEYS_MAX) as i64;
+            }
+            None => self.is_done = true,
         }
-        if !page.more || page.kvs.is_empty() {
-            return Ok(());
-        }
+        Ok(Some(page.kvs))
     }
 }
 
@@ -176,5 +211,14 @@ pub(crate) fn successor(key: &[u8]) -> Bytes {
 
 /// Decodes a key of an answer into memory of its own, so that it does not keep the whole answer there.
 pub(crate) fn decoded(pair: &[u8]) -> Result<KeyValue, UndeleteError> {
-    KeyValue::decode(pair).map_err(|error| UndeleteError::Other(format!("the server has sent an invalid key: {error}")))
+    KeyValue::decode(pair).map_err(invalid_key)
+}
+
+/// Decodes a key without a copy, for a caller that drops the whole page soon.
+pub(crate) fn decoded_in_place(pair: Bytes) -> Result<KeyValue, UndeleteError> {
+    KeyValue::decode(pair).map_err(invalid_key)
+}
+
+fn invalid_key(error: prost::DecodeError) -> UndeleteError {
+    UndeleteError::Other(format!("the server has sent an invalid key: {error}"))
 }

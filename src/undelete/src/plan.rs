@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use quorate_proto::etcdserverpb::lease_client::LeaseClient;
-use quorate_proto::etcdserverpb::{
-    LeaseTimeToLiveRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, request_op, response_op,
-};
+use quorate_proto::etcdserverpb::{RangeRequest, RequestOp, TxnRequest, TxnResponse, request_op, response_op};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_types::{Error, HumanBytes};
 
@@ -14,7 +11,7 @@ use crate::deletion::Deletion;
 use crate::kubernetes::{is_container, is_opaque, is_terminating};
 use crate::live::{Live, Server, kv};
 use crate::namespace::{EarlyDeletions, Namespace};
-use crate::past::{KeyRange, Past, UndeleteError, decoded, pair_at, successor, visit_keys};
+use crate::past::{FIRST_PAGE_KEYS, KeyRange, Pages, Past, UndeleteError, decoded, pair_at, successor, visit_keys};
 
 /// The most bytes of keys and values in a plan. They are kept in memory, so that a compaction while the operator reads the
 /// plan does no harm.
@@ -101,6 +98,8 @@ pub struct Plan {
     pub keys: Vec<Planned>,
     /// The number of values that are from before Kubernetes marked them for deletion.
     pub unmarked: usize,
+    /// For [`Wanted::At`]: the keys that exist now and did not at that revision, in order. They stay.
+    pub later: Vec<Bytes>,
     pub(crate) rules: Rules,
     /// The root of the namespace that is wanted.
     pub(crate) root: Option<Bytes>,
@@ -151,7 +150,17 @@ impl Plan {
                 (planned.lease, planned.fate) = (0, if rules.drops_leases { planned.fate } else { Fate::LeaseEnded });
             }
         }
-        Ok(Self { keys: planned, unmarked, rules, root })
+        let mut later = Vec::new();
+        if matches!(wanted, Wanted::At(_)) {
+            let mut pages = Pages::new(keys, 0, FIRST_PAGE_KEYS).without_values();
+            while let Some(page) = pages.next(cluster).await? {
+                for present in &page {
+                    let key = decoded(present)?.key;
+                    later.extend(Some(key).filter(|key| !key.is_empty() && names.binary_search(&key).is_err()));
+                }
+            }
+        }
+        Ok(Self { keys: planned, unmarked, later, rules, root })
     }
 
     /// A checksum of the earlier keys and their revisions. It does not depend on the present keys.
@@ -295,21 +304,13 @@ impl<S: Server> Live<S> {
     }
 
     pub(crate) async fn txn(&self, request: &TxnRequest) -> Result<TxnResponse, UndeleteError> {
-        Ok(self.0.call(async |connection| kv(connection).txn(request.clone()).await).await?)
+        self.call(async |connection| kv(connection).txn(request.clone()).await).await
     }
 
     /// True if `id` is 0, or a lease that has not ended. `known` keeps the answers.
     pub(crate) async fn has_lease(&self, id: i64, known: &mut BTreeMap<i64, bool>) -> Result<bool, UndeleteError> {
         if id != 0 && !known.contains_key(&id) {
-            let ask = async |connection: quorate_client::Connection| {
-                let mut client = LeaseClient::with_origin(connection.clone(), connection.origin());
-                client.lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false }).await
-            };
-            let is_alive = match self.0.call(ask).await.map_err(UndeleteError::from) {
-                Err(error) if error.is(Error::LeaseNotFound) => false,
-                answer => answer?.ttl >= 0,
-            };
-            known.insert(id, is_alive);
+            known.insert(id, self.lease(id, false).await?.is_some());
         }
         Ok(id == 0 || known[&id])
     }

@@ -23,6 +23,9 @@ pub trait StoredPast {
     /// Calls `visit` for each change of `keys` in `span`, in order.
     fn visit_changes(&self, keys: &KeyRange, span: Span, visit: &mut dyn FnMut(Change)) -> Result<(), UndeleteError>;
 
+    /// The TTL in seconds with which a lease was granted, if the newest state has the lease.
+    fn granted_ttl(&self, lease: i64) -> Option<i64>;
+
     /// About when `revision` was made, in milliseconds since 1970. A snapshot has no times.
     fn made_at_ms(&self, revision: i64) -> Option<u64>;
 
@@ -41,6 +44,10 @@ impl Past for Box<dyn StoredPast> {
 
     async fn changes(&self, keys: &KeyRange, span: Span, visit: &mut dyn FnMut(Change)) -> Result<(), UndeleteError> {
         self.visit_changes(keys, span, visit)
+    }
+
+    async fn lease_ttl(&self, id: i64) -> Result<Option<i64>, UndeleteError> {
+        Ok(self.granted_ttl(id))
     }
 
     fn time_ms(&self, revision: i64) -> Option<u64> {

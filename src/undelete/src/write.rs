@@ -1,22 +1,18 @@
-//! Carries out a plan, in transactions that write only if their keys are still as the plan has seen them.
+//! Carries out a plan in the order that Kubernetes needs, and checks that its keys have stayed.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use quorate_proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse, request_op};
+use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_types::{Error, Quoted};
-use tonic::Code;
 
+use crate::guarded::{Guarded, Writer, Written};
 use crate::kubernetes::{generations, is_object, is_opaque, is_terminating, resource};
-use crate::live::{Live, Server, kv};
-use crate::past::{Change, KeyRange, Past as _, Span, UndeleteError, pair_at};
-use crate::plan::{BATCH_KEYS, Fate, Plan, Planned, get, present_pairs};
-
-/// The bytes in a transaction, unless one key has more. The default limit of a request is three times as much.
-const BATCH_BYTES: usize = 512 << 10;
+use crate::live::{Live, Server};
+use crate::past::{Change, KeyRange, Past as _, Span, UndeleteError};
+use crate::plan::{Fate, Plan, Planned};
 
 /// The time for the controllers of Kubernetes to see one stage before the next one is written.
 const STAGE_PAUSE: Duration = Duration::from_secs(1);
@@ -24,35 +20,25 @@ const STAGE_PAUSE: Duration = Duration::from_secs(1);
 const OBJECT_PATIENCE: Duration = Duration::from_secs(3);
 const NAMESPACE_PATIENCE: Duration = Duration::from_secs(8);
 
-/// What has become of the keys that a plan writes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Written {
-    /// Keys that have their earlier value now.
-    pub keys: usize,
-    /// Keys that were left alone, because a client has changed them since the plan was made.
-    pub changed: usize,
-    /// Keys that were left out, because their lease has ended since the plan was made.
-    pub lease_ended: usize,
-    /// The cluster's revision at the last transaction.
-    pub revision: i64,
-}
-
 impl Plan {
     /// Writes the keys, and counts them in `written`, which is also right after an error. A new plan then has the rest.
     pub async fn write<S: Server>(&self, cluster: &Live<S>, written: &mut Written) -> Result<(), UndeleteError> {
-        let mut too_large = Vec::new();
+        let written = Cell::from_mut(written);
+        let count = |more| written.update(|before| before + more);
+        let writer = Writer::new(cluster, self.rules.drops_leases, Duration::ZERO, &count);
         for (at, stage) in self.stages().into_iter().enumerate() {
             if at > 0 {
                 cluster.0.rt().sleep(STAGE_PAUSE).await;
             }
-            self.write_stage(stage, cluster, written, &mut too_large).await?;
+            let guarded = |planned: &Planned| Guarded {
+                key: planned.pair.key.clone(),
+                value: Some(planned.pair.value.clone()),
+                lease: planned.lease,
+                seen: planned.seen(),
+            };
+            writer.write(stage.into_iter().map(guarded), false).await?;
         }
-        let Some(first) = too_large.first() else { return Ok(()) };
-        Err(UndeleteError::Other(format!(
-            "the cluster refuses {} of the values as too large, first that of {}: raise the members' --max-request-bytes",
-            too_large.len(),
-            Quoted(&String::from_utf8_lossy(first))
-        )))
+        writer.finish()
     }
 
     /// Leaves out the keys of [`Plan::came_and_went`], and counts them in `written`. Call it just before [`Plan::write`].
@@ -148,134 +134,4 @@ impl Plan {
         }
         stages.into_values().collect()
     }
-
-    async fn write_stage<S: Server>(
-        &self,
-        stage: Vec<&Planned>,
-        cluster: &Live<S>,
-        written: &mut Written,
-        too_large: &mut Vec<Bytes>,
-    ) -> Result<(), UndeleteError> {
-        let mut rest = stage.into_iter().cloned().peekable();
-        let mut batches: Vec<Vec<Planned>> = Vec::new();
-        while let Some(mut batch) = batches.pop().or_else(|| next_batch(&mut rest)) {
-            let answer = match cluster.txn(&transaction(&batch)).await {
-                Err(error) if is_too_large(&error) && batch.len() == 1 => Box::pin(put_alone(cluster, &batch[0])).await,
-                answer => answer,
-            };
-            let answer = match answer {
-                Err(error) if is_too_large(&error) && batch.len() == 1 => {
-                    too_large.push(batch.remove(0).pair.key);
-                    continue;
-                }
-                Err(error) if is_too_large(&error) => {
-                    batches.push(batch.split_off(batch.len() / 2));
-                    batches.push(batch);
-                    continue;
-                }
-                Err(error) if error.is(Error::LeaseNotFound) && batch.iter().any(|planned| planned.lease != 0) => {
-                    let (mut leases, mut kept) = (BTreeMap::new(), Vec::new());
-                    for planned in batch {
-                        match cluster.has_lease(planned.lease, &mut leases).await? {
-                            true => kept.push(planned),
-                            false if self.rules.drops_leases => kept.push(Planned { lease: 0, ..planned }),
-                            false => written.lease_ended += 1,
-                        }
-                    }
-                    batches.extend(Some(kept).filter(|kept| !kept.is_empty()));
-                    continue;
-                }
-                answer => answer?,
-            };
-            written.revision = answer.header.unwrap_or_default().revision;
-            if answer.succeeded {
-                written.keys += batch.len();
-                continue;
-            }
-            // A client has changed a key, or this transaction was sent twice.
-            let (present, mut again) = (present_pairs(&answer, batch.len())?, Vec::new());
-            for (planned, present) in batch.into_iter().zip(present) {
-                match present {
-                    _ if present.as_ref().map_or(0, |present| present.mod_revision) == planned.seen() => {
-                        again.push(planned)
-                    }
-                    Some(present) if present.value == planned.pair.value => written.keys += 1,
-                    _ => written.changed += 1,
-                }
-            }
-            batches.extend(Some(again).filter(|again| !again.is_empty()));
-        }
-        Ok(())
-    }
-}
-
-fn next_batch(rest: &mut std::iter::Peekable<impl Iterator<Item = Planned>>) -> Option<Vec<Planned>> {
-    // A key is named in the comparison and in both branches.
-    let size = |planned: &Planned| 3 * planned.pair.key.len() + planned.pair.value.len();
-    let mut batch = vec![rest.next()?];
-    let mut bytes = size(&batch[0]);
-    while let Some(next) = rest.next_if(|next| batch.len() < BATCH_KEYS && bytes + size(next) <= BATCH_BYTES) {
-        bytes += size(&next);
-        batch.push(next);
-    }
-    Some(batch)
-}
-
-/// Does the work of [`transaction`] in two requests, for a value that leaves no room for its guard.
-///
-/// A client can write the key between them. The history then has the client's value, and the error says where.
-async fn put_alone<S: Server>(cluster: &Live<S>, planned: &Planned) -> Result<TxnResponse, UndeleteError> {
-    let guard = TxnRequest { success: Vec::new(), ..transaction(std::slice::from_ref(planned)) };
-    // One call, so that the guard is checked again before the put is repeated.
-    let check_and_put = async |connection| {
-        let mut kv = kv(connection);
-        let mut answer = kv.txn(guard.clone()).await?;
-        if answer.get_ref().succeeded {
-            answer.get_mut().header = kv.put(put_request(planned)).await?.into_inner().header;
-        }
-        Ok(answer)
-    };
-    let answer = cluster.0.call(check_and_put).await?;
-    if let Some(header) = answer.header.filter(|header| answer.succeeded && header.revision > 1)
-        && let Some(replaced) = pair_at(cluster, &planned.pair.key, header.revision - 1).await?
-        && replaced.mod_revision != planned.seen()
-        && replaced.value != planned.pair.value
-    {
-        return Err(UndeleteError::Other(format!(
-            "a client wrote {} at the same moment, and its value was replaced: `undelete --overwrite --rev {}` with this \
-             key brings it back",
-            Quoted(&String::from_utf8_lossy(&replaced.key)),
-            replaced.mod_revision
-        )));
-    }
-    Ok(answer)
-}
-
-fn put_request(Planned { pair, lease, .. }: &Planned) -> PutRequest {
-    PutRequest { key: pair.key.clone(), value: pair.value.clone(), lease: *lease, ..PutRequest::default() }
-}
-
-fn transaction(batch: &[Planned]) -> TxnRequest {
-    let compare = |planned: &Planned| Compare {
-        result: CompareResult::Equal as i32,
-        target: CompareTarget::Mod as i32,
-        key: planned.pair.key.clone(),
-        target_union: Some(TargetUnion::ModRevision(planned.seen())),
-        ..Compare::default()
-    };
-    let put = |planned| RequestOp { request: Some(request_op::Request::RequestPut(put_request(planned))) };
-    TxnRequest {
-        compare: batch.iter().map(compare).collect(),
-        success: batch.iter().map(put).collect(),
-        failure: batch.iter().map(|planned| get(&planned.pair.key, &RangeRequest::default())).collect(),
-    }
-}
-
-fn is_too_large(error: &UndeleteError) -> bool {
-    let is_refused_by_grpc = |status: &tonic::Status| {
-        status.code() == Code::ResourceExhausted && status.message().contains("larger than max")
-    };
-    error.is(Error::TooManyOps)
-        || error.is(Error::RequestTooLarge)
-        || matches!(error, UndeleteError::Call(status) if is_refused_by_grpc(status))
 }

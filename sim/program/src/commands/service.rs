@@ -16,7 +16,7 @@ pub fn command() -> Command {
 }
 
 pub fn recovery_command() -> Command {
-    with_arguments("recovery", "Checks point-in-time recovery and the undeletion of keys under faults", "100")
+    with_arguments("recovery", "Checks point-in-time recovery, undelete, export and import under faults", "100")
 }
 
 pub fn volumes_command() -> Command {

@@ -85,7 +85,9 @@ pub static ROOT: Command = Command {
             commands: &[
                 &check::CHECK,
                 &completion::COMPLETION,
+                &recovery::export::EXPORT,
                 &help::HELP,
+                &recovery::import::IMPORT,
                 &make_mirror::MAKE_MIRROR,
                 &help::OPTIONS,
                 &help::VERSION,

@@ -3,7 +3,7 @@
 //!
 //! Success means that the file is whole, and has every write that was acknowledged before the command began.
 
-mod part_file;
+pub(super) mod part_file;
 
 use std::fs::File;
 use std::io::{self, Write};

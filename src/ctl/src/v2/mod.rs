@@ -25,11 +25,10 @@ use cli::flag::Kind;
 use commands::PROGRAM;
 
 /// Commands that only the v2 API has. Old guides use them without the variable `ETCDCTL_API`.
-const ONLY_V2: [&str; 13] = [
+const ONLY_V2: [&str; 12] = [
     "backup",
     "cluster-health",
     "exec-watch",
-    "import",
     "ls",
     "mk",
     "mkdir",
@@ -49,7 +48,10 @@ pub fn is_wanted(words: &[Bytes], api: &str) -> bool {
     while let Some(word) = words.next() {
         let text = String::from_utf8_lossy(word);
         let Some(flag) = text.strip_prefix('-') else {
-            return api == "2" || ONLY_V2.contains(&&*text) || (has_v2_flag && api != "3");
+            // Both APIs have an `import`. That of the v2 API cannot run without `--snap`.
+            let is_snap = |word: &Bytes| matches!(word.split(|byte| *byte == b'=').next(), Some(b"--snap" | b"-snap"));
+            let is_v2_import = text == "import" && words.any(is_snap);
+            return api == "2" || is_v2_import || ONLY_V2.contains(&&*text) || (has_v2_flag && api != "3");
         };
         let flag = flag.strip_prefix('-').unwrap_or(flag);
         let (name, value) = flag.split_once('=').map_or((flag, None), |(name, value)| (name, Some(value)));
@@ -90,10 +92,14 @@ mod tests {
             "-C http://a:1 --debug rm /a",
             "--peers=http://a:1 mkdir get",
             "--cacert ls backup",
+            "import --snap old",
+            "import -c 2 -snap=old",
         ] {
             assert!(wanted(line, "") && wanted(line, "3"), "{line}");
         }
-        for line in ["get /a", "member list", "put set a", "--endpoints set get a", "-w json get ls", "", "--debug"] {
+        for line in
+            ["get /a", "member list", "put set a", "--endpoints set get a", "-w json get ls", "import a", "", "--debug"]
+        {
             assert!(!wanted(line, "") && !wanted(line, "4") && wanted(line, "2"), "{line}");
         }
     }

@@ -1,4 +1,4 @@
-//! The history of keys in a snapshot or an archive, for `quoratectl history` and `quoratectl undelete`.
+//! The history of keys in a snapshot or an archive, for the commands `history`, `undelete` and `export`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -12,7 +12,7 @@ use quorate_proto::etcdserverpb::{InternalRaftRequest, RangeRequest, RangeRespon
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::Rt;
 use quorate_store::{Restoration, Store, View, import_restored};
-use quorate_types::{ClusterId, Error, LogIndex, Revision, Term};
+use quorate_types::{ClusterId, Error, LeaseId, LogIndex, Revision, Term};
 use quorate_undelete::{ArchivedPast, Change, KeyRange, Origin, Reading, Span, StoredPast, UndeleteError, Window};
 
 use super::OpenArchive;
@@ -112,6 +112,10 @@ impl StoredPast for PastCopy {
             }
         });
         visited.map_err(|error| UndeleteError::Other(error.to_string()))
+    }
+
+    fn granted_ttl(&self, lease: i64) -> Option<i64> {
+        self.view.lease(LeaseId(lease)).map(|grant| grant.ttl_secs)
     }
 
     fn warning(&self) -> Option<&'static str> {

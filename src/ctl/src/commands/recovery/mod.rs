@@ -1,15 +1,20 @@
-//! The commands `history` and `undelete`, and what they share: their keys, their sources, and their text.
+//! The commands `history`, `undelete`, `export` and `import`, and what they share: their keys, their sources, and their text.
 
+pub mod export;
 pub mod history;
+pub mod import;
+mod progress;
 mod report;
 mod source;
 pub mod undelete;
+
+use std::sync::Once;
 
 use bytes::Bytes;
 use quorate_archive::Point;
 use quorate_archive::times::Utc;
 use quorate_cli::flag::{Definition, Flag, Kind};
-use quorate_cli::terminal::{command, shell_word};
+use quorate_cli::terminal::{COLUMNS, command, counted, shell_word};
 use quorate_client::Connection;
 use quorate_runtime::Rt;
 use quorate_types::Error;
@@ -33,6 +38,8 @@ pub(super) static IDENTITY: Flag<String> =
     Flag::text("identity", "", "files with the age private keys that decrypt --from");
 static NAMESPACE: Flag<String> = Flag::text("namespace", "", "select all objects of this Kubernetes namespace");
 static LIST: Flag<bool> = Flag::switch("list", "show every key of the plan, and every deletion");
+static DRY_RUN: Flag<bool> = Flag::switch("dry-run", "show the plan, and change nothing");
+static YES: Flag<bool> = Flag::switch("yes", "do not ask for confirmation");
 
 /// The flags that say where the earlier values are.
 static SOURCE: &[&Definition] = &[&FROM.definition, &IDENTITY.definition, &SERIES.definition];
@@ -54,9 +61,14 @@ impl Server for GrpcClient {
     fn reconnect(&self) {
         GrpcClient::reconnect(self);
     }
+
+    fn note_rate_limit(&self) {
+        static TOLD: Once = Once::new();
+        TOLD.call_once(|| eprintln!("\rThe cluster limits the rate of requests, so this takes longer."));
+    }
 }
 
-/// What both commands read from their command line.
+/// What the commands read from their command line.
 struct Request<'a> {
     invocation: &'a Invocation,
     options: GlobalOptions,
@@ -75,12 +87,18 @@ struct Request<'a> {
 impl<'a> Request<'a> {
     fn read(invocation: &'a Invocation, name: &str) -> Result<Self, Failure> {
         let namespace = invocation.flags.has(&NAMESPACE.definition).then(|| namespace(invocation)).transpose()?;
-        let (is_prefix, from) = (invocation.flag(&PREFIX) || namespace.is_some(), invocation.flag(&FROM));
+        let is_prefix = invocation.flag(&PREFIX) || namespace.is_some();
         let argument = match (&namespace, &invocation.arguments[..]) {
             (Some(namespace), _) => namespace.root.clone(),
             (None, [argument]) if is_prefix || !argument.is_empty() => argument.clone(),
             _ => return Err(Failure::arguments(format!("{name} needs one key, or --prefix and one prefix"))),
         };
+        Ok(Self { namespace, ..Self::about(invocation, name, argument, is_prefix)? })
+    }
+
+    /// A request about a key or a prefix, however the command line has named it.
+    fn about(invocation: &'a Invocation, name: &str, argument: Bytes, is_prefix: bool) -> Result<Self, Failure> {
+        let from = invocation.flag(&FROM);
         if from.is_empty() && (invocation.flags.has(&FROM.definition) || invocation.flags.has(&SERIES.definition)) {
             return Err(Failure::arguments("--from needs a snapshot file or an archive, and --series needs --from"));
         }
@@ -94,13 +112,23 @@ impl<'a> Request<'a> {
         };
         let (key, end) = get::range(&argument, None, is_prefix, false)?;
         let (keys, lists_all) = (KeyRange { key, end }, invocation.flag(&LIST));
-        Ok(Self { invocation, options, argument, is_prefix, keys, namespace, from, is_json, lists_all })
+        Ok(Self { invocation, options, argument, is_prefix, keys, namespace: None, from, is_json, lists_all })
     }
 
     /// True if `--from` names a snapshot, and not an archive.
     fn is_from_snapshot(&self, rt: &Rt) -> bool {
         let from = &self.from;
         !from.is_empty() && !from.contains("://") && !rt.metadata(from.as_ref()).is_ok_and(|found| found.is_dir)
+    }
+
+    /// Refuses a time, unless `--from` names an archive.
+    fn check_point(&self, rt: &Rt, point: Point) -> Result<(), Failure> {
+        if matches!(point, Point::Time(_)) && (self.from.is_empty() || self.is_from_snapshot(rt)) {
+            return Err(Failure::arguments(
+                "only an archive knows times: give it with --from, or use --rev with a revision that `history` shows",
+            ));
+        }
+        Ok(())
     }
 
     /// Reads the snapshot that `--from` names.
@@ -196,6 +224,17 @@ impl<'a> Request<'a> {
             Some(rest) => format!("…{}", cell(rest, width - 1)),
             None => cell(key, width),
         }
+    }
+
+    /// A list of `count` keys under a heading, if there are any. It shows all of `keys`.
+    fn key_list<'k>(&self, words: &str, count: usize, keys: impl Iterator<Item = &'k Bytes>) -> Option<String> {
+        let line = |key: &Bytes| match self.lists_all {
+            true => format!("\n  {}", cell(key, usize::MAX / 8)),
+            false => format!("\n  {}", self.key_cell(key, COLUMNS - 2)),
+        };
+        let lines = Vec::from_iter(keys.map(line));
+        let more = (count > lines.len()).then(|| format!("\n  and {} more, which --list shows", count - lines.len()));
+        (count > 0).then(|| format!("{} {words}:{}{}", counted(count, "key"), lines.concat(), more.unwrap_or_default()))
     }
 
     /// The sentence for an error: its cause, and what can be done.

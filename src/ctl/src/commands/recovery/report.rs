@@ -94,6 +94,7 @@ impl Report<'_> {
             let keys = self.plan.keys.iter().filter(|planned| position(planned.fate) == at);
             parts.extend(self.keys(words, &Vec::from_iter(keys.map(|planned| &planned.pair.key))));
         }
+        parts.extend(self.keys("created later, left alone", &Vec::from_iter(&self.plan.later)));
         let notes = [
             (self.written_with(|planned| planned.lease != 0), "Attached to a lease that still runs, as before"),
             (
@@ -115,15 +116,7 @@ impl Report<'_> {
 
     /// A list of keys under a heading, if there are any.
     fn keys(&self, words: &str, keys: &[&Bytes]) -> Option<String> {
-        let shown = self.request.shown(SHOWN_KEYS);
-        let line = |key: &&Bytes| match self.request.lists_all {
-            true => format!("\n  {}", cell(key, usize::MAX / 8)),
-            false => format!("\n  {}", self.request.key_cell(key, COLUMNS - 2)),
-        };
-        let lines: String = keys.iter().take(shown).map(line).collect();
-        let more = (keys.len() > shown).then(|| format!("\n  and {} more, which --list shows", keys.len() - shown));
-        (!keys.is_empty())
-            .then(|| format!("{} {words}:{lines}{}", counted(keys.len(), "key"), more.unwrap_or_default()))
+        self.request.key_list(words, keys.len(), keys.iter().copied().take(self.request.shown(SHOWN_KEYS)))
     }
 
     fn sentence(&self) -> String {
@@ -297,6 +290,11 @@ impl Report<'_> {
         if self.count(Fate::Newer(0)) + self.count(Fate::Changed) + changed > 0 {
             offer("replace the newer values too", self.again(&["--overwrite"]));
         }
+        if !self.plan.later.is_empty() && request.is_prefix && !request.argument.is_empty() {
+            let export = request.command("export", SOURCE, &[source.selection(), "earlier.export".into()]);
+            let import = request.plain_command("import earlier.export --replace");
+            offer("take the whole prefix back, and remove the later keys", format!("{export} &&\n{import}"));
+        }
         if self.count(Fate::LeaseEnded) + lease_ended > 0 {
             offer("write the keys of ended leases, without a lease", self.again(&["--drop-leases"]));
         }
@@ -374,6 +372,7 @@ impl Report<'_> {
             "terminating": self.count(Fate::Terminating), "changed": self.count(Fate::Changed), "encrypted": self.unseen(),
             "keys": Vec::from_iter(self.plan.keys.iter().map(key)), "otherDeletions": Vec::from_iter(source.others.iter().map(other)),
             "oldestRevision": source.searched.map(|span| span.oldest), "notes": source.notes, "plan": self.pin,
+            "laterKeys": Vec::from_iter(self.plan.later.iter().map(|key| STANDARD.encode(key))),
             "incomplete": shortfalls, "written": written,
         })
     }

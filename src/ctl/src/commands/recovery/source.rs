@@ -102,11 +102,7 @@ impl Finder<'_> {
         let from = &self.request.from;
         let point = if let Choice::Moment(point) = self.choice { point } else { Point::Latest };
         let is_snapshot = self.request.is_from_snapshot(self.rt);
-        if matches!(point, Point::Time(_)) && (from.is_empty() || is_snapshot) {
-            return Err(Failure::arguments(
-                "only an archive knows times: give it with --from, or use --rev with a revision that `history` shows",
-            ));
-        }
+        self.request.check_point(self.rt, point)?;
         if from.is_empty() {
             return self.plan_in(self.cluster, LIVE).await;
         }

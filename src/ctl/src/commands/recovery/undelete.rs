@@ -12,7 +12,7 @@ use quorate_undelete::{Live, Namespace, Plan, Rules, UndeleteError, Written};
 
 use super::report::{Done, Report};
 use super::source::{Choice, Finder};
-use super::{FROM, IDENTITY, LIST, NAMESPACE, PREFIX, Request, SERIES};
+use super::{DRY_RUN, FROM, IDENTITY, LIST, NAMESPACE, PREFIX, Request, SERIES, YES};
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_client};
 use crate::failure::Failure;
@@ -28,8 +28,6 @@ pub(super) static OVERWRITE: Flag<bool> =
     Flag::switch("overwrite", "also overwrite keys that now have a different value");
 pub(super) static DROP_LEASES: Flag<bool> =
     Flag::switch("drop-leases", "recover keys whose lease has expired or was revoked, without a lease");
-static DRY_RUN: Flag<bool> = Flag::switch("dry-run", "show the plan, and change nothing");
-static YES: Flag<bool> = Flag::switch("yes", "do not ask for confirmation");
 
 /// Ends the value of `--plan` if the deletion may have begun earlier. The printed command names its revisions, so it
 /// would not have this doubt by itself.

@@ -1,4 +1,5 @@
-//! The file `FILE.part`, to which a snapshot is written. It is renamed when it is whole, so `FILE` is always a whole snapshot.
+//! The file `FILE.part`, to which a snapshot or an export is written. It is renamed when it is whole, so `FILE` is
+//! always whole.
 //!
 //! A command holds the lock of the file while it uses the name. So two saves never share it.
 
@@ -28,7 +29,7 @@ fn part_of(path: &Path) -> PathBuf {
 }
 
 impl PartFile {
-    /// Creates the file for the snapshot `of`. Removes one that an interrupted command has left, with whatever mode it has.
+    /// Creates the file that is to become `of`. Removes one that an interrupted command has left, with whatever mode it has.
     pub fn claim(of: &Path) -> Result<Self, String> {
         let path = part_of(of);
         let failed = |error| could_not("open", &path, &error);

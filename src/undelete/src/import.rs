@@ -1,0 +1,353 @@
+//! Makes a prefix of a cluster equal to an export.
+//!
+//! The plan, the removal, the writing and the check each walk the file beside the cluster's keys. A page of the file stands
+//! for the *stretch* of keys up to its last one, so stretches are independent, and several are under way at once. Nothing is
+//! remembered between runs: a second run finds the keys of the first, and leaves them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::iter::Peekable;
+use std::time::Duration;
+use std::vec;
+
+use bytes::Bytes;
+use futures_util::{TryStreamExt as _, stream};
+use quorate_proto::mvccpb::KeyValue;
+
+use crate::export::{CALLS_AT_ONCE, Progress};
+use crate::export_file::ExportFile;
+use crate::guarded::{Guarded, Writer, Written};
+use crate::import_leases::ImportLeases;
+use crate::kubernetes::is_sign_of_api_server;
+use crate::live::{Live, Server};
+use crate::past::{FIRST_PAGE_KEYS, KeyRange, Pages, UndeleteError, decoded_in_place, successor};
+use crate::plan::Rules;
+
+/// The keys that a [`Sample`] names.
+const SAMPLE_KEYS: usize = 5;
+/// What a replacement removes fills the quota until a compaction, which the cluster may make by itself in this time.
+const ROOM_PATIENCE: Duration = Duration::from_secs(20);
+
+/// How the cluster differs from the file in one key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Difference {
+    /// Only the file has the key.
+    Missing,
+    /// The cluster has another value or lease.
+    Different,
+    /// Only the cluster has the key.
+    Extra,
+}
+
+/// A number of keys, with the first of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Sample {
+    /// All keys.
+    pub count: usize,
+    /// The first few.
+    pub first: BTreeSet<Bytes>,
+}
+
+/// The differences between the file and the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Comparison {
+    /// See [`Difference::Missing`].
+    pub missing: Sample,
+    /// See [`Difference::Different`].
+    pub different: Sample,
+    /// See [`Difference::Extra`].
+    pub extra: Sample,
+    /// The keys that are equal.
+    pub unchanged: usize,
+    /// The missing and the different keys that have a lease.
+    pub leased: usize,
+    /// The keys of the file that do not count, because their lease has ended.
+    pub lease_ended: usize,
+    /// A key that shows a running kube-apiserver.
+    pub api_server: Option<Bytes>,
+}
+
+/// Why a plan is not carried out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    /// Keys have other values, and the operator has not allowed to replace them. Writing the rest would mix two states.
+    OtherValues,
+    /// This key shows a running kube-apiserver. Its controllers would act on a half-written state.
+    ApiServer(Bytes),
+}
+
+/// What an import has done so far.
+#[derive(Debug, Default)]
+pub struct Imported {
+    /// The removal of extra keys.
+    pub removed: Cell<Written>,
+    /// The writing of the file's keys.
+    pub written: Cell<Written>,
+}
+
+/// An import of a file into a cluster.
+pub struct Import<'a, S> {
+    file: &'a ExportFile,
+    cluster: &'a Live<S>,
+    /// The keys of the prefix in the cluster.
+    keys: &'a KeyRange,
+    /// Here `overwrites` also removes the extra keys.
+    rules: Rules,
+    leases: ImportLeases<'a, S>,
+    progress: &'a dyn Progress,
+    /// The cluster's revision before the plan. A key that has changed since is left alone.
+    pub revision: i64,
+}
+
+/// A key of the file, under the prefix in the cluster.
+struct FileKey {
+    key: Bytes,
+    value: Bytes,
+    lease: i64,
+    ttl: i64,
+}
+
+/// A key of the file, of the cluster, or of both.
+enum Found {
+    Same,
+    Missing(FileKey),
+    Different(FileKey, KeyValue),
+    Extra(KeyValue),
+}
+
+/// A range of keys, with what the file has in it.
+struct Stretch {
+    range: KeyRange,
+    keys: Vec<FileKey>,
+    lease_ended: usize,
+}
+
+impl Sample {
+    fn add(&mut self, key: &[u8]) {
+        self.count += 1;
+        if self.first.len() < SAMPLE_KEYS || self.first.last().is_some_and(|last| key < &last[..]) {
+            // A copy, which does not keep the key's page in memory.
+            self.first.insert(Bytes::copy_from_slice(key));
+        }
+        if self.first.len() > SAMPLE_KEYS {
+            self.first.pop_last();
+        }
+    }
+}
+
+impl Comparison {
+    /// The number of keys that are written or removed under `rules`.
+    pub fn changes(&self, rules: Rules) -> usize {
+        self.missing.count + self.different.count + if rules.overwrites { self.extra.count } else { 0 }
+    }
+
+    /// What stands against these changes.
+    pub fn obstacle(&self, rules: Rules) -> Option<Obstacle> {
+        if self.different.count > 0 && !rules.overwrites {
+            return Some(Obstacle::OtherValues);
+        }
+        self.api_server.clone().filter(|_| self.changes(rules) > 0).map(Obstacle::ApiServer)
+    }
+
+    fn add(&mut self, found: &[Found], visit: &dyn Fn(Difference, &[u8])) {
+        for found in found {
+            let (difference, sample, key) = match found {
+                Found::Same => {
+                    self.unchanged += 1;
+                    continue;
+                }
+                Found::Missing(wanted) => (Difference::Missing, &mut self.missing, &wanted.key),
+                Found::Different(wanted, _) => (Difference::Different, &mut self.different, &wanted.key),
+                Found::Extra(present) => (Difference::Extra, &mut self.extra, &present.key),
+            };
+            sample.add(key);
+            visit(difference, key);
+            if let Found::Missing(wanted) | Found::Different(wanted, _) = found {
+                self.leased += usize::from(wanted.lease != 0);
+            }
+            // An import brings such a key itself, but nobody renews that one.
+            if let Found::Different(_, present) | Found::Extra(present) = found
+                && is_sign_of_api_server(present)
+            {
+                self.api_server = Some(Bytes::copy_from_slice(key));
+            }
+        }
+    }
+}
+
+impl<'a, S: Server> Import<'a, S> {
+    /// `keys` are those of the prefix that takes the place of the file's prefix.
+    pub async fn new(
+        file: &'a ExportFile,
+        cluster: &'a Live<S>,
+        keys: &'a KeyRange,
+        rules: Rules,
+        progress: &'a dyn Progress,
+    ) -> Result<Self, UndeleteError> {
+        let header = cluster.header(keys).await?;
+        let leases = ImportLeases::new(cluster, keys, &file.head, header.cluster_id);
+        Ok(Self { file, cluster, keys, rules, leases, progress, revision: header.revision })
+    }
+
+    /// Compares, and changes nothing. Calls `visit` for each difference, in the order of the keys.
+    pub async fn plan(&self, visit: &dyn Fn(Difference, &[u8])) -> Result<Comparison, UndeleteError> {
+        self.progress.begin("comparing", self.file.keys);
+        let plan = RefCell::new(Comparison::default());
+        let note = async |found: Vec<Found>| {
+            self.advance(&found);
+            plan.borrow_mut().add(&found, visit);
+            Ok(())
+        };
+        let lease_ended = self.walk(1, &note).await?;
+        Ok(Comparison { lease_ended, ..plan.into_inner() })
+    }
+
+    /// Removes and writes what `plan` shows, and then compares again. `done` is also right after an error.
+    pub async fn carry_out(&self, plan: &Comparison, done: &Imported) -> Result<Comparison, UndeleteError> {
+        assert_eq!(plan.obstacle(self.rules), None, "the caller refuses such a plan");
+        // First, because the file's keys may need the room.
+        if self.rules.overwrites && plan.extra.count > 0 {
+            self.progress.begin("removing", plan.extra.count as u64);
+            Box::pin(self.change(&done.removed, |found| matches!(found, Found::Extra(_)))).await?;
+        }
+        let writes = plan.missing.count + plan.different.count;
+        if writes > 0 {
+            self.progress.begin("writing", writes as u64);
+            let is_written = |found: &Found| matches!(found, Found::Missing(_) | Found::Different(..));
+            Box::pin(self.change(&done.written, is_written)).await?;
+        }
+        Box::pin(self.verify()).await
+    }
+
+    /// Ends the chosen differences.
+    async fn change(&self, done: &Cell<Written>, is_chosen: fn(&Found) -> bool) -> Result<(), UndeleteError> {
+        let count = |more: Written| {
+            self.progress.advance((more.keys + more.changed + more.lease_ended) as u64);
+            done.update(|before| before + more);
+        };
+        let patience = if self.rules.overwrites { ROOM_PATIENCE } else { Duration::ZERO };
+        let writer = Writer::new(self.cluster, self.rules.drops_leases, patience, &count);
+        let write = async |found: Vec<Found>| {
+            let (is_vacant, mut changes) = (found.iter().all(|found| matches!(found, Found::Missing(_))), Vec::new());
+            for found in found.into_iter().filter(is_chosen) {
+                let (FileKey { key, value, lease, ttl }, seen) = match found {
+                    Found::Same => continue,
+                    Found::Different(_, present) | Found::Extra(present)
+                        if !self.rules.overwrites || present.mod_revision > self.revision =>
+                    {
+                        count(Written { changed: 1, ..Written::default() });
+                        continue;
+                    }
+                    Found::Extra(KeyValue { key, mod_revision, .. }) => {
+                        changes.push(Guarded { key, value: None, lease: 0, seen: mod_revision });
+                        continue;
+                    }
+                    Found::Missing(wanted) => (wanted, 0),
+                    Found::Different(wanted, present) => (wanted, present.mod_revision),
+                };
+                let lease = if lease == 0 { 0 } else { Box::pin(self.leases.provide(lease, ttl)).await? };
+                changes.push(Guarded { key, value: Some(value), lease, seen });
+            }
+            writer.write(changes.into_iter(), is_vacant).await
+        };
+        self.walk(CALLS_AT_ONCE, &write).await?;
+        writer.finish()
+    }
+
+    /// Compares again. A key that has expired with its lease meanwhile is not missing.
+    async fn verify(&self) -> Result<Comparison, UndeleteError> {
+        self.progress.begin("verifying", self.file.keys);
+        let left = RefCell::new(Comparison::default());
+        let note = async |found: Vec<Found>| {
+            self.advance(&found);
+            let (count, mut kept, mut known) = (found.len(), Vec::with_capacity(found.len()), BTreeMap::new());
+            for found in found {
+                match &found {
+                    Found::Missing(FileKey { lease, .. })
+                        if *lease != 0 && Box::pin(self.leases.has_ended(*lease, &mut known)).await? => {}
+                    _ => kept.push(found),
+                }
+            }
+            let mut left = left.borrow_mut();
+            left.lease_ended += count - kept.len();
+            left.add(&kept, &|_, _| {});
+            Ok(())
+        };
+        let lease_ended = self.walk(CALLS_AT_ONCE, &note).await?;
+        let left = left.into_inner();
+        Ok(Comparison { lease_ended: left.lease_ended + lease_ended, ..left })
+    }
+
+    fn advance(&self, found: &[Found]) {
+        self.progress.advance(found.iter().filter(|found| !matches!(found, Found::Extra(_))).count() as u64);
+    }
+
+    /// Gives all keys of the file and of the cluster to `act`, with `at_once` stretches under way. Returns the number of keys
+    /// that are left out for their lease.
+    async fn walk(
+        &self,
+        at_once: usize,
+        act: &impl AsyncFn(Vec<Found>) -> Result<(), UndeleteError>,
+    ) -> Result<usize, UndeleteError> {
+        let left_out = &Cell::new(0);
+        let is_same = &|id, present| self.leases.is_same(id, present);
+        let walk_one = |Stretch { range, keys, lease_ended }| {
+            Box::pin(async move {
+                left_out.update(|before| before + lease_ended);
+                let mut pages = Pages::new(&range, 0, keys.len().max(FIRST_PAGE_KEYS));
+                let mut keys = keys.into_iter().peekable();
+                while let Some(page) = pages.next(self.cluster).await? {
+                    act(merged(&mut keys, page, pages.is_done, is_same)?).await?;
+                }
+                Ok(())
+            })
+        };
+        let stretches = stretches(self.file, self.keys, self.rules.drops_leases);
+        stream::iter(stretches).try_for_each_concurrent(at_once, walk_one).await?;
+        Ok(left_out.get())
+    }
+}
+
+/// Divides `keys` into a stretch for each page of the file, and one after the last page.
+fn stretches<'a>(
+    file: &'a ExportFile,
+    keys: &'a KeyRange,
+    drops_leases: bool,
+) -> Box<dyn Iterator<Item = Result<Stretch, UndeleteError>> + 'a> {
+    let (old, mut from) = (&file.head.prefix, keys.key.clone());
+    let moved = move |key: Bytes| if *old == keys.key { key } else { [&keys.key, &key[old.len()..]].concat().into() };
+    Box::new(file.pages().chain([Ok(Default::default())]).map(move |page| {
+        let (pairs, ttls) = page?;
+        let end = pairs.last().map_or(keys.end.clone(), |last| successor(&moved(last.key.clone())));
+        let (range, count) = (KeyRange { key: std::mem::replace(&mut from, end.clone()), end }, pairs.len());
+        let wanted = pairs.into_iter().filter_map(|KeyValue { key, value, lease, .. }| match ttls.get(&lease) {
+            Some(&ttl) if ttl > 0 => Some(FileKey { key: moved(key), value, lease, ttl }),
+            _ => (lease == 0 || drops_leases).then(|| FileKey { key: moved(key), value, lease: 0, ttl: 0 }),
+        });
+        let keys = Vec::from_iter(wanted);
+        Ok(Stretch { range, lease_ended: count - keys.len(), keys })
+    }))
+}
+
+/// Merges a page of the cluster with the file's keys up to its end.
+fn merged(
+    keys: &mut Peekable<vec::IntoIter<FileKey>>,
+    page: Vec<Bytes>,
+    is_last: bool,
+    is_same_lease: &dyn Fn(i64, i64) -> bool,
+) -> Result<Vec<Found>, UndeleteError> {
+    let mut found = Vec::with_capacity(keys.len());
+    for present in page {
+        let present = decoded_in_place(present)?;
+        found.extend(std::iter::from_fn(|| keys.next_if(|wanted| wanted.key < present.key)).map(Found::Missing));
+        found.push(match keys.next_if(|wanted| wanted.key == present.key) {
+            Some(wanted) if wanted.value == present.value && is_same_lease(wanted.lease, present.lease) => Found::Same,
+            Some(wanted) => Found::Different(wanted, present),
+            None => Found::Extra(present),
+        });
+    }
+    if is_last {
+        found.extend(keys.map(Found::Missing));
+    }
+    Ok(found)
+}
