@@ -4,15 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use bytes::Bytes;
+use futures_util::future::try_join;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use prost::Message;
 use quorate_runtime::Rt;
 
 use crate::export_file::{ExportHead, FileWriter, Page};
-use crate::past::{FIRST_PAGE_KEYS, KeyRange, Pages, Past, UndeleteError, decoded_in_place};
+use crate::past::{FIRST_PAGE_KEYS, KeyRange, PAGE_KEYS_MAX, Pages, Past, UndeleteError, invalid_key};
 
-/// A page of the file has at most this many keys and bytes, or one larger key. An import holds [`CALLS_AT_ONCE`] pages.
-const PAGE_KEYS_MAX: usize = 1024;
-const PAGE_BYTES_MAX: usize = 1 << 20;
+/// A page of the file has at most this many bytes, or one larger key. An import holds [`CALLS_AT_ONCE`] pages.
+const PAGE_BYTES_MAX: usize = 2 << 20;
 /// The calls that are under way at a time.
 pub(crate) const CALLS_AT_ONCE: usize = 16;
 /// When more leases are known, they are forgotten and asked for again.
@@ -57,27 +58,35 @@ pub async fn export(
     assert!(head.revision > 0, "revision 0 would mean another one for each page");
     let (mut file, mut exported, mut known) = (FileWriter::begin(out, head)?, Exported::default(), BTreeMap::new());
     let mut pages = Pages::new(keys, head.revision, FIRST_PAGE_KEYS);
-    while let Some(pairs) = pages.next(past).await? {
-        if exported.keys == 0 {
-            progress.begin("exporting", pages.keys_left + pairs.len() as u64);
-        }
-        let leases = leases_of(&pairs)?;
-        if known.len() > KNOWN_LEASES_MAX {
-            known.clear();
-        }
-        let unknown = BTreeSet::from_iter(leases.iter().copied().filter(|id| *id != 0 && !known.contains_key(id)));
-        let ask = async |id| past.lease_ttl(id).await.map(|ttl| (id, ttl.unwrap_or(0)));
-        known.extend(stream::iter(unknown).map(ask).buffered(CALLS_AT_ONCE).try_collect::<Vec<_>>().await?);
-        progress.advance(pairs.len() as u64);
-        write_pages(&mut file, pairs, &leases, &known, &mut exported)?;
-        // A copy on this machine never waits, and the caller may want to stop.
-        rt.yield_now().await;
+    let mut next = pages.next(past).await?;
+    progress.begin("exporting", pages.keys_left + next.as_ref().map_or(0, Vec::len) as u64);
+    while let Some(pairs) = next {
+        let saving = async {
+            // Lets the request for the next page leave. A copy on this machine never waits, and the caller may want to stop.
+            rt.yield_now().await;
+            let leases = leases_of(&pairs)?;
+            if known.len() > KNOWN_LEASES_MAX {
+                known.clear();
+            }
+            let unknown = BTreeSet::from_iter(leases.iter().copied().filter(|id| *id != 0 && !known.contains_key(id)));
+            let ask = async |id| past.lease_ttl(id).await.map(|ttl| (id, ttl.unwrap_or(0)));
+            known.extend(stream::iter(unknown).map(ask).buffered(CALLS_AT_ONCE).try_collect::<Vec<_>>().await?);
+            progress.advance(pairs.len() as u64);
+            write_pages(&mut file, pairs, &leases, &known, &mut exported)
+        };
+        (next, ()) = try_join(Box::pin(pages.next(past)), saving).await?;
     }
     file.end().map(|()| exported)
 }
 
 fn leases_of(pairs: &[Bytes]) -> Result<Vec<i64>, UndeleteError> {
-    pairs.iter().map(|pair| Ok(decoded_in_place(pair.clone())?.lease)).collect()
+    /// A `KeyValue` without its other fields, which are skipped.
+    #[derive(Message)]
+    struct Leased {
+        #[prost(int64, tag = "6")]
+        lease: i64,
+    }
+    pairs.iter().map(|pair| Ok(Leased::decode(&pair[..]).map_err(invalid_key)?.lease)).collect()
 }
 
 fn write_pages(

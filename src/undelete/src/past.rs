@@ -9,8 +9,9 @@ use tonic::Status;
 
 /// The keys of the first page, when their size is not known yet.
 pub(crate) const FIRST_PAGE_KEYS: usize = 128;
-/// Further pages have as many keys as fit into [`PAGE_BYTES`], going by the page before, up to this number.
-const PAGE_KEYS_MAX: usize = 2000;
+/// Further pages have as many keys as fit into [`PAGE_BYTES`], going by the page before, up to this number. A member reads
+/// more than 2,048 rows past its caches, which is faster.
+pub(crate) const PAGE_KEYS_MAX: usize = 4096;
 const PAGE_BYTES: usize = 1 << 20;
 
 /// Why keys could not be read or written.
@@ -219,6 +220,6 @@ pub(crate) fn decoded_in_place(pair: Bytes) -> Result<KeyValue, UndeleteError> {
     KeyValue::decode(pair).map_err(invalid_key)
 }
 
-fn invalid_key(error: prost::DecodeError) -> UndeleteError {
+pub(crate) fn invalid_key(error: prost::DecodeError) -> UndeleteError {
     UndeleteError::Other(format!("the server has sent an invalid key: {error}"))
 }

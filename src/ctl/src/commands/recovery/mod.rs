@@ -64,7 +64,7 @@ impl Server for GrpcClient {
 
     fn note_rate_limit(&self) {
         static TOLD: Once = Once::new();
-        TOLD.call_once(|| eprintln!("\rThe cluster limits the rate of requests, so this takes longer."));
+        TOLD.call_once(|| eprintln!("The cluster limits the rate of requests, so this takes longer."));
     }
 }
 
