@@ -51,15 +51,15 @@ pub async fn play(scene: &Scene) -> Verdict {
     let head = ExportHead { prefix: app().key, revision: header.revision, cluster_id: header.cluster_id };
     wait(1500).await;
     let (name, later) = (*dice.pick(&["app", "copy"]), dice.between(0, 200));
-    fill(scene, name, &drawn(&mut dice, later, &[0])).await?;
+    for name in ["app", "copy"] {
+        fill(scene, name, &drawn(&mut dice, later, &[0])).await?;
+    }
     scene.propose(InternalRaftRequest { lease_revoke: Some(LeaseRevokeRequest { id: ENDED_LEASE }), ..none() }).await?;
     let neighbours = ["app", "app0", "copy", "copy0"];
     for key in neighbours {
         scene.set(key, Some("neighbour")).await?;
     }
-    if dice.percent(50) {
-        Box::pin(race(scene, &mut dice)).await?;
-    }
+    Box::pin(race(scene, &mut dice)).await?;
     wait(2000).await;
     tools::copy(&rt, &scene.cluster.bucket.as_ref().expect("it has an archive").objects()).await;
     let copy = match dice.percent(50) {
@@ -160,6 +160,8 @@ async fn race(scene: &Scene, dice: &mut Dice) -> Verdict {
         left.map_err(text)
     };
     let competing = async {
+        // Each call takes 100 ms, so the first put comes before the import's read, its write or its check.
+        wait(dice.between(50, 250)).await;
         while !is_done.get() {
             let key = dice.pick(&names).clone();
             scene.set(format!("raced/{key}"), Some("rival")).await?;
