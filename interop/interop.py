@@ -25,7 +25,22 @@ from itertools import chain
 from pathlib import Path
 
 from groups.api import compare, concurrency, gateway, lease, maintenance, traces, v2, watch
-from groups.clusters import bootstrap, bystanders, chaos, cluster, discovery, judge, judge_rules, mending, mixed, moves, outages, procfile, proxies
+from groups.clusters import (
+    bootstrap,
+    bystanders,
+    chaos,
+    cluster,
+    control_planes,
+    discovery,
+    judge,
+    judge_rules,
+    mending,
+    mixed,
+    moves,
+    outages,
+    procfile,
+    proxies,
+)
 from groups.files import bolt, durability, syscalls, wal
 from groups.libraries import clients, embed, logins, postgres
 from groups.packaging import chart, packages, take_over, upgrade
@@ -97,6 +112,7 @@ GROUPS = {
     "upgrade": ("the package of the previous release is upgraded with its data", upgrade.check),
     "packages": ("packages, container image, Kubernetes, monitoring", packages.check),
     "chart": ("the Helm chart and docs/kubernetes.md on a real Kubernetes node", chart.check),
+    "control-planes": ("docs/control-planes.md with two real kube-apiservers", control_planes.check),
     "chaos": ("clusters under faults", chaos.check),
 }
 # The parts of `make nightly`.
@@ -116,12 +132,13 @@ PARTS = {
     "incidents": ["incidents", "cures", "programs"],
     "packages": ["packages", "upgrade", "take-over"],
     "kubernetes": ["chart"],
+    "tenants": ["control-planes"],
 }
 assert sorted(chain(*PARTS.values())) == sorted(GROUPS), "each group is in one part"
 # Each of these is one story, whose checks need those before them. So --test cannot divide it.
 UNDIVIDED = {
     "ctl", "ctl2", "python", "go", "python-asyncio", "node", "rust", "embed", "tonic", "java", "v2-clients", "v2-guides", "browser", "sim-manual", "soak-job",
-    "patroni", "logins", "syscalls", "player", "procfile", "durability", "upgrade", "judge",
+    "patroni", "logins", "syscalls", "player", "procfile", "durability", "upgrade", "judge", "control-planes",
 }
 # The data of the largest group. It is mainly segments of logs, of 64 MB each.
 ROOM_BYTES = 8 * 10**9
@@ -189,7 +206,7 @@ def main():
     # Some programs are needed by one group only.
     needed = {
         "sim": ["browser", "sim-manual", "soak-job", "chaos", "player", "real", "incidents", "doctor"],
-        "ctl": ["ctl", "ctl2", "doctor", "top", "traces", "recovery", "bystanders", "mending"],
+        "ctl": ["ctl", "ctl2", "doctor", "top", "traces", "recovery", "bystanders", "mending", "control-planes"],
         "utl": ["utl", "moves", "incidents", "doctor", "recovery", "chart", "mending"], "server_with_bugs": ["flaws", "real"],
     }
     needed |= dict.fromkeys(["wal_dump", "bolt_copy", "snapshot_copy", "many_calls"], set(GROUPS) - {"judge", "judge-rules"})

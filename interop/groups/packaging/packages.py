@@ -313,13 +313,13 @@ def expressions() -> list[str]:
     return [target["expr"] for panel in panels for target in panel["targets"]] + [rule["expr"] for group in alerts for rule in group["rules"]]
 
 
-def promtool() -> Path:
-    """Returns Prometheus' tool for rules. Only the program is taken from the Debian package, because the package would start
+def of_prometheus(name: str) -> Path:
+    """Returns `prometheus` or `promtool`. Only the program is taken from the Debian package, because the package would start
     a server."""
-    program = install.cache_dir() / "bin" / "promtool"
+    program = install.cache_dir() / "bin" / name
     with install.alone:
         if not program.exists():
-            print("-- downloading promtool", flush=True)
+            print(f"-- downloading {name}", flush=True)
             folder = install.cache_dir() / "prometheus"
             shutil.rmtree(folder, ignore_errors=True)
             folder.mkdir()
@@ -328,13 +328,13 @@ def promtool() -> Path:
             [package] = folder.glob("*.deb")
             install.run(["dpkg-deb", "--extract", str(package), str(folder)], "unpacking the package prometheus")
             program.parent.mkdir(exist_ok=True)
-            (folder / "usr/bin/promtool").rename(program)
+            (folder / "usr/bin" / name).rename(program)
             shutil.rmtree(folder)
     return program
 
 
 def check_rules(report: Report, work: Path) -> None:
-    tool = promtool()
+    tool = of_prometheus("promtool")
     report.check("monitoring: each alert fires when it should", *run(tool, "test", "rules", MONITORING / "alerts.test.yaml"))
     tested = set(re.findall(r"alertname: (\w+)", (MONITORING / "alerts.test.yaml").read_text()))
     alerts = set(re.findall(r"alert: (\w+)", (MONITORING / "alerts.yaml").read_text()))
