@@ -21,6 +21,7 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
         report.test(recovery_export.check_export_move, tools, name, program)
     report.test(recovery_export.check_export_sources, tools)
     report.test(recovery_export.check_export_refusals, tools)
+    report.test(recovery_export.check_export_users, tools)
     report.test(recovery_export.check_export_limits, tools)
     report.test(recovery_export.check_export_memory, tools)
     report.test(recovery_partial.check_long_history, tools, "etcd-of-debian", Path(install.etcd()))

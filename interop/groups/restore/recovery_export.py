@@ -178,6 +178,28 @@ def check_export_refusals(report: Report, tools: Tools) -> None:
         report.check("in a terminal import asks, and only yes writes", outcomes == [(1, 2990), (0, 3000)], outcomes)
 
 
+def check_export_users(report: Report, tools: Tools) -> None:
+    """The tenant moves itself, and another tenant has the id of its lease."""
+    with tools.member("export-users") as member:
+        url, ann = member.endpoint, "--user=ann:secret"
+        fill(url, numbered(200), grant(url, 7, 600))
+        tools.do(url, "snapshot", "save", "users.db")
+        tools.do(url, "export", "--prefix", TENANT, "--from=users.db", "users.export")
+        tools.do(url, "del", "--prefix", TENANT)
+        fill(url, [("/tenants/b/own", b"1")], 7)
+        for line in [
+            "user add root:secret", "user grant-role root root", "role add a", f"role grant-permission a readwrite {TENANT} --prefix",
+            "user add ann:secret", "user grant-role ann a", "auth enable",
+        ]:
+            tools.do(url, *line.split())
+        done = tools.ctl(url, ann, "import", "users.export", "--replace", "--yes")
+        told = tools.ctl(url, ann, "export", "--prefix", TENANT, "users.export", "-w", "json").json()
+        report.check("the permission for the prefix is enough", done.status == 0 and told["leased"] == 200, (done, told))
+        for words in (["import", "users.export", "--prefix=/tenants/b/", "--replace", "--yes"], ["export", "--prefix=/tenants/", "all.export"]):
+            refused = tools.ctl(url, ann, *words)
+            report.check(f"{' '.join(words)} is refused to a tenant", refused.refuses("permission denied", "may read"), refused)
+
+
 def check_export_limits(report: Report, tools: Tools) -> None:
     """A rate limit makes the import slow enough for an interruption and for a second client."""
     (tools.work / "limits").write_text("/slow/* bytes=20MB puts-per-second=200\n/small/ bytes=30kB\n")

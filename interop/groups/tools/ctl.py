@@ -66,6 +66,7 @@ MASKS = [
     # The commands that etcdctl does not have, in the help text.
     (re.compile(r"^Troubleshooting commands:?\n(?:  .*\n)+\n", re.M), ""),
     (re.compile(r"^  (apply +\t?Sets the RBAC|keep +\t?Removes all members) .*\n", re.M), ""),
+    (re.compile(r"^  (export +\t?Writes the keys|import +\t?Writes the keys) .*\n", re.M), ""),
     (re.compile(r'took( = | |":")[0-9.]+(µs|ms|s)'), r"took\1*"),
     (re.compile(r'"Took" : [0-9.]+(µs|ms|s)'), '"Took" : *'),
     (re.compile(r"(│ *)[0-9.]+(µs|ms)"), r"\1*"),
