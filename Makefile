@@ -39,7 +39,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 # Three groups run at a time. The longest come first, so that all end together. Groups that mainly wait alternate with those
 # that keep a core busy.
 SHORT := mixed utl http watch compare packages maintenance tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls judge-rules
-CLUSTERS := browser sim-manual soak-job top traces v2 v2-guides v2-clients patroni ctl2 logins discovery proxy bootstrap cluster procfile migration player real incidents cures programs doctor bystanders mending moves recovery take-over chaos flaws
+CLUSTERS := browser sim-manual soak-job top traces v2 v2-guides v2-clients patroni own-tests ctl2 logins discovery proxy bootstrap cluster procfile migration player real incidents cures programs doctor bystanders mending moves recovery take-over chaos flaws
 
 .PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit hunts sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-catch-up growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs same-trace nightly clean
 

@@ -42,7 +42,7 @@ from groups.clusters import (
     proxies,
 )
 from groups.files import bolt, durability, syscalls, wal
-from groups.libraries import clients, embed, logins, postgres
+from groups.libraries import clients, embed, logins, own_tests, postgres
 from groups.packaging import chart, packages, take_over, upgrade
 from groups.restore import recovery, utl
 from groups.security import flaws, tls, tokens
@@ -79,7 +79,8 @@ GROUPS = {
     "soak-job": ("a soak as an Indexed Job of Kubernetes", soak_job.check),
     "top": ("quoratectl top: in tmux, and under a kube-apiserver", top.check),
     "traces": ("OpenTelemetry traces are those of etcd", traces.check),
-    "patroni": ("Patroni elects a PostgreSQL server with the v2 API", postgres.check),
+    "patroni": ("Patroni elects a PostgreSQL server", postgres.check),
+    "own-tests": ("the examples of docs/testing.md", own_tests.check),
     "tls": ("TLS with etcdctl, curl and a member of etcd", tls.check),
     "logins": ("client libraries log in over TLS", logins.check),
     "tokens": ("signed tokens, exchanged with etcd", tokens.check),
@@ -119,7 +120,7 @@ GROUPS = {
 PARTS = {
     "api": ["watch", "lease", "maintenance", "concurrency", "http", "v2", "traces"],
     "compare": ["compare"],
-    "clients": ["python", "go", "python-asyncio", "node", "rust", "embed", "tonic", "java", "v2-clients", "patroni", "logins"],
+    "clients": ["python", "go", "python-asyncio", "node", "rust", "embed", "tonic", "java", "v2-clients", "patroni", "own-tests", "logins"],
     "tools": ["etcdctl", "ctl", "ctl2", "v2-guides", "top", "doctor", "tls", "flaws", "tokens"],
     "files": ["wal", "bolt", "syscalls", "durability", "utl", "recovery"],
     "clusters": ["bootstrap", "discovery", "cluster", "proxy", "procfile", "bystanders", "mending"],
@@ -138,7 +139,7 @@ assert sorted(chain(*PARTS.values())) == sorted(GROUPS), "each group is in one p
 # Each of these is one story, whose checks need those before them. So --test cannot divide it.
 UNDIVIDED = {
     "ctl", "ctl2", "python", "go", "python-asyncio", "node", "rust", "embed", "tonic", "java", "v2-clients", "v2-guides", "browser", "sim-manual", "soak-job",
-    "patroni", "logins", "syscalls", "player", "procfile", "durability", "upgrade", "judge", "control-planes",
+    "patroni", "own-tests", "logins", "syscalls", "player", "procfile", "durability", "upgrade", "judge", "control-planes",
 }
 # The data of the largest group. It is mainly segments of logs, of 64 MB each.
 ROOM_BYTES = 8 * 10**9

@@ -1,4 +1,5 @@
-"""Patroni keeps two PostgreSQL servers available. It elects their primary with the v2 API of three members of quorate.
+"""Patroni keeps two PostgreSQL servers available. It elects their primary with three members of quorate,
+once for each section that docs/patroni.md shows.
 
 The primary must stay the same when a member of quorate dies, and the replica must take over when the primary dies.
 """
@@ -13,6 +14,7 @@ import urllib.request
 from pathlib import Path
 
 from groups.clusters.cluster import NAMES, Cluster
+from groups.packaging.pages import block
 from harness import install
 from harness.report import Problem
 from harness.server import free_ports
@@ -27,7 +29,7 @@ CONFIGURATION = """
 scope: shop
 name: {name}
 restapi: {{listen: "127.0.0.1:{page_port}", connect_address: "127.0.0.1:{page_port}"}}
-etcd: {{hosts: [{hosts}]}}
+{store}
 bootstrap:
   dcs: {{ttl: {ttl}, loop_wait: {loop}, retry_timeout: {retry}}}
   initdb: [encoding: UTF8, no-sync, auth: trust]
@@ -46,12 +48,12 @@ postgresql:
 class Node:
     """A PostgreSQL server with its Patroni."""
 
-    def __init__(self, work, name, programs, hosts):
+    def __init__(self, work, name, programs, store):
         self.work, self.name, self.programs = work, name, programs
         self.port, self.page_port = free_ports(2)
         self.file, self.log = work / f"{name}.yml", work / f"{name}.log"
         self.file.write_text(CONFIGURATION.format(
-            name=name, work=work, programs=programs, hosts=", ".join(f'"{host}"' for host in hosts), port=self.port,
+            name=name, work=work, programs=programs, store=store, port=self.port,
             page_port=self.page_port, ttl=TTL_SECS, loop=LOOP_SECS, retry=RETRY_SECS,
         ))
         self.process = None
@@ -113,24 +115,32 @@ def programs():
 
 
 def check(report, options, work):
+    for section in ("etcd3:", "etcd:"):
+        check_section(report, options, work / section.strip(":"), block("patroni.md", section))
+
+
+def check_section(report, options, work, store):
+    work.mkdir()
     found, flat = programs(), free_ports(6)
     ports = {name: (flat[2 * place], flat[2 * place + 1]) for place, name in enumerate(NAMES[:3])}
+    for number, (port, _) in enumerate(ports.values(), 1):
+        store = store.replace(f"10.0.0.{number}:2379", f"127.0.0.1:{port}")
     with Cluster(options.server, work / "members", ports, options.server_flags) as cluster:
-        nodes = [Node(work, name, found, [f"127.0.0.1:{port}" for port, _ in ports.values()]) for name in ("pg1", "pg2")]
+        nodes = [Node(work, name, found, store) for name in ("pg1", "pg2")]
         try:
-            check_nodes(report, cluster, *nodes)
+            check_nodes(report, f"patroni, {work.name}", cluster, *nodes)
         finally:
             for node in nodes:
                 node.kill()
 
 
-def check_nodes(report, cluster, first, second):
+def check_nodes(report, title, cluster, first, second):
     first.start()
     first.wait_for("primary", START_SECS_MAX)
     second.start()
     second.wait_for("replica", START_SECS_MAX)
     first.query("create table orders (id int); insert into orders values (1)")
-    report.check("patroni: the first server is elected, and the second one follows it", first.query("select id from orders") == "1")
+    report.check(f"{title}: the first server is elected, and the second one follows it", first.query("select id from orders") == "1")
 
     leader = cluster.members[cluster.leader()]
     leader.kill()
@@ -138,7 +148,7 @@ def check_nodes(report, cluster, first, second):
     first.query("insert into orders values (2)")
     ids = "select string_agg(id::text, ' ' order by id) from orders"
     stays = first.is_a("primary") and second.is_a("replica")
-    report.check("patroni: the primary stays when the leader of quorate dies", stays and first.query(ids) == "1 2", first.query(ids))
+    report.check(f"{title}: the primary stays when the leader of quorate dies", stays and first.query(ids) == "1 2", first.query(ids))
     leader.start()
     second.wait_for_answer(ids, "1 2")
 
@@ -147,7 +157,7 @@ def check_nodes(report, cluster, first, second):
     # Patroni calls a server the primary before PostgreSQL has finished the promotion.
     second.wait_for_answer("select pg_is_in_recovery()", "f")
     second.query("insert into orders values (3)")
-    report.check("patroni: the replica takes over when the primary dies, with all rows", second.query(ids) == "1 2 3", second.query(ids))
+    report.check(f"{title}: the replica takes over when the primary dies, with all rows", second.query(ids) == "1 2 3", second.query(ids))
     first.start()
     first.wait_for("replica", START_SECS_MAX)
-    report.check("patroni: the first server comes back as a replica", second.is_a("primary"))
+    report.check(f"{title}: the first server comes back as a replica", second.is_a("primary"))
