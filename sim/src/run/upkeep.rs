@@ -1,11 +1,15 @@
 //! What a healed cluster must do without a command: give the lead to the highest priority, and compact the history that fills
 //! a quota.
 
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
+use prost::Message as _;
 use quorate_member::Member;
 use quorate_proto::etcdserverpb as pb;
-use quorate_types::usage::UsageQuery;
+use quorate_proto::mvccpb::KeyValue;
+use quorate_store::RowLengths;
 
 use crate::checkers::judges;
 use crate::workloads::tenants::{LIMIT_BYTES, TENANTS};
@@ -20,9 +24,8 @@ const STAYS: Duration = Duration::from_secs(12);
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The bytes of a row besides its encoded key-value, and those of an empty database.
+/// The bytes of a row besides its encoded key-value.
 const ROW_BYTES: u64 = 33;
-const EMPTY_BYTES: u64 = 16 << 10;
 
 /// Waits until all is done. Returns what is not.
 pub(super) async fn undone(cluster: &Cluster) -> Option<String> {
@@ -30,7 +33,7 @@ pub(super) async fn undone(cluster: &Cluster) -> Option<String> {
     loop {
         let mut undone = wrong_leader(cluster);
         for member in running(cluster).filter(|member| member.config().compacts_when_full) {
-            undone = undone.or(full_of_history(&member).await);
+            undone = undone.or_else(|| full_of_history(&member));
         }
         match undone {
             None => break,
@@ -64,22 +67,32 @@ fn wrong_leader(cluster: &Cluster) -> Option<String> {
 }
 
 /// A quota that history fills, as the manual defines it. The sizes come from other code than the member's decision.
-async fn full_of_history(member: &Member) -> Option<String> {
+fn full_of_history(member: &Member) -> Option<String> {
     let (config, view) = (member.config(), member.view());
-    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
-    let living: u64 = view.range(&all).ok()?.kvs.iter().map(|row| ROW_BYTES + row.len() as u64).sum();
     // v2 keys count too, and have no history.
-    let whole = config.quota_bytes.filter(|_| view.v2_key_count().is_none());
-    let used = view.db_size_in_use_bytes();
-    let mut quotas =
-        Vec::from_iter(whole.map(|limit| ("the database", used, used.saturating_sub(EMPTY_BYTES + living), limit)));
-    drop(view);
-    for tenant in TENANTS.into_iter().filter(|_| config.prefix_rules.is_some()) {
-        let total = member.usage(UsageQuery { prefix: tenant.into(), depth: 1, limit: 1 }).await.ok()?.v3;
-        quotas.push((tenant, total.live_bytes + total.history_bytes, total.history_bytes, LIMIT_BYTES));
-    }
-    // The deletions of the newest revision outlast a compaction, so the history must be clearly above a tenth.
-    let (name, used, history, limit) =
-        quotas.into_iter().find(|(_, used, history, limit)| 4 * used > 3 * limit && 5 * history > *limit)?;
-    Some(format!("{name} has {used} of {limit} bytes at {}, and {history} are history", config.name))
+    let whole = config.quota_bytes.filter(|_| view.v2_key_count().is_none()).map(|limit| ("", limit));
+    let tenants = TENANTS.into_iter().filter(|_| config.prefix_rules.is_some()).map(|tenant| (tenant, LIMIT_BYTES));
+    let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
+    let rows = view.range(&all).ok()?.kvs;
+    let sized =
+        rows.iter().map(|row| Some((KeyValue::decode(&row[..]).ok()?.key.to_vec(), ROW_BYTES + row.len() as u64)));
+    let living: BTreeMap<Vec<u8>, u64> = sized.collect::<Option<_>>()?;
+    whole.into_iter().chain(tenants).find_map(|(prefix, limit)| {
+        let (mut stored, mut of_living) = (0, 0);
+        let count = |key: &[u8], bytes| {
+            if key.starts_with(prefix.as_bytes()) {
+                stored += bytes;
+                of_living += if living.contains_key(key) { bytes } else { 0 };
+            }
+            ControlFlow::Continue(())
+        };
+        view.visit_sizes(&[(b"\0", vec![0])], &RowLengths::default(), count).ok()?;
+        let current: u64 =
+            living.iter().filter(|(key, _)| key.starts_with(prefix.as_bytes())).map(|(_, bytes)| bytes).sum();
+        let used = if prefix.is_empty() { view.db_size_in_use_bytes() } else { stored };
+        let (history, overwritten) = (stored.saturating_sub(current), of_living.saturating_sub(current));
+        // The deletions of the newest revision outlast a compaction, so the history must be clearly above the manual's share.
+        let is_due = 4 * used > 3 * limit && 8 * overwritten > limit || 100 * used > 96 * limit && 10 * history > limit;
+        is_due.then(|| format!("{prefix:?} has {used} of {limit} bytes at {}, and {history} are history", config.name))
+    })
 }

@@ -122,7 +122,7 @@ pub use packing::unpack_inline;
 pub use quota::cost_bytes;
 pub use replicated::Replicated;
 pub use response::Response;
-pub use row_sizes::{OldRevisions, RowLengths};
+pub use row_sizes::{OldRevisions, PrefixHistory, RowLengths};
 pub use scrub::{ScrubPass, applied_of_database};
 pub use snapshot::{
     EtcdV2Store, ImportOutcome, Restoration, SnapshotExport, SnapshotSource, StoppedPosition, create_stopped,

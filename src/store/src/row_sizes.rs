@@ -33,32 +33,52 @@ pub struct OldRevisions {
     pub half_freed_at: Option<Revision>,
 }
 
+impl OldRevisions {
+    /// `rows` are sorted, and each has the first compaction that removes it, and its size.
+    fn of(mut rows: impl Iterator<Item = (Revision, u64)> + Clone) -> Self {
+        let (bytes, mut freed_bytes) = (rows.clone().map(|(_, bytes)| bytes).sum(), 0);
+        let half = rows.find(|(_, row_bytes)| {
+            freed_bytes += row_bytes;
+            2 * freed_bytes >= bytes
+        });
+        Self { bytes, half_freed_at: half.map(|(gone_at, _)| gone_at) }
+    }
+}
+
+/// The history of some keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PrefixHistory {
+    /// All old rows.
+    pub all: OldRevisions,
+    /// The old rows of the keys that still exist.
+    pub overwritten: OldRevisions,
+}
+
 impl View {
     /// Measures the history of the keys that begin with `prefix`. Reads no current value.
-    pub fn old_revisions(&self, prefix: &[u8]) -> Result<OldRevisions, StoreError> {
+    pub fn old_revisions(&self, prefix: &[u8]) -> Result<PrefixHistory, StoreError> {
         let end = match prefix.iter().rposition(|byte| *byte < u8::MAX) {
             Some(last) => [&prefix[..last], &[prefix[last] + 1]].concat(),
             None => vec![0],
         };
         let mut found = Vec::new();
         let range = KeyRange::from_request(prefix, &end);
-        self.index().visit_old_rows(&range, self.compact_revision(), |key, row, gone_at| {
+        self.index().visit_old_rows(&range, self.compact_revision(), |key, row, gone_at, exists| {
             if gone_at <= self.revision() {
                 let encoded_len = match row {
                     Some(row) => self.rows().len_without_caching(row)?,
                     None => KeyValueRef { key, ..KeyValueRef::default() }.encoded_len(),
                 };
-                found.push((gone_at, ROW_OVERHEAD_BYTES + encoded_len as u64));
+                found.push((gone_at, ROW_OVERHEAD_BYTES + encoded_len as u64, exists));
             }
             Ok::<_, StoreError>(())
         })?;
         found.sort_unstable();
-        let (bytes, mut freed_bytes) = (found.iter().map(|(_, bytes)| bytes).sum(), 0);
-        let half = found.iter().find(|(_, row_bytes)| {
-            freed_bytes += row_bytes;
-            2 * freed_bytes >= bytes
-        });
-        Ok(OldRevisions { bytes, half_freed_at: half.map(|(gone_at, _)| *gone_at) })
+        let measure = |with_deleted: bool| {
+            let rows = found.iter().filter(|(.., exists)| with_deleted || *exists);
+            OldRevisions::of(rows.map(|(gone_at, bytes, _)| (*gone_at, *bytes)))
+        };
+        Ok(PrefixHistory { all: measure(true), overwritten: measure(false) })
     }
 
     /// Visits the rows of the keys in `ranges`, history included, until `visit` breaks. A range has the keys from its

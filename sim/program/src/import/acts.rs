@@ -9,8 +9,11 @@ use super::cast::Cast;
 /// A scenario has at most this many acts, those around the likely cause.
 const ACTS_MAX: usize = 12;
 
-/// The quota in a scenario. One put of this size exceeds it.
+/// The quota in a scenario.
 const QUOTA_BYTES: u64 = 1_000_000;
+
+/// The second put of this size exceeds the quota. The first leaves too little room for the alarm to clear itself.
+const FILLING_BYTES: u64 = QUOTA_BYTES / 5 * 4;
 
 /// A usual sync of the simulated disk takes about this many microseconds.
 const SYNC: Micros = 700;
@@ -291,7 +294,8 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
             return trouble.members.iter().any(is_absent).then(Act::default);
         }
         Cause::QuotaFull => Act::default()
-            .at(from, format!("try put large = 1 padded to {QUOTA_BYTES} bytes"), proof)
+            .at(from, format!("try put large = 1 padded to {FILLING_BYTES} bytes"), proof)
+            .at(from, format!("try put large = 2 padded to {FILLING_BYTES} bytes"), None)
             .at(until, "disarm alarms", None),
         Cause::DiskFull => {
             let (act, m) = one()?;

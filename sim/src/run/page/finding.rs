@@ -20,6 +20,7 @@ const HEADLINES: &[(&str, &str)] = &[
     ("alarms", "An alarm was missing, or was there without a cause."),
     ("append_cycles", "Transactions saw each other in an impossible order."),
     ("audit", "A member's files were damaged or too large, or a token ended at the wrong time."),
+    ("audit_log", "The audit log lacked a call, invented one, or showed a secret."),
     ("auto_compaction", "Automatic compaction kept too much or too little."),
     ("budget", "The incident costs more than its budget allows."),
     ("carried_over", "A tool lost data while it copied or converted a member."),

@@ -10,8 +10,8 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::{
-    AlarmRequest, AuthenticateRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, LeaseGrantResponse,
-    LeaseRevokeRequest, PutRequest, RangeRequest, TxnRequest, TxnResponse, WatchCreateRequest,
+    AlarmRequest, AuthenticateRequest, CompactionResponse, DeleteRangeRequest, DeleteRangeResponse, LeaseGrantRequest,
+    LeaseGrantResponse, LeaseRevokeRequest, PutRequest, RangeRequest, TxnRequest, TxnResponse, WatchCreateRequest,
 };
 use quorate_proto::v3electionpb::LeaderRequest;
 use quorate_serve::Method;
@@ -81,7 +81,11 @@ impl AuditedCall {
                 lines.txn(&decoded(&self.request), response.as_ref());
             }
             Method::LeaseGrant => {
-                lines.add(AuditLine { lease: decoded::<LeaseGrantResponse>(&self.response).id, ..line })
+                let lease = match line.failure {
+                    None => decoded::<LeaseGrantResponse>(&self.response).id,
+                    Some(_) => decoded::<LeaseGrantRequest>(&self.request).id,
+                };
+                lines.add(AuditLine { lease, ..line });
             }
             Method::LeaseRevoke => {
                 lines.add(AuditLine { lease: decoded::<LeaseRevokeRequest>(&self.request).id, ..line })
@@ -149,6 +153,8 @@ struct Lines<'a> {
     common: AuditLine<'a>,
     /// The call has failed, and not because its client has left.
     is_refused: bool,
+    /// The call is malformed or has no valid login, so nothing has limited the number of its keys.
+    is_unchecked: bool,
     has_any: bool,
 }
 
@@ -157,12 +163,16 @@ impl<'a> Lines<'a> {
         let log = api.audit_log()?;
         let common = AuditLine { operation: method.name(), ..api.audit_line(remote, failure) };
         let is_refused = failure.is_some_and(|status| status.code() != Code::Cancelled);
-        Some(Self { api, log, common, is_refused, has_any: false })
+        let is_unchecked =
+            failure.is_some_and(|status| matches!(status.code(), Code::InvalidArgument | Code::Unauthenticated));
+        Some(Self { api, log, common, is_refused, is_unchecked, has_any: false })
     }
 
     fn add(&mut self, line: AuditLine<'_>) {
+        if !(self.is_unchecked && self.has_any) {
+            self.log.record(self.api.rt.wall_now(), &line);
+        }
         self.has_any = true;
-        self.log.record(self.api.rt.wall_now(), &line);
     }
 
     fn put(&mut self, put: &PutRequest, action: &str) {

@@ -58,7 +58,9 @@ impl Drop for AuditedPage {
         let is_unauthorized = status == Some(StatusCode::UNAUTHORIZED);
         let is_wanted = match key.map(|key| key.trim_end_matches('/')) {
             _ if ![Method::GET, Method::HEAD].contains(&self.method) => true,
-            _ if is_unauthorized || status.is_some_and(|status| status.is_server_error()) => true,
+            _ if status.is_some_and(|status| status >= StatusCode::BAD_REQUEST && status != StatusCode::NOT_FOUND) => {
+                true
+            }
             // The key may be a directory.
             Some(key) => {
                 log.covers(key.as_bytes(), b"")

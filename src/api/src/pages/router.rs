@@ -54,6 +54,9 @@ pub async fn answer(
         None
     };
     if let Some(refused) = refused {
+        if api.audit_log().is_some() {
+            AuditedPage::begin(&api, &remote, &certificate, &parts, parts.uri.path()).end(&refused);
+        }
         return Ok(refused);
     }
     let origin = access::origin(&parts);

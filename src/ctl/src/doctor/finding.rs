@@ -61,6 +61,7 @@ pub const KINDS: &[&str] = &[
     "settings-differ",
     "slow-disk",
     "slow-reads",
+    "standby",
     "two-histories",
     "versions",
 ];

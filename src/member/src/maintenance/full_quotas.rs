@@ -1,8 +1,10 @@
 //! Compacts when history is what fills a quota: the store's, or that of a prefix (`--auto-compaction-when-full`).
 //!
-//! A quota is *full* if three quarters of it are used, or if a write does not fit. History is what fills it if old
-//! revisions take a tenth of it. Then the older half of that history goes, but no revision that is younger than
-//! [`KEPT`]. A write that does not fit waits for that compaction.
+//! The older half of that history goes, but no revision that is younger than [`KEPT`]. That happens in two cases:
+//!
+//! - Three quarters of the quota are used, and overwritten values take a tenth. Deleted keys do not count here, or a
+//!   mistaken deletion would bring about the compaction that makes it final.
+//! - 95 % are used or a write does not fit, and all history takes a fiftieth. The write waits for the compaction.
 //!
 //! A compaction takes the history of all keys. So nothing is compacted for a prefix that is full of current values.
 //!
@@ -15,12 +17,12 @@ use std::time::Duration;
 
 use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::{mark, select, spawn};
-use quorate_store::{OldRevisions, StoreError};
+use quorate_store::{PrefixHistory, StoreError};
 use quorate_types::{Revision, escaped_key};
 
 use super::auto_compaction::compact;
+use super::quota;
 use crate::calls::proposer::Proposer;
-use crate::prefix_limits::PrefixLimits;
 use crate::shared::Core;
 
 /// The prefix that stands for the quota of the whole store.
@@ -51,20 +53,33 @@ impl QuotaUse {
     }
 }
 
+/// The quotas of prefixes.
+pub(crate) trait PrefixQuotas: Send + Sync {
+    /// The use of the `wanted` quotas, unless it is known only from before the compaction at `compacted`.
+    fn uses_since(&self, compacted: Revision, wanted: &dyn Fn(&[u8], QuotaUse) -> bool) -> Vec<(Vec<u8>, QuotaUse)>;
+}
+
 /// The history of one quota, since the last compaction.
 #[derive(Clone, Copy)]
 struct Measured {
     of: QuotaUse,
-    history: OldRevisions,
+    history: PrefixHistory,
     valid_until: MonoTime,
 }
 
 impl Measured {
     /// The compaction that helps a write of `cost_bytes`, if there is one.
     fn cure(&self, cost_bytes: u64) -> Option<Revision> {
-        let (QuotaUse { used_bytes, limit_bytes }, OldRevisions { bytes, half_freed_at }) = (self.of, self.history);
-        let would_fit = used_bytes.saturating_sub(bytes) + cost_bytes < limit_bytes;
-        half_freed_at.filter(|_| bytes >= limit_bytes / 10 && would_fit)
+        let (QuotaUse { used_bytes, limit_bytes }, all) = (self.of, self.history.all);
+        let would_fit = used_bytes.saturating_sub(all.bytes) + cost_bytes < limit_bytes;
+        all.half_freed_at.filter(|_| all.bytes >= limit_bytes / 50 && would_fit)
+    }
+
+    /// The compaction that is due before a write has to wait.
+    fn precaution(&self) -> Option<Revision> {
+        let (QuotaUse { used_bytes, limit_bytes }, overwritten) = (self.of, self.history.overwritten);
+        let early = overwritten.half_freed_at.filter(|_| overwritten.bytes >= limit_bytes / 10);
+        early.filter(|_| self.of.is_nearly_full()).or(self.cure(0).filter(|_| used_bytes >= limit_bytes / 20 * 19))
     }
 }
 
@@ -113,7 +128,7 @@ impl FullQuotas {
     }
 
     /// Runs until the member stops.
-    pub(crate) async fn run(self: Arc<Self>, limits: Option<Arc<PrefixLimits>>, proposer: Arc<Proposer>) {
+    pub(crate) async fn run(self: Arc<Self>, limits: Option<Arc<impl PrefixQuotas>>, proposer: Arc<Proposer>) {
         select! {
             biased;
             () = self.core.stopping.asked() => {}
@@ -121,7 +136,7 @@ impl FullQuotas {
         }
     }
 
-    async fn keep_room(self: &Arc<Self>, limits: Option<&PrefixLimits>, proposer: &Proposer) {
+    async fn keep_room(self: &Arc<Self>, limits: Option<&impl PrefixQuotas>, proposer: &Proposer) {
         let Core { rt, reader, status, stopping, .. } = &self.core;
         let worker = rt.background_worker("full-quotas");
         let (mut young, mut old_enough) = (VecDeque::new(), Revision(0));
@@ -167,8 +182,12 @@ impl FullQuotas {
 
     /// The full quotas, each with the size of the write that waits for it. A use counts only once it shows what the last
     /// compaction has freed: for the whole store, that is when the compaction `is_settled`.
-    fn full(&self, limits: Option<&PrefixLimits>, compacted: Revision, is_settled: bool) -> Vec<FullQuota> {
-        let wanted = std::mem::take(&mut self.findings().wanted);
+    fn full(&self, limits: Option<&impl PrefixQuotas>, compacted: Revision, is_settled: bool) -> Vec<FullQuota> {
+        let mut wanted = std::mem::take(&mut self.findings().wanted);
+        // During an alarm no write waits.
+        if let Some(room_bytes) = quota::room_for_an_alarm(&self.core.config, &self.core.reader) {
+            wanted.insert(WHOLE.to_vec(), room_bytes);
+        }
         let is_full = |prefix: &[u8], of: QuotaUse| {
             of.is_nearly_full()
                 || wanted.get(prefix).is_some_and(|cost_bytes| of.used_bytes + cost_bytes >= of.limit_bytes)
@@ -176,11 +195,14 @@ impl FullQuotas {
         let whole = self.core.config.quota_bytes.filter(|_| is_settled);
         let whole = whole.map(|limit_bytes| QuotaUse { used_bytes: self.core.reader.in_use_bytes(), limit_bytes });
         let mut full = BTreeMap::from_iter(whole.filter(|of| is_full(WHOLE, *of)).map(|of| (WHOLE.to_vec(), of)));
-        full.extend(limits.into_iter().flat_map(|limits| limits.uses_since(compacted, is_full)));
+        full.extend(limits.into_iter().flat_map(|limits| limits.uses_since(compacted, &is_full)));
         let mut findings = self.findings();
         let is_current = std::mem::replace(&mut findings.compacted, compacted) == compacted;
         findings.measured.retain(|prefix, _| is_current && full.contains_key(prefix));
-        let with_write = |(prefix, of)| FullQuota { cost_bytes: wanted.get(&prefix).copied().unwrap_or(0), prefix, of };
+        let with_write = |(prefix, of): (Vec<u8>, QuotaUse)| {
+            let cost_bytes = wanted.get(&prefix).copied().filter(|bytes| of.used_bytes + bytes >= of.limit_bytes);
+            FullQuota { cost_bytes, prefix, of }
+        };
         full.into_iter().map(with_write).collect()
     }
 
@@ -200,7 +222,7 @@ impl FullQuotas {
                 }
             };
             // A write that can never fit is no reason to compact, and no reason not to.
-            let cure = measured.cure(cost_bytes).or(measured.cure(0).filter(|_| of.is_nearly_full()));
+            let cure = cost_bytes.and_then(|bytes| measured.cure(bytes)).or(measured.precaution());
             cures.extend(cure.map(|revision| (revision, prefix)));
         }
         Ok(cures)
@@ -210,23 +232,43 @@ impl FullQuotas {
 struct FullQuota {
     prefix: Vec<u8>,
     of: QuotaUse,
-    /// The size of the write that waits; 0 if none does.
-    cost_bytes: u64,
+    /// The size of the write that waits.
+    cost_bytes: Option<u64>,
 }
 
 #[cfg(test)]
 mod tests {
+    use quorate_store::OldRevisions;
+
     use super::*;
+
+    /// A quota of 1000 bytes. The deletions are at revision 9, and the other history is older.
+    fn measured(used_bytes: u64, overwritten_bytes: u64, deleted_bytes: u64) -> Measured {
+        let old = |bytes, at| OldRevisions { bytes, half_freed_at: (bytes > 0).then_some(Revision(at)) };
+        let all = old(overwritten_bytes + deleted_bytes, if deleted_bytes > overwritten_bytes { 9 } else { 7 });
+        let history = PrefixHistory { all, overwritten: old(overwritten_bytes, 7) };
+        Measured { of: QuotaUse { used_bytes, limit_bytes: 1000 }, history, valid_until: MonoTime::from_nanos(0) }
+    }
 
     #[test]
     fn only_history_that_stands_in_the_way_is_compacted() {
-        for (used_bytes, bytes, cost_bytes, helps) in
-            [(990, 100, 20, true), (990, 99, 20, false), (990, 500, 509, true), (990, 500, 510, false)]
-        {
-            let history = OldRevisions { bytes, half_freed_at: Some(Revision(7)) };
-            let of = QuotaUse { used_bytes, limit_bytes: 1000 };
-            let cure = Measured { of, history, valid_until: MonoTime::from_nanos(0) }.cure(cost_bytes);
-            assert_eq!(cure, helps.then_some(Revision(7)), "{bytes} of {used_bytes} for {cost_bytes}");
+        for (bytes, cost_bytes, helps) in [(20, 20, true), (19, 20, false), (500, 509, true), (500, 510, false)] {
+            let cure = measured(990, bytes, 0).cure(cost_bytes);
+            assert_eq!(cure, helps.then_some(Revision(7)), "{bytes} for {cost_bytes}");
+        }
+    }
+
+    #[test]
+    fn deleted_keys_stay_until_their_room_is_needed() {
+        for (used_bytes, overwritten_bytes, deleted_bytes, due) in [
+            (749, 700, 0, None),
+            (750, 100, 600, Some(7)),
+            (949, 99, 800, None),
+            (950, 0, 20, Some(9)),
+            (999, 0, 19, None),
+        ] {
+            let found = measured(used_bytes, overwritten_bytes, deleted_bytes).precaution();
+            assert_eq!(found, due.map(Revision), "{used_bytes}, {overwritten_bytes}, {deleted_bytes}");
         }
     }
 }

@@ -53,9 +53,20 @@ pub async fn when_full(
     Err(Error::NoSpace)
 }
 
-/// True if the largest request fits twice, or a quarter of a small quota is free. With less room the alarm would come and go
-/// although nothing was freed.
+/// Twice the largest request, or a quarter of a small quota. With less room the alarm would come and go although nothing was
+/// freed.
+fn room_bytes(config: &MemberConfig, quota_bytes: u64) -> u64 {
+    (2 * config.max_request_bytes as u64).min(quota_bytes / 4)
+}
+
+/// True if the quota is no reason for an alarm.
 pub fn has_room(config: &MemberConfig, reader: &StoreReader) -> bool {
-    let needed_bytes = |quota_bytes: u64| (2 * config.max_request_bytes as u64).min(quota_bytes / 4);
-    config.quota_bytes.is_none_or(|quota_bytes| reader.in_use_bytes() + needed_bytes(quota_bytes) <= quota_bytes)
+    config.quota_bytes.is_none_or(|quota_bytes| reader.in_use_bytes() + room_bytes(config, quota_bytes) <= quota_bytes)
+}
+
+/// The room at which the NOSPACE alarm goes, if there is one.
+pub fn room_for_an_alarm(config: &MemberConfig, reader: &StoreReader) -> Option<u64> {
+    let quota_bytes = config.quota_bytes?;
+    let is_raised = reader.view().alarms().iter().any(|raised| raised.alarm() == AlarmType::Nospace);
+    is_raised.then(|| room_bytes(config, quota_bytes))
 }

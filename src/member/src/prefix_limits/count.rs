@@ -89,6 +89,11 @@ impl Tally {
             self.stored.insert(prefix.clone(), *stored);
         }
     }
+
+    /// True if each prefix can have metrics of its own.
+    fn has_few(&self) -> bool {
+        self.stored.len() <= 1000
+    }
 }
 
 /// Runs until the member stops.
@@ -208,9 +213,15 @@ impl PrefixLimits {
             drop(books);
             self.stage.send_if_modified(|stage| std::mem::replace(stage, Stage::Counted) != Stage::Counted);
         } else {
-            self.books().tally.extend(&mut newer);
-            if *self.stage.borrow() == Stage::Counted {
-                self.metrics.show(&newer);
+            let is_counted = *self.stage.borrow() == Stage::Counted;
+            let mut books = self.books();
+            let had_few = books.tally.has_few();
+            books.tally.extend(&mut newer);
+            if is_counted && had_few && !books.tally.has_few() {
+                self.metrics.show_only(&books.tally);
+            } else if is_counted {
+                drop(books);
+                self.metrics.show(&newer, had_few);
             }
         }
         Ok(())
@@ -279,9 +290,9 @@ impl LimitMetrics {
         }
     }
 
-    /// Children are shown from half of their limit on, because there may be any number of small ones.
-    fn show(&self, tally: &Tally) {
-        for (prefix, stored) in tally.stored.iter().filter(|(_, it)| !it.is_child || it.fullness() >= 0.5) {
+    /// There may be any number of small children. Unless `all` is set, they are shown from half of their limit on.
+    fn show(&self, tally: &Tally, all: bool) {
+        for (prefix, stored) in tally.stored.iter().filter(|(_, it)| all || !it.is_child || it.fullness() >= 0.5) {
             for (series, bytes) in [(&self.bytes, stored.bytes), (&self.limit_bytes, stored.limit_bytes)] {
                 series.with_label_values(&[label(prefix)]).set(bytes.try_into().unwrap_or(i64::MAX));
             }
@@ -292,7 +303,7 @@ impl LimitMetrics {
         self.bytes.reset();
         self.limit_bytes.reset();
         self.digest.set(tally.rules.digest().into());
-        self.show(tally);
+        self.show(tally, tally.has_few());
     }
 }
 

@@ -32,7 +32,7 @@ use self::early::{EarlyCounts, Stage};
 use crate::calls::linearizer::Linearizer;
 use crate::config::prefix_rules::Rule;
 pub use crate::config::prefix_rules::{PrefixRules, PrefixRulesSource};
-use crate::maintenance::full_quotas::{FullQuotas, QuotaUse};
+use crate::maintenance::full_quotas::{FullQuotas, PrefixQuotas, QuotaUse};
 use crate::readers::WorkerPool;
 use crate::shared::Core;
 use crate::{Place, Queue, Ticket};
@@ -280,18 +280,6 @@ impl PrefixLimits {
         }
     }
 
-    /// The use of the `wanted` quotas, unless the books are from before the compaction at `compacted`.
-    pub(crate) fn uses_since(
-        &self,
-        compacted: Revision,
-        wanted: impl Fn(&[u8], QuotaUse) -> bool,
-    ) -> Vec<(Vec<u8>, QuotaUse)> {
-        let books = self.books();
-        let all = books.tally.stored.iter().filter(|_| books.tally.compacted == Some(compacted));
-        let uses = all.map(|(prefix, it)| (prefix, QuotaUse { used_bytes: it.bytes, limit_bytes: it.limit_bytes }));
-        uses.filter(|(prefix, of)| wanted(prefix, *of)).map(|(prefix, of)| (prefix.clone(), of)).collect()
-    }
-
     /// The `count` fullest prefixes with a limit on bytes that are within `within` or contain it. Its time grows with the
     /// number of children, so call it on a worker.
     pub(crate) fn fullest(&self, within: &[u8], count: usize) -> Vec<LimitedPrefix> {
@@ -307,6 +295,15 @@ impl PrefixLimits {
             limit_bytes: stored.limit_bytes,
         });
         shown.collect()
+    }
+}
+
+impl PrefixQuotas for PrefixLimits {
+    fn uses_since(&self, compacted: Revision, wanted: &dyn Fn(&[u8], QuotaUse) -> bool) -> Vec<(Vec<u8>, QuotaUse)> {
+        let books = self.books();
+        let all = books.tally.stored.iter().filter(|_| books.tally.compacted == Some(compacted));
+        let uses = all.map(|(prefix, it)| (prefix, QuotaUse { used_bytes: it.bytes, limit_bytes: it.limit_bytes }));
+        uses.filter(|(prefix, of)| wanted(prefix, *of)).map(|(prefix, of)| (prefix.clone(), of)).collect()
     }
 }
 

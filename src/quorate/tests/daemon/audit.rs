@@ -23,6 +23,9 @@ fn the_audit_log_tells_who_did_what_and_shows_no_secret() {
         &format!(r#"{{"success":[{put}],"failure":[{{"requestPut":{{"key":"eA=="}}}}]}}"#),
     );
     send(&address, "POST", "/v3/kv/put", r#"{"value":"SECRET!"}"#);
+    let compares = [r#"{"key":"bWFueQ=="}"#; 200].join(",");
+    send(&address, "POST", "/v3/kv/txn", &format!(r#"{{"compare":[{compares}]}}"#));
+    send(&address, "GET", "/v2/keys/odd?recursive=maybe", "");
     send(&address, "PUT", "/v2/keys/s/old?value=SECRET", "");
     send(&address, "GET", "/v2/keys/other", "");
     send(&address, "GET", "/v2/keys/?recursive=true", "");
@@ -54,6 +57,8 @@ fn the_audit_log_tells_who_did_what_and_shows_no_secret() {
     for wanted in [
         "|Txn|put|j|OK",
         "|Put|||InvalidArgument",
+        "|Txn|compare|many|InvalidArgument",
+        "|v2 GET||/odd|Bad Request",
         "|v2 PUT||/s/old|OK",
         "|v2 GET||/|OK",
         "|Range||/|OK",
@@ -69,6 +74,7 @@ fn the_audit_log_tells_who_did_what_and_shows_no_secret() {
     ] {
         assert!(rest.any(|line| line == wanted), "no {wanted} at its place in {lines:#?}");
     }
+    assert_eq!(lines.iter().filter(|line| line.contains("|many|")).count(), 1, "a malformed call has one line");
     for unwanted in ["|x|", "/open", "/other|Not Found"] {
         assert!(lines.iter().all(|line| !line.contains(unwanted)), "{unwanted} in {lines:#?}");
     }

@@ -187,6 +187,9 @@ impl WatchCall {
                     tracing::warn!(error = %status, "failed to receive watch request from gRPC stream");
                     self.api.metrics.watch.receive_failures.inc();
                 }
+                if status.code() == Code::InvalidArgument {
+                    self.api.audit_refusal(quorate_serve::Method::Watch, &self.incoming.remote, &status);
+                }
                 return Err(status);
             }
         };

@@ -174,6 +174,17 @@ fn a_learner_alone_does_not_show_that_there_is_a_leader() {
 }
 
 #[test]
+fn a_standby_is_no_trouble_unless_it_votes() {
+    let mut facts = cluster("");
+    tell(&mut facts, 2, "quorate_server_is_standby 1");
+    assert_eq!(troubles(&facts), ["standby m3"]);
+    facts.members[2].listed.is_learner = true;
+    facts.members[2].hash = Some(HashVerdict::Agrees(7));
+    let found = judge(&facts);
+    assert!(found.iter().any(|it| it.kind == "standby" && it.level == Level::Note && it.next.is_empty()), "{found:?}");
+}
+
+#[test]
 fn a_learner_with_the_newest_data_is_named() {
     let advice = |learner_index: u64| {
         let mut facts = cluster("etcd_server_has_leader 0\netcd_server_proposals_committed_total 49");

@@ -157,16 +157,17 @@ impl KeyIndex {
     }
 
     /// As [`KeyIndex::visit_history`], but only for the rows that are no current value. `visit` also gets the first
-    /// compaction that would remove the row.
+    /// compaction that would remove the row, and whether the key still exists.
     pub(crate) fn visit_old_rows<E>(
         &self,
         range: &KeyRange<'_>,
         compacted: Revision,
-        mut visit: impl FnMut(&[u8], Option<RowRevision>, Revision) -> Result<(), E>,
+        mut visit: impl FnMut(&[u8], Option<RowRevision>, Revision, bool) -> Result<(), E>,
     ) -> Result<(), E> {
         let mut result = Ok(());
         self.tree.walk(range, scan::WithOldRows, |key, history| {
-            result = history.old_rows(compacted).try_for_each(|(row, gone_at)| visit(key, row, gone_at));
+            let exists = history.get_at(Revision(i64::MAX)).is_some();
+            result = history.old_rows(compacted).try_for_each(|(row, gone_at)| visit(key, row, gone_at, exists));
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
         result
