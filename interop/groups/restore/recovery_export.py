@@ -157,6 +157,7 @@ def check_export_refusals(report: Report, tools: Tools) -> None:
             ([*replace, "cut.export"], "cut off"), ([*replace, "changed.export"], "wrong checksum"), ([*replace, "empty.export"], "not a file of"),
             ([*replace, "refusing.db"], "export --from"), ([*replace, "."], "regular file"), ([*replace, "none"], "cannot open"), (replace, "one file"),
             ([*replace, "good.export", "--prefix="], "slash"), ([*replace, "good.export", "--prefix=/tenants"], "slash"),
+            ([*export, "-"], "standard output"),
             (["export", "new.export"], "--prefix"), (["export", "--prefix=", "new.export"], "not empty"), ([*export, "refusing.db"], "another name"),
             (["export", "--prefix=/typo/", "good.export"], "check the spelling"), ([*export, "none/new.export"], "could not open"),
             ([*export, "good.export", "--rev=2"], "compacted"), ([*export, "new.export", "--rev=9999"], "future"),
@@ -173,9 +174,71 @@ def check_export_refusals(report: Report, tools: Tools) -> None:
         fill(url, [(sign, b"renewed")], grant(url, 9, 600))
         refused = tools.ctl(url, *replace, "good.export")
         report.check("import refuses to write under a running kube-apiserver", refused.refuses("nothing was changed", "kube-apiserver"), refused)
+        tools.do(url, "export", "--prefix", TENANT, "young.export")
+        put(url, f"{TENANT}pods/p", "1")
+        tools.do(url, "export", "--prefix", f"{TENANT}pods/", "part.export")
+        put(url, f"{TENANT}pods/p", "2")
+        for file, case in (("young.export", "whose key is as in the file"), ("part.export", "for a part of its keys")):
+            refused = tools.ctl(url, *replace, file)
+            report.check(f"import notices a kube-apiserver {case}", refused.refuses("nothing was changed", "kube-apiserver"), refused)
+        tools.do(url, "del", f"{TENANT}pods/p")
         tools.do(url, "del", sign)
         outcomes = [(answered(tools, url, answer, "import", str(work / "good.export")), len(state(tools, url))) for answer in (b"\n", b"y\n")]
         report.check("in a terminal import asks, and only yes writes", outcomes == [(1, 2990), (0, 3000)], outcomes)
+    check_neighbours(report, tools)
+    check_room(report, tools)
+
+
+def check_neighbours(report: Report, tools: Tools) -> None:
+    """No import takes the keys or the lease of another tenant, or gives a lock a second holder."""
+    with tools.member("neighbours") as member:
+        url, replace = member.endpoint, ["import", "--replace", "--yes"]
+        fill(url, [(f"{TENANT}x", b"1")], grant(url, 7, 600))
+        tools.do(url, "export", "--prefix", TENANT, "slash.export")
+        tools.do(url, "export", "--prefix", TENANT[:-1], "bare.export")
+        fill(url, [("/tenants/acme/x", b"1"), ("/registry/pods/p", b"1")], 7)
+        before = tools.revision(url)
+        for prefix in ("/", "/tenants/", "/registry/"):
+            refused = tools.ctl(url, *replace, "slash.export", "--prefix", prefix)
+            report.check(f"--replace is refused for the wider prefix {prefix}", refused.refuses("wider") and tools.revision(url) == before, refused)
+        refused = tools.ctl(url, *replace, "bare.export")
+        is_kept = refused.refuses("no final slash") and tools.revision(url) == before
+        report.check("--replace removes no key of a longer name, and shows it whole", is_kept and "  /tenants/acme/x" in refused.out, refused)
+
+        tools.do(url, "del", "--prefix", TENANT)
+        tools.do(url, "import", "slash.export", "--yes")
+        report.check("the cluster's id does not make another tenant's lease ours", state(tools, url)[b"x"][1] not in (0, 7), state(tools, url))
+
+        # The large values need several rounds.
+        queue = [0x20 + number * 7 % 12 for number in range(12)]
+        for lease in queue:
+            fill(url, [(f"/locks/one/{lease:x}", bytes(1_000_000))], grant(url, lease, 600))
+        tools.do(url, "export", "--prefix=/locks/", "locks.export")
+        tools.do(url, "del", "--prefix", "/locks/")
+        tools.do(url, "import", "locks.export", "--yes")
+        pairs = json.loads(tools.do(url, "get", "--prefix", "/locks/", "-w", "json"))["kvs"]
+        turns = {pair["create_revision"]: pair["lease"] for pair in pairs}
+        report.check("a lock keeps its one holder, and the order of its waiters", [turns[at] for at in sorted(turns)] == queue, turns)
+
+
+def check_room(report: Report, tools: Tools) -> None:
+    """No key is removed for a file that cannot be written."""
+    with tools.member("roomy") as member:
+        for name, count, size in (("value", 1, 300_000), ("limit", 8, 100_000), ("quota", 60, 100_000), ("fits", 1, 199_940)):
+            fill(member.endpoint, ((f"/{name}/{number}", os.urandom(size)) for number in range(count)), batch=1)
+            tools.do(member.endpoint, "export", f"--prefix=/{name}/", f"{name}.export")
+    (tools.work / "narrow-limits").write_text("/limit/ bytes=500kB\n")
+    flags: list[Word] = ["--prefix-limits-file", tools.work / "narrow-limits", "--max-request-bytes=200000", "--quota-backend-bytes=5000000"]
+    with tools.member("narrow", *flags) as member:
+        url = member.endpoint
+        for name, why in (("value", "too large"), ("limit", 'quota of "/limit/"'), ("quota", "quota of the cluster")):
+            put(url, f"/{name}/precious", "1")
+            before = tools.revision(url)
+            outcomes = [tools.ctl(url, "import", f"{name}.export", "--replace", flag) for flag in ("--dry-run", "--yes")]
+            is_refused = all(each.refuses("nothing was changed", why) for each in outcomes)
+            report.check(f"the plan refuses a file beyond the {name}", is_refused and tools.revision(url) == before, outcomes)
+        done = tools.ctl(url, "import", "fits.export", "--yes")
+        report.check("a value that just fits is imported", done.status == 0, done)
 
 
 def check_export_users(report: Report, tools: Tools) -> None:
@@ -189,13 +252,16 @@ def check_export_users(report: Report, tools: Tools) -> None:
         fill(url, [("/tenants/b/own", b"1")], 7)
         for line in [
             "user add root:secret", "user grant-role root root", "role add a", f"role grant-permission a readwrite {TENANT} --prefix",
-            "user add ann:secret", "user grant-role ann a", "auth enable",
+            "role grant-permission a read /shown/ --prefix", "user add ann:secret", "user grant-role ann a", "auth enable",
         ]:
             tools.do(url, *line.split())
         done = tools.ctl(url, ann, "import", "users.export", "--replace", "--yes")
         told = tools.ctl(url, ann, "export", "--prefix", TENANT, "users.export", "-w", "json").json()
         report.check("the permission for the prefix is enough", done.status == 0 and told["leased"] == 200, (done, told))
-        for words in (["import", "users.export", "--prefix=/tenants/b/", "--replace", "--yes"], ["export", "--prefix=/tenants/", "all.export"]):
+        for words in (
+            ["import", "users.export", "--prefix=/tenants/b/", "--replace", "--yes"], ["import", "users.export", "--prefix=/shown/", "--dry-run"],
+            ["export", "--prefix=/tenants/", "all.export"],
+        ):
             refused = tools.ctl(url, ann, *words)
             report.check(f"{' '.join(words)} is refused to a tenant", refused.refuses("permission denied", "may read"), refused)
 

@@ -7,6 +7,7 @@ use std::ops::Add;
 use std::time::Duration;
 
 use bytes::Bytes;
+use prost::Message as _;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{
@@ -203,6 +204,46 @@ async fn put_alone<S: Server>(cluster: &Live<S>, change: &Guarded) -> Result<Txn
         )));
     }
     Ok(answer)
+}
+
+/// The size of the request that writes this key alone.
+pub(crate) fn put_bytes(key: &Bytes, value: &Bytes, has_lease: bool) -> usize {
+    let lease = if has_lease { i64::MAX } else { 0 };
+    PutRequest { key: key.clone(), value: value.clone(), lease, ..PutRequest::default() }.encoded_len()
+}
+
+/// Sends a write of `key` with this many bytes, whose comparison is always false. Fails unless the user may write `key`, and
+/// returns false if the request is too large. The user must be able to read `readable`.
+///
+/// It names a deletion, because even a put that is not executed is refused at a full quota, and can raise the alarm.
+pub(crate) async fn rehearse<S: Server>(
+    cluster: &Live<S>,
+    readable: &Bytes,
+    key: Bytes,
+    bytes: usize,
+) -> Result<bool, UndeleteError> {
+    let less = |target: CompareTarget, than| Compare {
+        result: CompareResult::Less as i32,
+        target: target as i32,
+        key: readable.clone(),
+        target_union: Some(than),
+        ..Compare::default()
+    };
+    let deletion = Request::RequestDeleteRange(DeleteRangeRequest { key, ..Default::default() });
+    let padded = |padding: usize| TxnRequest {
+        compare: vec![
+            less(CompareTarget::Version, TargetUnion::Version(0)),
+            less(CompareTarget::Value, TargetUnion::Value(vec![0; padding].into())),
+        ],
+        success: vec![RequestOp { request: Some(deletion.clone()) }],
+        failure: Vec::new(),
+    };
+    let overhead = padded(bytes).encoded_len() - bytes;
+    match cluster.txn(&padded(bytes.saturating_sub(overhead))).await {
+        // With `--max-txn-ops=1` nothing can be learned.
+        Err(error) if is_too_large(&error) => Ok(error.is(Error::TooManyOps)),
+        answer => answer.map(|_| true),
+    }
 }
 
 fn put_request(Guarded { key, value, lease, .. }: &Guarded) -> PutRequest {

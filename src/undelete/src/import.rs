@@ -13,11 +13,13 @@ use std::vec;
 use bytes::Bytes;
 use futures_util::{TryStreamExt as _, stream};
 use quorate_proto::mvccpb::KeyValue;
+use quorate_types::Error;
 
 use crate::export::{CALLS_AT_ONCE, Progress};
 use crate::export_file::ExportFile;
-use crate::guarded::{Guarded, Writer, Written};
+use crate::guarded::{Guarded, Writer, Written, put_bytes, rehearse};
 use crate::import_leases::ImportLeases;
+use crate::import_locks::{LockQueue, Turn, is_lock_key};
 use crate::kubernetes::is_sign_of_api_server;
 use crate::live::{Live, Server};
 use crate::past::{FIRST_PAGE_KEYS, KeyRange, Pages, UndeleteError, decoded_in_place, successor};
@@ -65,6 +67,14 @@ pub struct Comparison {
     pub lease_ended: usize,
     /// A key that shows a running kube-apiserver.
     pub api_server: Option<Bytes>,
+    /// The size of the file's keys and values. They need at least this much of a quota.
+    pub bytes: u64,
+    /// See [`Obstacle::WiderPrefix`].
+    is_wider: bool,
+    /// See [`Obstacle::LongerName`].
+    longer_name: Option<Bytes>,
+    /// See [`Obstacle::TooLarge`].
+    too_large: Option<Bytes>,
 }
 
 /// Why a plan is not carried out.
@@ -74,6 +84,12 @@ pub enum Obstacle {
     OtherValues,
     /// This key shows a running kube-apiserver. Its controllers would act on a half-written state.
     ApiServer(Bytes),
+    /// Keys would be replaced under a prefix that is wider than the exported one, as an unset variable makes it.
+    WiderPrefix,
+    /// The prefix has no final slash, and this key would be removed for a name that only begins like it.
+    LongerName(Bytes),
+    /// The cluster refuses a request of this key's size.
+    TooLarge(Bytes),
 }
 
 /// What an import has done so far.
@@ -105,11 +121,18 @@ struct FileKey {
     value: Bytes,
     lease: i64,
     ttl: i64,
+    /// The revisions in the exported cluster.
+    create_revision: i64,
+    mod_revision: i64,
 }
 
 /// A key of the file, of the cluster, or of both.
 enum Found {
-    Same,
+    /// `is_original` is false for a key that an import has written.
+    Same {
+        wanted: FileKey,
+        is_original: bool,
+    },
     Missing(FileKey),
     Different(FileKey, KeyValue),
     Extra(KeyValue),
@@ -141,18 +164,35 @@ impl Comparison {
         self.missing.count + self.different.count + if rules.overwrites { self.extra.count } else { 0 }
     }
 
+    /// True if keys are removed or overwritten under `rules`.
+    pub fn replaces(&self, rules: Rules) -> bool {
+        rules.overwrites && self.different.count + self.extra.count > 0
+    }
+
     /// What stands against these changes.
     pub fn obstacle(&self, rules: Rules) -> Option<Obstacle> {
         if self.different.count > 0 && !rules.overwrites {
             return Some(Obstacle::OtherValues);
         }
-        self.api_server.clone().filter(|_| self.changes(rules) > 0).map(Obstacle::ApiServer)
+        if self.is_wider && self.replaces(rules) {
+            return Some(Obstacle::WiderPrefix);
+        }
+        let longer_name = self.longer_name.clone().filter(|_| rules.overwrites).map(Obstacle::LongerName);
+        let api_server = self.api_server.clone().filter(|_| self.changes(rules) > 0).map(Obstacle::ApiServer);
+        longer_name.or(api_server).or_else(|| self.too_large.clone().map(Obstacle::TooLarge))
     }
 
     fn add(&mut self, found: &[Found], visit: &dyn Fn(Difference, &[u8])) {
         for found in found {
+            if let Found::Same { wanted, .. } | Found::Missing(wanted) | Found::Different(wanted, _) = found {
+                self.bytes += (wanted.key.len() + wanted.value.len()) as u64;
+            }
             let (difference, sample, key) = match found {
-                Found::Same => {
+                Found::Same { wanted, is_original } => {
+                    // The export is younger than the key's last renewal.
+                    if *is_original && is_sign_of_api_server(&wanted.key, wanted.lease) {
+                        self.api_server = Some(Bytes::copy_from_slice(&wanted.key));
+                    }
                     self.unchanged += 1;
                     continue;
                 }
@@ -167,7 +207,7 @@ impl Comparison {
             }
             // An import brings such a key itself, but nobody renews that one.
             if let Found::Different(_, present) | Found::Extra(present) = found
-                && is_sign_of_api_server(present)
+                && is_sign_of_api_server(key, present.lease)
             {
                 self.api_server = Some(Bytes::copy_from_slice(key));
             }
@@ -185,21 +225,70 @@ impl<'a, S: Server> Import<'a, S> {
         progress: &'a dyn Progress,
     ) -> Result<Self, UndeleteError> {
         let header = cluster.header(keys).await?;
-        let leases = ImportLeases::new(cluster, keys, &file.head, header.cluster_id);
+        let leases = ImportLeases::new(cluster, keys, &file.head);
         Ok(Self { file, cluster, keys, rules, leases, progress, revision: header.revision })
     }
 
     /// Compares, and changes nothing. Calls `visit` for each difference, in the order of the keys.
     pub async fn plan(&self, visit: &dyn Fn(Difference, &[u8])) -> Result<Comparison, UndeleteError> {
         self.progress.begin("comparing", self.file.keys);
-        let plan = RefCell::new(Comparison::default());
+        let prefix = &self.keys.key;
+        let plan =
+            RefCell::new(Comparison { is_wider: is_wider(prefix, &self.file.head.prefix), ..Default::default() });
+        let largest = RefCell::new((0, Bytes::new()));
         let note = async |found: Vec<Found>| {
             self.advance(&found);
-            plan.borrow_mut().add(&found, visit);
+            let (mut plan, mut largest) = (plan.borrow_mut(), largest.borrow_mut());
+            plan.add(&found, visit);
+            for found in &found {
+                let (bytes, key) = match found {
+                    Found::Missing(FileKey { key, value, lease, .. })
+                    | Found::Different(FileKey { key, value, lease, .. }, _) => {
+                        (put_bytes(key, value, *lease != 0), key)
+                    }
+                    Found::Extra(KeyValue { key, .. }) if self.rules.overwrites => {
+                        if plan.longer_name.is_none() && has_longer_name(key, prefix) {
+                            plan.longer_name = Some(Bytes::copy_from_slice(key));
+                        }
+                        (key.len(), key)
+                    }
+                    _ => continue,
+                };
+                if bytes > largest.0 {
+                    *largest = (bytes, Bytes::copy_from_slice(key));
+                }
+            }
             Ok(())
         };
         let lease_ended = self.walk(1, &note).await?;
-        Ok(Comparison { lease_ended, ..plan.into_inner() })
+        let (mut plan, (bytes, key)) = (Comparison { lease_ended, ..plan.into_inner() }, largest.into_inner());
+        if plan.changes(self.rules) > 0 && plan.obstacle(self.rules).is_none() {
+            plan.api_server = Box::pin(self.api_server_above()).await?;
+            // So that no key is removed for a file that cannot be written.
+            let fits = Box::pin(rehearse(self.cluster, prefix, key.clone(), bytes)).await?;
+            plan.too_large = (!fits).then_some(key);
+        }
+        Ok(plan)
+    }
+
+    /// The sign of a kube-apiserver that has the prefix as a part of its own, if the user may read it.
+    async fn api_server_above(&self) -> Result<Option<Bytes>, UndeleteError> {
+        let prefix = &self.keys.key;
+        for end in (1..prefix.len()).filter(|end| prefix[end - 1] == b'/') {
+            let below = |name: &[u8]| Bytes::from([&prefix[..end], name].concat());
+            let signs = KeyRange { key: below(b"masterleases/"), end: below(b"masterleases0") };
+            let page = match Pages::new(&signs, 0, FIRST_PAGE_KEYS).next(self.cluster).await {
+                Err(error) if error.is(Error::PermissionDenied) => continue,
+                page => page?,
+            };
+            for pair in page.unwrap_or_default() {
+                let KeyValue { key, lease, .. } = decoded_in_place(pair)?;
+                if is_sign_of_api_server(&key, lease) && !self.keys.contains(&key) {
+                    return Ok(Some(key));
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Removes and writes what `plan` shows, and then compares again. `done` is also right after an error.
@@ -227,11 +316,25 @@ impl<'a, S: Server> Import<'a, S> {
         };
         let patience = if self.rules.overwrites { ROOM_PATIENCE } else { Duration::ZERO };
         let writer = Writer::new(self.cluster, self.rules.drops_leases, patience, &count);
+        let (locks, is_first_walk) = (RefCell::new(LockQueue::new((i64::MIN, Bytes::new()))), Cell::new(true));
+        let guarded = async |FileKey { key, value, lease, ttl, .. }, seen| {
+            let lease = if lease == 0 { 0 } else { Box::pin(self.leases.provide(lease, ttl)).await? };
+            Ok::<_, UndeleteError>(Guarded { key, value: Some(value), lease, seen })
+        };
         let write = async |found: Vec<Found>| {
             let (is_vacant, mut changes) = (found.iter().all(|found| matches!(found, Found::Missing(_))), Vec::new());
             for found in found.into_iter().filter(is_chosen) {
-                let (FileKey { key, value, lease, ttl }, seen) = match found {
-                    Found::Same => continue,
+                let (wanted, seen) = match found {
+                    // A key that is overwritten keeps its place in the queue of its lock.
+                    Found::Missing(wanted) if is_lock_key(&wanted.key, wanted.lease) => {
+                        // Copies, which do not keep the page in memory.
+                        let [key, value] = [&wanted.key, &wanted.value].map(|bytes| Bytes::copy_from_slice(bytes));
+                        let (turn, bytes): (Turn, _) = ((wanted.create_revision, key.clone()), key.len() + value.len());
+                        locks.borrow_mut().offer(turn, bytes, FileKey { key, value, ..wanted });
+                        continue;
+                    }
+                    _ if !is_first_walk.get() => continue,
+                    Found::Same { .. } => continue,
                     Found::Different(_, present) | Found::Extra(present)
                         if !self.rules.overwrites || present.mod_revision > self.revision =>
                     {
@@ -245,12 +348,20 @@ impl<'a, S: Server> Import<'a, S> {
                     Found::Missing(wanted) => (wanted, 0),
                     Found::Different(wanted, present) => (wanted, present.mod_revision),
                 };
-                let lease = if lease == 0 { 0 } else { Box::pin(self.leases.provide(lease, ttl)).await? };
-                changes.push(Guarded { key, value: Some(value), lease, seen });
+                changes.push(guarded(wanted, seen).await?);
             }
             writer.write(changes.into_iter(), is_vacant).await
         };
-        self.walk(CALLS_AT_ONCE, &write).await?;
+        loop {
+            self.walk(CALLS_AT_ONCE, &write).await?;
+            let mut queue = locks.replace(LockQueue::new(Turn::default()));
+            while let Some(wanted) = queue.pop() {
+                Box::pin(writer.write(std::iter::once(guarded(wanted, 0).await?), false)).await?;
+            }
+            let Some(rest) = queue.rest else { break };
+            locks.replace(LockQueue::new(rest));
+            is_first_walk.set(false);
+        }
         writer.finish()
     }
 
@@ -308,6 +419,17 @@ impl<'a, S: Server> Import<'a, S> {
     }
 }
 
+/// True if `new` has fewer segments than `old`, or is a beginning of it.
+fn is_wider(new: &[u8], old: &[u8]) -> bool {
+    let segments = |prefix: &[u8]| prefix.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).count();
+    segments(new) < segments(old) || (new != old && old.starts_with(new))
+}
+
+/// True for `/tenants/acme/x` under the prefix `/tenants/a`.
+fn has_longer_name(key: &[u8], prefix: &[u8]) -> bool {
+    !prefix.ends_with(b"/") && key.get(prefix.len()).is_some_and(|next| *next != b'/')
+}
+
 /// Divides `keys` into a stretch for each page of the file, and one after the last page.
 fn stretches<'a>(
     file: &'a ExportFile,
@@ -320,10 +442,15 @@ fn stretches<'a>(
         let (pairs, ttls) = page?;
         let end = pairs.last().map_or(keys.end.clone(), |last| successor(&moved(last.key.clone())));
         let (range, count) = (KeyRange { key: std::mem::replace(&mut from, end.clone()), end }, pairs.len());
-        let wanted = pairs.into_iter().filter_map(|KeyValue { key, value, lease, .. }| match ttls.get(&lease) {
-            Some(&ttl) if ttl > 0 => Some(FileKey { key: moved(key), value, lease, ttl }),
-            _ => (lease == 0 || drops_leases).then(|| FileKey { key: moved(key), value, lease: 0, ttl: 0 }),
-        });
+        let wanted =
+            pairs.into_iter().filter_map(|KeyValue { key, value, lease, create_revision, mod_revision, .. }| {
+                let (lease, ttl) = match ttls.get(&lease) {
+                    Some(&ttl) if ttl > 0 => (lease, ttl),
+                    _ if lease == 0 || drops_leases => (0, 0),
+                    _ => return None,
+                };
+                Some(FileKey { key: moved(key), value, lease, ttl, create_revision, mod_revision })
+            });
         let keys = Vec::from_iter(wanted);
         Ok(Stretch { range, lease_ended: count - keys.len(), keys })
     }))
@@ -341,7 +468,9 @@ fn merged(
         let present = decoded_in_place(present)?;
         found.extend(std::iter::from_fn(|| keys.next_if(|wanted| wanted.key < present.key)).map(Found::Missing));
         found.push(match keys.next_if(|wanted| wanted.key == present.key) {
-            Some(wanted) if wanted.value == present.value && is_same_lease(wanted.lease, present.lease) => Found::Same,
+            Some(wanted) if wanted.value == present.value && is_same_lease(wanted.lease, present.lease) => {
+                Found::Same { is_original: wanted.mod_revision == present.mod_revision, wanted }
+            }
             Some(wanted) => Found::Different(wanted, present),
             None => Found::Extra(present),
         });

@@ -19,17 +19,13 @@ pub(crate) struct ImportLeases<'a, S> {
     cluster: &'a Live<S>,
     keys: &'a KeyRange,
     keeps_prefix: bool,
-    /// The keys return to the place that they are from, so a lease with their id is theirs.
-    is_home: bool,
     /// The cluster's id for each id of the file.
     granted: RefCell<BTreeMap<i64, i64>>,
 }
 
 impl<'a, S: Server> ImportLeases<'a, S> {
-    pub fn new(cluster: &'a Live<S>, keys: &'a KeyRange, head: &ExportHead, cluster_id: u64) -> Self {
-        let keeps_prefix = keys.key == head.prefix;
-        let is_home = keeps_prefix && head.cluster_id == cluster_id;
-        Self { cluster, keys, keeps_prefix, is_home, granted: RefCell::default() }
+    pub fn new(cluster: &'a Live<S>, keys: &'a KeyRange, head: &ExportHead) -> Self {
+        Self { cluster, keys, keeps_prefix: keys.key == head.prefix, granted: RefCell::default() }
     }
 
     /// True if a key with the lease `present` has what the file calls `id`. 0 is no lease.
@@ -47,7 +43,7 @@ impl<'a, S: Server> ImportLeases<'a, S> {
         }
         let mut chosen = derived(&self.keys.key, id);
         if self.cluster.lease(chosen, false).await?.is_none() {
-            if self.keeps_prefix && (self.grant(id, ttl).await? || self.is_home || self.is_own(id).await?) {
+            if self.keeps_prefix && (self.grant(id, ttl).await? || self.is_own(id).await?) {
                 chosen = id;
             } else {
                 self.grant(chosen, ttl).await?;
@@ -82,11 +78,13 @@ impl<'a, S: Server> ImportLeases<'a, S> {
         }
     }
 
-    /// True if the lease has no key outside the prefix.
+    /// False if only keys outside the prefix use the lease. The cluster's id cannot tell whose it is: clusters with the same
+    /// flags have the same id.
     async fn is_own(&self, id: i64) -> Result<bool, UndeleteError> {
         match self.cluster.lease(id, true).await {
             Err(error) if error.is(Error::PermissionDenied) => Ok(false),
-            lease => Ok(lease?.is_some_and(|lease| lease.keys.iter().all(|key| self.keys.contains(key)))),
+            lease => Ok(lease?
+                .is_some_and(|lease| lease.keys.is_empty() || lease.keys.iter().any(|key| self.keys.contains(key)))),
         }
     }
 }

@@ -40,8 +40,8 @@ pub(crate) fn has_owner(value: &[u8]) -> bool {
 }
 
 /// True for the key that a running kube-apiserver renews every ten seconds, and that expires 15 seconds after its end.
-pub(crate) fn is_sign_of_api_server(pair: &KeyValue) -> bool {
-    pair.lease != 0 && pair.key.rsplit(|byte| *byte == b'/').nth(1) == Some(b"masterleases")
+pub(crate) fn is_sign_of_api_server(key: &[u8], lease: i64) -> bool {
+    lease != 0 && key.rsplit(|byte| *byte == b'/').nth(1) == Some(b"masterleases")
 }
 
 /// The resource of a key, such as `pods` or `example.com/widgets`. Without a `root`, that is the key's first segment.

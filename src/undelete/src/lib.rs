@@ -17,6 +17,7 @@ mod export_file;
 mod guarded;
 mod import;
 mod import_leases;
+mod import_locks;
 mod kubernetes;
 mod live;
 mod namespace;

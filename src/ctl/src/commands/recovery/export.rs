@@ -71,6 +71,9 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         [path] if !path.is_empty() && !prefix.is_empty() => Path::new(OsStr::from_bytes(path)),
         _ => return Err(Failure::arguments("export needs --prefix with a prefix that is not empty, and one file")),
     };
+    if path.as_os_str() == "-" {
+        return Err(Failure::arguments("export cannot write to standard output: give the name of a file"));
+    }
     let request = Request::about(invocation, "export", prefix, true)?;
     with_runtime(async |rt| {
         let point = match [&AT.definition, &REV.definition].map(|flag| invocation.flags.has(flag)) {

@@ -6,12 +6,13 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
 use quorate_cli::flag::Flag;
 use quorate_cli::terminal::{command, counted, shell_word, wrapped};
 use quorate_runtime::select;
-use quorate_types::{Error, io_error_text};
+use quorate_types::usage::{Usage, UsageQuery};
+use quorate_types::{Error, HumanBytes, escaped_key, io_error_text};
 use quorate_undelete::{
     Comparison, Difference, ExportFile, Import, Imported, Live, Obstacle, Rules, Sample, UndeleteError,
 };
@@ -21,6 +22,7 @@ use super::progress::Meter;
 use super::{DRY_RUN, Request, YES, cell};
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_client};
+use crate::commands::endpoint::status_of;
 use crate::failure::{Exit, Failure};
 use crate::screen::{self, say};
 use crate::signals::Interrupt;
@@ -75,6 +77,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let (name, path) = (shell_word(path), Path::new(OsStr::from_bytes(path)));
     let file = open(path, &name)?;
     let request = Request::about(invocation, "import", prefix(invocation, &file)?, true)?;
+    // `…cme/x` would hide that a key is of `/tenants/acme`, and not of `/tenants/a`.
+    let request = Request { shortens_keys: request.argument.ends_with(b"/"), ..request };
     if request.is_json && request.lists_all {
         return Err(Failure::arguments("--list prints text, so it cannot be used with --write-out json"));
     }
@@ -140,7 +144,10 @@ async fn carry_out(
 ) -> Result<(), Failure> {
     let Report { request, plan, rules, .. } = report;
     let (changes, is_dry_run) = (plan.changes(*rules), request.invocation.flag(&DRY_RUN));
-    let obstacle = plan.obstacle(*rules).map(|obstacle| report.refusal(&obstacle));
+    let obstacle = match plan.obstacle(*rules) {
+        Some(obstacle) => Some(report.refusal(&obstacle)),
+        None => Box::pin(lack_of_room(report, &cluster.0)).await,
+    };
     let writes = changes > 0 && !is_dry_run && obstacle.is_none();
     let asks = writes && !request.invocation.flag(&YES);
     match (request.is_json, asks, writes) {
@@ -175,6 +182,30 @@ async fn carry_out(
     };
     meter.clear();
     report.finish(&done, &left.map_err(|error| report.unfinished(&error, &done))?)
+}
+
+/// Names a quota that is smaller than the file, if the import would give up keys for it. Not every user can read the quotas,
+/// and not every server tells them.
+async fn lack_of_room(Report { request, plan, rules, .. }: &Report<'_>, client: &GrpcClient) -> Option<String> {
+    if !plan.replaces(*rules) || plan.missing.count + plan.different.count == 0 {
+        return None;
+    }
+    let quota = status_of(client).await.ok().and_then(|status| u64::try_from(status.db_size_quota).ok());
+    let mut quotas = Vec::from_iter(quota.filter(|bytes| *bytes > 0).map(|bytes| (bytes, "the cluster".to_owned())));
+    let (prefix, limit) = (URL_SAFE_NO_PAD.encode(&request.argument), UsageQuery::LIMIT_MAX);
+    if let Ok(page) = client.visit(&format!("/debug/usage?prefix={prefix}&depth=1&limit={limit}")).await.page
+        && let Ok(Usage { limits, .. }) = serde_json::from_str(&page.body)
+    {
+        let own = escaped_key(&request.argument);
+        let around = limits.into_iter().filter(|it| it.prefix.ends_with('/') && own.starts_with(&it.prefix));
+        quotas.extend(around.map(|it| (it.limit_bytes, quoted(it.prefix.as_bytes()))));
+    }
+    let (bytes, owner) = quotas.into_iter().min().filter(|(bytes, _)| *bytes < plan.bytes)?;
+    Some(format!(
+        "the file has {} of keys and values, and the quota of {owner} is {}; raise it",
+        HumanBytes(plan.bytes),
+        HumanBytes(bytes)
+    ))
 }
 
 impl Report<'_> {
@@ -234,6 +265,21 @@ impl Report<'_> {
                  this again when that key has expired, within 15 seconds",
                 quoted(key)
             ),
+            Obstacle::WiderPrefix => format!(
+                "{} is wider than the exported prefix {}, so its keys may be those of other tenants; check --prefix, and if \
+                 it is right, remove these keys with `del` first",
+                quoted(&self.request.argument),
+                quoted(&self.file.head.prefix)
+            ),
+            Obstacle::LongerName(key) => format!(
+                "{} has no final slash, so --replace would remove {}, which may be of another tenant; export the prefix with \
+                 a slash, or remove such keys with `del` first",
+                quoted(&self.request.argument),
+                quoted(key)
+            ),
+            Obstacle::TooLarge(key) => {
+                format!("the cluster refuses {} as too large; raise the members' --max-request-bytes", quoted(key))
+            }
         }
     }
 

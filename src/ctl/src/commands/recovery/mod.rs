@@ -82,6 +82,8 @@ struct Request<'a> {
     from: String,
     is_json: bool,
     lists_all: bool,
+    /// Lists leave out the prefix of each key.
+    shortens_keys: bool,
 }
 
 impl<'a> Request<'a> {
@@ -112,7 +114,18 @@ impl<'a> Request<'a> {
         };
         let (key, end) = get::range(&argument, None, is_prefix, false)?;
         let (keys, lists_all) = (KeyRange { key, end }, invocation.flag(&LIST));
-        Ok(Self { invocation, options, argument, is_prefix, keys, namespace: None, from, is_json, lists_all })
+        Ok(Self {
+            invocation,
+            options,
+            argument,
+            is_prefix,
+            keys,
+            namespace: None,
+            from,
+            is_json,
+            lists_all,
+            shortens_keys: is_prefix,
+        })
     }
 
     /// True if `--from` names a snapshot, and not an archive.
@@ -219,7 +232,7 @@ impl<'a> Request<'a> {
     fn key_cell(&self, key: &[u8], width: usize) -> String {
         match key
             .strip_prefix(&self.argument[..])
-            .filter(|rest| self.is_prefix && !rest.is_empty() && rest.len() < key.len())
+            .filter(|rest| self.shortens_keys && !rest.is_empty() && rest.len() < key.len())
         {
             Some(rest) => format!("…{}", cell(rest, width - 1)),
             None => cell(key, width),
