@@ -184,7 +184,7 @@ def check_sites(report: Report, package: Path, work: Path) -> None:
             return f"{name} leads" in " ".join(three.try_run(*doctor).stdout.split())
 
         until("the main site leads", lambda: leads("infra1"), one)
-        follow(report, three, page, "3 of 3")
+        follow(report, three, page, "on any member")
         kill(one)
         until("the second site leads", lambda: leads("infra2"), two)
         serve([one])
@@ -195,9 +195,8 @@ def check_sites(report: Report, package: Path, work: Path) -> None:
         kept = [line for line in settings_of(4).splitlines(keepends=True) if "_INITIAL_" not in line and "_NAME" not in line]
         four.write(CONF, "".join(printed + kept))
         follow(report, four, page, "enable --now")
-        health = one.run("sh", "-c", "quoratectl endpoint health --cluster 2>&1")
+        health = follow(report, one, page, "endpoint health")
         report.check("operating: a standby is healthy", health.count(" is healthy") == 4, health)
-        follow(report, one, page, "4 of 4")
         one.run("quoratectl", "member", "add", "infra5", "--learner", "--peer-urls=http://10.0.0.5:2380")
         learners = [line.split(", ")[0] for line in one.run("quoratectl", "member", "list").splitlines() if line.endswith("true")]
         report.check("operating: a standby leaves its place to a learner", len(learners) == 2, learners)
