@@ -75,6 +75,11 @@ impl Measured {
         all.half_freed_at.filter(|_| all.bytes >= limit_bytes / 50 && would_fit)
     }
 
+    /// True if no compaction helps that write. A measurement from when it still fitted lacks the history since then.
+    fn refuses(&self, cost_bytes: u64) -> bool {
+        self.of.used_bytes + cost_bytes >= self.of.limit_bytes && self.cure(cost_bytes).is_none()
+    }
+
     /// The compaction that is due before a write has to wait.
     fn precaution(&self) -> Option<Revision> {
         let (QuotaUse { used_bytes, limit_bytes }, overwritten) = (self.of, self.history.overwritten);
@@ -124,7 +129,7 @@ impl FullQuotas {
         let mut findings = self.findings();
         let smallest = findings.wanted.entry(prefix.to_vec()).or_insert(cost_bytes);
         *smallest = cost_bytes.min(*smallest);
-        findings.measured.get(prefix).is_none_or(|measured| measured.cure(cost_bytes).is_some())
+        findings.measured.get(prefix).is_none_or(|measured| !measured.refuses(cost_bytes))
     }
 
     /// Runs until the member stops.
@@ -256,6 +261,13 @@ mod tests {
             let cure = measured(990, bytes, 0).cure(cost_bytes);
             assert_eq!(cure, helps.then_some(Revision(7)), "{bytes} for {cost_bytes}");
         }
+    }
+
+    #[test]
+    fn a_write_is_not_refused_for_a_measurement_from_before_a_burst() {
+        assert!(!measured(920, 0, 0).refuses(10));
+        assert!(!measured(990, 70, 0).refuses(10));
+        assert!(measured(990, 0, 0).refuses(10));
     }
 
     #[test]
