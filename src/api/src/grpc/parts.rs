@@ -116,7 +116,7 @@ pub struct InParts {
     pub parts: VecDeque<Part>,
     /// The size of the message, without its prefix.
     pub size_bytes: usize,
-    /// The encoded response without rows and operations, for the log of slow calls.
+    /// The encoded response without rows, for the log of slow calls and the audit log.
     pub outline: Bytes,
 }
 
@@ -162,7 +162,7 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    /// Takes the rows and operations out of `answer`. Fields are written in the order of their numbers.
+    /// Takes the rows out of `answer`. Fields are written in the order of their numbers.
     fn encode(&mut self, answer: AnswerMut<'_>) -> Parts {
         let mut parts = Parts::default();
         match answer {
@@ -183,11 +183,11 @@ impl Encoder<'_> {
                 self.rows(&mut parts, tag(3), rows);
             }
             AnswerMut::Txn(txn) => {
-                let operations = std::mem::take(&mut txn.responses);
+                let mut operations = std::mem::take(&mut txn.responses);
                 TxnResponse::encode_raw(txn, &mut parts.copied);
-                for operation in operations {
+                for operation in &mut operations {
                     let mut outer = Parts::default();
-                    if let Some(mut response) = operation.response {
+                    if let Some(response) = &mut operation.response {
                         let answer = response.as_answer();
                         let number = match answer {
                             AnswerMut::Range(_) => 1,
@@ -199,6 +199,7 @@ impl Encoder<'_> {
                     }
                     parts.nest(tag(3), outer);
                 }
+                txn.responses = operations;
             }
         }
         parts
@@ -245,7 +246,10 @@ mod tests {
         let delete = Response::ResponseDeleteRange(DeleteRangeResponse { header, deleted: 6, prev_kvs: kvs });
         let nested = Response::ResponseTxn(txn(vec![Some(put), None, Some(delete)]));
         let txn = txn(vec![Some(nested), Some(Response::ResponseRange(range))]);
-        let parts = Vec::from(all_bytes(encode(txn.clone(), None).unwrap().parts));
-        assert_eq!(parts.concat(), frame::encode(&txn).unwrap());
+        let InParts { parts, outline, .. } = encode(txn.clone(), None).unwrap();
+        assert_eq!(Vec::from(all_bytes(parts)).concat(), frame::encode(&txn).unwrap());
+        assert!(outline.len() < 200, "it has no row");
+        let outline: TxnResponse = frame::decode(outline.slice(frame::PREFIX_BYTES..)).unwrap();
+        assert!(matches!(&outline.responses[0].response, Some(Response::ResponseTxn(nested)) if nested.succeeded));
     }
 }
