@@ -373,7 +373,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: etcd, instance: a}
             exp_annotations:
-              summary: a refuses peers that have another history.
+              summary: a refuses peers that have another lineage.
               description: A volume may be missing or rolled back. The member's log output names the command that decides.
       - alertname: QuorateDatabaseDamaged
         eval_time: 10m

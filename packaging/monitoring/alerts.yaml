@@ -190,7 +190,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $labels.instance }} refuses peers that have another history."
+          summary: "{{ $labels.instance }} refuses peers that have another lineage."
           description: A volume may be missing or rolled back. The member's log output names the command that decides.
 
       - alert: QuorateLearnerWaits

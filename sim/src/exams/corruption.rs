@@ -156,7 +156,7 @@ async fn give_odd_data(bench: &Bench) -> Verdict {
         }
         Ok(import_snapshot(rt, snapshot, &database, &options).map(drop)?)
     })?;
-    bench.refuses_to_start(ODD, "it names no history").await?;
+    bench.refuses_to_start(ODD, "it names no lineage").await?;
     on_names(bench, |files, name| files.rename(&Path::new("/odd").join(name), &config.data_dir.join(name)))?;
     bench.refuses_to_start(ODD, "they began with different bootstraps").await?;
     with_shell(bench, |rt| Ok(write_history(rt, &database, History::default(), &options)?))

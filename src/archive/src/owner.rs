@@ -217,7 +217,7 @@ impl std::fmt::Display for Owner {
             None if self.peer_urls.is_empty() => return f.write_str("no cluster, because its owner record is damaged"),
             None => f.write_str("the member")?,
             Some(Identity { cluster, history: 0 }) => write!(f, "cluster {cluster}")?,
-            Some(Identity { cluster, history }) => write!(f, "cluster {cluster} with history {history:x}")?,
+            Some(Identity { cluster, history }) => write!(f, "cluster {cluster} with lineage {history:x}")?,
         }
         write!(f, " at {}", self.peer_urls.join(", "))
     }

@@ -436,7 +436,7 @@ impl ApplyLoop {
             self.note_in_history(index, term, id);
             if self.context.history.is_contradicted(index.0, term.0, id) {
                 // After the start, the handshakes tell the two histories apart.
-                let reason = format!("a peer has another history from entry {index} on. Was a majority rolled back?");
+                let reason = format!("a peer has another lineage from entry {index} on. Was a majority rolled back?");
                 self.context.stopping.fail_and_start_again(reason);
                 return Ok(None);
             }

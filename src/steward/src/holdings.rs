@@ -13,7 +13,7 @@ use super::wire::Refusal;
 /// The history that the readable parts of the files show. Changes nothing. Blocking.
 pub fn read(rt: &Rt, config: &MemberConfig) -> Result<History, Refusal> {
     let unreadable = |error: &dyn std::fmt::Display| Refusal::Never(format!("its files cannot be read: {error}"));
-    let mixed = |why| Refusal::Never(format!("its own files are of different histories: {why}. Check the mounts"));
+    let mixed = |why| Refusal::Never(format!("its own files are of different lineages: {why}. Check the mounts"));
     let saved = history_file::read(rt, config).map_err(|error| unreadable(&error))?;
     let (mut is_known, mut held) = (saved.is_some(), saved.map(|(_, history)| history).unwrap_or_default());
     let (outline, commit, visited) = LogOutline::read(rt, config);

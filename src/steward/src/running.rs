@@ -148,7 +148,7 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
                 .map_or("see the log output of those members, and docs/data-safety.md".to_owned(), |index| {
                     say(Reason::Outvoted(index))
                 });
-            tracing::error!(urls = ?refused, own = %history, advice, "refused peers that have another history");
+            tracing::error!(urls = ?refused, own = %history, advice, "refused peers that have another lineage");
         }
         if now - led_at >= config.request_timeout() && advised_for.replace(led_at) != Some(led_at) {
             tracing::info!(advice = words::way_out(own, way_out(&facts)), "this member finds no quorum");

@@ -78,7 +78,7 @@ pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way:
             used_flag(own)
         ),
         Reason::InTheWay(index) | Reason::Outvoted(index) => {
-            format!("the cluster at {} serves another history: {}. {choose}", url(index), compared(index))
+            format!("the cluster at {} serves another lineage: {}. {choose}", url(index), compared(index))
         }
         Reason::NotContained(index) => {
             format!(

@@ -37,7 +37,7 @@ impl Notes {
 /// Notes `history` in the database at `path`, which must not be open. Blocks on the disk.
 pub fn write_history(rt: &Rt, path: &Path, history: History, options: &StoreOptions) -> Result<(), StoreError> {
     let file: FileName = path.into();
-    guarded(path, "noting the history", || {
+    guarded(path, "noting the lineage", || {
         let database = open_database(&**rt, path, OpenMode::ReadWrite, &options.backend())?;
         let transaction = tables::begin(&database, &file)?;
         Notes { history: Some(history), comparison: None }.put(&transaction, &file)?;

@@ -221,7 +221,7 @@ impl DatabaseReader<'_> {
             let payload = format::opened(format::META_TABLE, name.value().as_bytes(), value.value());
             let text = str::from_utf8(payload.ok_or_else(|| damaged("checksum mismatch"))?).unwrap_or_default();
             if name.value() == format::HISTORY {
-                notes.history = Some(History::decode(text).ok_or_else(|| damaged("not a history"))?);
+                notes.history = Some(History::decode(text).ok_or_else(|| damaged("not a lineage"))?);
             } else if name.value() == format::COMPARISON {
                 notes.comparison = Some(serde_json::from_str(text).map_err(|_| damaged("not a comparison"))?);
             }

@@ -280,9 +280,9 @@ impl History {
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.id, self.parent) {
-            (0, _) => write!(f, "a history without an id")?,
-            (id, 0) => write!(f, "history {id:x}")?,
-            (id, parent) => write!(f, "history {id:x} (child of {parent:x})")?,
+            (0, _) => write!(f, "a lineage without an id")?,
+            (id, 0) => write!(f, "lineage {id:x}")?,
+            (id, parent) => write!(f, "lineage {id:x} (child of {parent:x})")?,
         }
         write!(f, " up to index {} in term {}", self.end().0, self.end().1)
     }

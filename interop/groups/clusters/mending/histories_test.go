@@ -100,7 +100,7 @@ func TestSoleVoterWithoutItsVolumeYieldsToItsLearner(t *testing.T) {
 	c.Must(unmount(voter))
 	c.Must(voter.Spawn())
 	c.Must(voter.AwaitEnd(time.Minute))
-	says(t, "the voter", voter.LogTail(), "serves another history")
+	says(t, "the voter", voter.LogTail(), "serves another lineage")
 	c.Must(mount(voter))
 	c.Must(voter.Spawn())
 	hasKeys(t, c, "real/", voter)
@@ -190,7 +190,7 @@ func TestFirstMemberThatBootstrapsAnewStops(t *testing.T) {
 	hasKeys(t, c, "real/", second, third)
 	c.Must(first.Spawn())
 	c.Must(first.AwaitEnd(time.Minute))
-	says(t, "the log", first.LogTail(), "serves another history")
+	says(t, "the log", first.LogTail(), "serves another lineage")
 }
 
 func TestForcedMemberTakesAnAddedOne(t *testing.T) {
@@ -243,7 +243,7 @@ func TestVolumeWithoutAHistoryStaysOutOfALaterBootstrap(t *testing.T) {
 			c.Must(mount(m))
 			c.Must(m.Spawn())
 			c.Eventually("the member refuses its peers", func(context.Context) error {
-				if !m.HasLogged("another history") {
+				if !m.HasLogged("another lineage") {
 					return os.ErrNotExist
 				}
 				return nil

@@ -41,7 +41,7 @@ impl Ledger {
             let known = *self.previous.entry(*write).or_insert(before);
             if known != before {
                 return Err(format!(
-                    "two histories serve as one cluster: write {write} follows {known:?}, and on m{} {before:?}",
+                    "two lineages serve as one cluster: write {write} follows {known:?}, and on m{} {before:?}",
                     host + 1
                 ));
             }

@@ -37,7 +37,7 @@ static RESCUE: Flag<bool> = Flag::switch(
 );
 static KEEP_LAST: Flag<bool> = Flag::switch(
     "keep-last",
-    "also link the file as last-HISTORY.snapshot, so that a rotation leaves the last snapshot from before each bootstrap or restore",
+    "also link the file as last-LINEAGE.snapshot, so that a rotation leaves the last snapshot from before each bootstrap or restore",
 );
 
 /// The request says in this header which state it wants. A server that obeys answers with the id of its history.
@@ -112,7 +112,7 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
         // Without an id, the link of another cluster would be replaced.
         let Some(history) = history.filter(|id| id != "0") else {
             return Err(interrupted(format!(
-                "{shown} is saved, but --keep-last has made no link: the member does not name its history, as etcd and \
+                "{shown} is saved, but --keep-last has made no link: the member does not name its lineage, as etcd and \
                  Quorate 0.4.0 do not. Upgrade it, or leave out the flag"
             )));
         };

@@ -97,7 +97,7 @@ impl StoppedMember {
             // In term 1 each start derives the history anew.
             Some(named) => saved.conflict(&named.up_to(applied.0)).filter(|_| term.0 > 1),
             None if saved.is_in_database && applied.0 > 0 => {
-                Some(format!("it names no history, and this member's database has named {saved}"))
+                Some(format!("it names no lineage, and this member's database has named {saved}"))
             }
             None => None,
         };
@@ -149,7 +149,7 @@ pub(super) fn recover_history(
     history.note_founders(founders);
     outline.add_to(&mut history, commit).map_err(|why| {
         let what = format!(
-            "the WAL in {} is of another history than this directory: {why}. Check --wal-dir and the mounts. If both belong \
+            "the WAL in {} is of another lineage than this directory: {why}. Check --wal-dir and the mounts. If both belong \
              together, remove this file",
             config.wal_path().display()
         );

@@ -69,7 +69,7 @@ impl HistoryFile {
         [(0, first), (COPY_BYTES as u64, FORMAT)].into_iter().try_for_each(|(at, format)| {
             let text = format!("{format} {} {} {}", self.owner.0, self.owner.1, history.encode());
             let mut copy = format!("{} {text}\n", checksum(&text)).into_bytes();
-            assert!(copy.len() <= COPY_BYTES, "a history has a limited number of terms");
+            assert!(copy.len() <= COPY_BYTES, "a lineage has a limited number of terms");
             copy.resize(COPY_BYTES, b' ');
             self.file.write_all_at(&copy, at).and_then(|()| self.file.sync_data())
         })

@@ -51,7 +51,7 @@ impl MendingMetrics {
             ),
             refuses_history: gauge(
                 "quorate_history_conflict",
-                "1 while this member refuses peers whose data are of another history.",
+                "1 while this member refuses peers whose data are of another lineage.",
             ),
             steps,
         }

@@ -75,7 +75,7 @@ impl RaftLoop {
             && let Some(index) = self.node.differs_at(message)
         {
             let reason = format!(
-                "the leader {} has another history: its entry {index} differs from this member's in the same term. Was a \
+                "the leader {} has another lineage: its entry {index} differs from this member's in the same term. Was a \
                  majority rolled back? {CHOOSE}",
                 MemberId(message.from())
             );
@@ -84,7 +84,7 @@ impl RaftLoop {
         }
         let Some(why) = self.fork_in(message) else { return false };
         self.context.stopping.fail(format!(
-            "the leader {} has another history: {why}. Was a majority rolled back? {CHOOSE}",
+            "the leader {} has another lineage: {why}. Was a majority rolled back? {CHOOSE}",
             MemberId(message.from())
         ));
         true

@@ -123,7 +123,7 @@ impl LocalMember {
             return Ok(());
         }
         self.inbox.other_history(headers::text(sent, &headers::PEER_URLS).unwrap_or(""));
-        if is_removed() { Ok(()) } else { Err("another history") }
+        if is_removed() { Ok(()) } else { Err("another lineage") }
     }
 
     /// Checks that a posted message is for this member, and that its sender was not removed from the cluster.

@@ -30,8 +30,8 @@ pub async fn run(rt: &Rt, location: &str, format: Format, say: Say<'_>) -> Outco
         let history = archive.history(series.id).await?;
         match (history.id(), history.parent()) {
             (0, _) => {}
-            (id, 0) => say(format!("  history {id:x}"))?,
-            (id, parent) => say(format!("  history {id:x}, child of {parent:x}"))?,
+            (id, 0) => say(format!("  lineage {id:x}"))?,
+            (id, parent) => say(format!("  lineage {id:x}, child of {parent:x}"))?,
         }
         series.clock_fault().iter().try_for_each(|fault| say(wrapped(&format!("CLOCK: {fault}"))))?;
         for (first, last) in series.holes() {

@@ -83,9 +83,9 @@ mod tests {
                 assert!(restored.starts_with("Restored revision 4 at"), "{restored}");
             }
             let listed = output_on(&rt, &["archive", "list", &fixture("archive-with-history")]).await.unwrap();
-            assert!(listed.contains("history 694d28d9b1ffa855"), "{listed}");
+            assert!(listed.contains("lineage 694d28d9b1ffa855"), "{listed}");
             let listed = output_on(&rt, &["archive", "list", &fixture("archive-format-3")]).await.unwrap();
-            let owner = "belongs to cluster 1c45a069f3a1d796 with history 6a6c1936eebece85 at http://127.0.0.1:2380";
+            let owner = "belongs to cluster 1c45a069f3a1d796 with lineage 6a6c1936eebece85 at http://127.0.0.1:2380";
             assert!(listed.contains(owner), "{listed}");
             let refusal = output_on(&rt, &["archive", "verify", &fixture("archive-format-2")]).await.unwrap_err();
             assert!(refusal.contains("is encrypted: give the file"), "{refusal}");

@@ -14,7 +14,7 @@ const DAY_SECS: f64 = 86_400.0;
 pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
     let refusing = facts.answering().filter(|(_, look)| look.metrics.value("quorate_history_conflict") > Some(0.0));
     if let all @ [first, ..] = &Vec::from_iter(refusing.map(|(member, _)| member))[..] {
-        let text = "Members refuse each other, because their data are of different histories: a volume is missing or was rolled \
+        let text = "Members refuse each other, because their data are of different lineages: a volume is missing or was rolled \
                     back, or only some members were restored. The members that serve may have the wrong data. Remove no \
                     directory before you have read docs/data-safety.md.";
         let names = all.iter().map(|member| member.name()).collect();
