@@ -102,7 +102,7 @@ GROUPS = {
     "bystanders": ("one member's or client's trouble stays its own", bystanders.check),
     "judge": ("drawn cases: no client is worse off than on etcd or the previous release", judge.check),
     "judge-rules": ("the rules by which drawn cases are judged", judge_rules.check),
-    "mending": ("members with damaged, lost or rolled-back data mend themselves", mending.check),
+    "mending": ("members with damaged, lost or rolled-back data are repaired or replaced", mending.check),
     "doctor": ("quoratectl doctor, du and reclaim in staged troubles", doctor.check),
     "procfile": ("the cluster of the Procfile", procfile.check),
     "durability": ("kill -9 under load", durability.check),

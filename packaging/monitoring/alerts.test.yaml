@@ -352,7 +352,7 @@ tests:
               summary: Some states of etcd cannot be restored from the archive.
               description: "`quorateutl archive verify` names them. The members have begun a new series."
 
-  - name: one member cannot be mended, and the other one is mended soon
+  - name: one member cannot be repaired, and the other one is repaired soon
     interval: 5m
     input_series:
       - series: quorate_database_damaged{job="etcd", instance="a"}

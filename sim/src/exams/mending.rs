@@ -88,7 +88,7 @@ async fn a_volume_goes_back(bench: &Bench) -> Verdict {
     bench.strike(host, Mishap::ImageIsPutBack)?;
     bench.launch(host);
     // It restarts in place as soon as it knows.
-    demand(bench.ends(host).await?.contains("to mend itself"), "the member ends for another reason")?;
+    demand(bench.ends(host).await?.contains("for self-healing"), "the member ends for another reason")?;
     bench.launch(host);
     wait(8000).await;
     demand(
@@ -192,5 +192,5 @@ async fn a_disk_keeps_failing(bench: &mut Bench, log: Log<'_>) -> Verdict {
     bench.strike(1, Mishap::DatabaseVanishes)?;
     bench.refuses_to_start(1, "quorate.redb is missing").await?;
     bench.disk(1).put_back(whole);
-    has_some(log, "mended 3 times within a day")
+    has_some(log, "repaired or replaced 3 times within a day")
 }

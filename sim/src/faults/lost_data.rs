@@ -82,7 +82,7 @@ fn era_of(cluster: &Cluster, machine: &MemberMachine) -> (&'static str, usize, b
 
 /// Watches over the member on `machine`, whose volume is about to go back. False if it does not run.
 ///
-/// Peers that are down or cut off cannot tell a member of its rollback (docs/mending.md). Its vote could then lose writes in any
+/// Peers that are down or cut off cannot tell a member of its rollback (docs/self-healing.md). Its vote could then lose writes in any
 /// Raft cluster. So if it starts with its id before a majority has applied something later than its promises, its volume is emptied.
 fn guard_promises(stage: &Arc<Stage>, machine: &Arc<MemberMachine>) -> bool {
     let Some((id, status)) = machine.member().map(|member| (member.id(), member.raft_status())) else { return false };

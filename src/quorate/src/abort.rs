@@ -34,7 +34,7 @@ pub fn repair_instead(rt: Rt, config: MemberConfig) {
             match ask_for_repair(&rt, &config, reason.clone()) {
                 Ok(true) => run_again(),
                 Ok(false) => eprintln!("{reason}; replace this member, or start it with --auto-repair=damaged"),
-                Err(error) => eprintln!("{reason}; cannot note what the next start is to mend: {error}"),
+                Err(error) => eprintln!("{reason}; cannot note what the next start is to repair or replace: {error}"),
             }
         }
     }));

@@ -32,7 +32,7 @@ pub fn run_again() -> ! {
     let by_name = Some(PathBuf::from(&name)).filter(|path| path.canonicalize().is_ok_and(|real| real == own));
     let path = by_name.or_else(|| own.exists().then_some(own)).unwrap_or_else(|| "/proc/self/exe".into());
     let error = Command::new(&path).arg0(name).args(words).exec();
-    eprintln!("cannot run {} again: {error}. Start this member again; it then mends itself", path.display());
+    eprintln!("cannot run {} again: {error}. Start this member again; self-healing then continues", path.display());
     std::process::exit(1)
 }
 

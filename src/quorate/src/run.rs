@@ -70,7 +70,7 @@ pub async fn run(rt: Rt, config: Config, found: DataDirContent) -> ExitReason {
     let member = server.member().clone();
     match server.serve(asked, notify_ready).await {
         _ if member.starts_again() && received.is_none() => {
-            tracing::info!("starting again, to mend this member");
+            tracing::info!("starting again, to repair or replace this member");
             ExitReason::Again
         }
         StopReason::Failed(error) => {

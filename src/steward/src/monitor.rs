@@ -52,7 +52,7 @@ pub async fn repair_damage(parts: &Parts) {
     core.metrics.mending.is_damaged.set(1);
     tracing::error!(reason, "found damage in the database");
     if trust::lacks_credential(parts) {
-        tracing::error!(reason = trust::NO_CREDENTIAL, "this member cannot mend itself");
+        tracing::error!(reason = trust::NO_CREDENTIAL, "self-healing cannot repair or replace this member");
     }
     loop {
         if !can_be_repaired(parts) {
@@ -126,7 +126,7 @@ pub(super) async fn confirmation(parts: &Parts) -> Option<Confirmation> {
 pub(super) async fn leave(parts: &Parts, reason: String) {
     let core = &parts.core;
     if let Err(why) = parts.record.check_count(&core.config, core.rt.wall_now().unix_secs()) {
-        return tracing::error!(reason = why, "this member cannot mend itself");
+        return tracing::error!(reason = why, "self-healing cannot repair or replace this member");
     }
     mark!("left_for_a_repair");
     parts.leadership.transfer_leadership().await;

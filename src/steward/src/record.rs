@@ -147,7 +147,8 @@ impl Record {
             return Ok(());
         }
         Err(format!(
-            "it was mended {REPAIRS_MAX} times within a day, so its disk may be failing; to allow more, remove {}",
+            "it was repaired or replaced {REPAIRS_MAX} times within a day, so its disk may be failing; to allow more, \
+             remove {}",
             path(config).display()
         ))
     }

@@ -228,7 +228,7 @@ pub async fn leave_word(parts: &Parts) {
         match parts.note(|record| (record.finding, record.peers) = (Some(found), peers)).await {
             Ok(_) => core.stopping.set_starts_again(),
             Err(error) => {
-                tracing::warn!(%error, "cannot note what the next start is to mend");
+                tracing::warn!(%error, "cannot note what the next start is to repair or replace");
                 core.stopping.doubt_removal(&error);
             }
         }

@@ -71,7 +71,7 @@ func TestTwoLostVolumesFoundNoCluster(t *testing.T) {
 			t.Errorf("/health of %s is %s", m, answer.Status)
 		}
 	}
-	doctorSays(t, c.Members[0], "CRITICAL (no-quorum)", "Only a majority can mend m2 and m3", "member-mending")
+	doctorSays(t, c.Members[0], "CRITICAL (no-quorum)", "Only a majority can repair or replace m2 and m3", "member-mending")
 	explainSays(t, c, began, "It waits for a majority")
 }
 

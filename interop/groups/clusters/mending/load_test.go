@@ -118,7 +118,7 @@ func suffer(t *testing.T, c *cluster.Cluster, w *writers, pods int, victim []byt
 		case "flipped byte":
 			flip(t, c, m, victim)
 			detected = awaitLine(t, c, m, struck, "found damage in the database")
-			awaitLine(t, c, m, struck, "starting again, to mend this member")
+			awaitLine(t, c, m, struck, "starting again, to repair or replace this member")
 			explained = "The database of " + m.Name + " was damaged or missing. It repaired itself"
 		case "rolled-back volume":
 			detected = awaitLine(t, c, m, struck, "log has gone back")

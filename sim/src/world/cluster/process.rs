@@ -142,7 +142,7 @@ pub(super) async fn live(
     let reason = server.serve(async { drop(signalled.await) }, on_ready).await;
     match &reason {
         _ if member.starts_again() && machine.is_harmed() => {
-            cluster.ended(&machine, number, "starts again, to mend itself", true).await;
+            cluster.ended(&machine, number, "starts again, for self-healing", true).await;
         }
         StopReason::Failed(reason) if reason.contains("invalid downgrade") && upgrades(&cluster, &machine) => {
             cluster.ended(&machine, number, reason, true).await;

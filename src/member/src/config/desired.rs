@@ -9,7 +9,7 @@ use quorate_types::literal;
 use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// The content of `--desired-state-file`; see docs/mending.md.
+/// The content of `--desired-state-file`; see docs/self-healing.md.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
 #[non_exhaustive]

@@ -31,7 +31,7 @@ pub struct MendingMetrics {
 impl MendingMetrics {
     pub(super) fn register(registry: &Registry) -> Self {
         let gauge = |name: &str, help: &str| register(registry, IntGauge::new(name, help));
-        let steps = Opts::new("quorate_mending_steps_total", "Steps of mending that this process has taken.");
+        let steps = Opts::new("quorate_mending_steps_total", "Self-healing steps that this process has taken.");
         let steps = register(registry, IntCounterVec::new(steps, &["step"]));
         for step in STEPS {
             steps.with_label_values(&[step]);

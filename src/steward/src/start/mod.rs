@@ -349,8 +349,12 @@ impl Starting<'_> {
                 format!("this member cannot join by itself: {why}. {}", words::BY_HAND)
             }
             why => {
-                tracing::info!(reason = %why, "this member cannot mend itself");
-                format!("{}. This member cannot mend itself: {why}. {}", self.trouble(), words::BY_HAND)
+                tracing::info!(reason = %why, "self-healing cannot repair or replace this member");
+                format!(
+                    "{}. Self-healing cannot repair or replace this member: {why}. {}",
+                    self.trouble(),
+                    words::BY_HAND
+                )
             }
         })
     }

@@ -104,7 +104,7 @@ fn no_quorum(facts: &Facts) -> Finding {
         _ if !facts.is_listed => "No member that answers has a leader, so they cannot serve.".to_owned(),
         true if !mending.is_empty() => format!(
             "There is no leader: {needed} of {voters} voters are needed, and {running} can be seen with their data. Only \
-             a majority can mend {}.",
+             a majority can repair or replace {}.",
             listed(&mending)
         ),
         true => format!(

@@ -103,7 +103,7 @@ fn learner(facts: &Facts, member: &MemberFacts, obstacle: Option<&str>) -> Findi
     if is_behind {
         finding(Note, "learner", format!("{agrees}, but it is behind. Do not promote it yet."))
     } else if let Some(kind) = obstacle {
-        finding(Note, "learner", format!("{agrees}. Do not promote it before {kind} is mended."))
+        finding(Note, "learner", format!("{agrees}. Do not promote it before {kind} is resolved."))
     } else {
         let voters = facts.voters().count() + 1;
         let even =
@@ -123,7 +123,7 @@ fn way_to_quorate(facts: &Facts, obstacle: Option<&str>) -> Option<Finding> {
         return Some(note("This etcd is newer than 3.7, so it cannot move to this version of Quorate.".into()));
     }
     if let Some(kind) = obstacle {
-        return Some(note(format!("This etcd can move to Quorate once {kind} is mended.")));
+        return Some(note(format!("This etcd can move to Quorate once {kind} is resolved.")));
     }
     let has_v2 = etcds.iter().any(|(_, look)| look.flag("enable-v2") == Some("true"));
     let stop_all = "stop all members, and run quorate-take-over on each. The cluster does not serve meanwhile.";
