@@ -89,7 +89,7 @@ GROUPS = {
     "utl": ("quorateutl: restoring and converting data of etcd and quorate", utl.check),
     "recovery": ("the archive, history, undelete, export and import", recovery.check),
     "bootstrap": ("creating, joining and forcing clusters", bootstrap.check),
-    "discovery": ("founding members find each other", discovery.check),
+    "discovery": ("initial members find each other", discovery.check),
     "syscalls": ("no answer before its fdatasync", syscalls.check),
     "cluster": ("membership changes with etcdctl", cluster.check),
     "proxy": ("proxies in front of quorate and etcd", proxies.check),

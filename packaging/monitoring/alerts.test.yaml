@@ -388,4 +388,4 @@ tests:
           - exp_labels: {severity: warning, job: etcd, instance: c}
             exp_annotations:
               summary: c has been repairing its database, or waiting to join, for ten minutes.
-              description: It needs a majority of the other members, or all founders. Their answers are in its log, at "waiting for a majority".
+              description: It needs a majority of the other members, or all initial members. Their answers are in its log, at "waiting for a majority".

@@ -67,7 +67,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} has been repairing its database, or waiting to join, for ten minutes."
-          description: It needs a majority of the other members, or all founders. Their answers are in its log, at "waiting for a majority".
+          description: It needs a majority of the other members, or all initial members. Their answers are in its log, at "waiting for a majority".
 
       - alert: QuorateNotCompacted
         expr: |

@@ -114,9 +114,9 @@ pub const ALL: &[Bug] = bugs! {
     "backup-keeps-the-cluster-id", EXPECT, "F-05", with membership:
         "the cluster that starts from a backup has the id of the old cluster";
     "founder-counts-itself-only", EXPECT, "F-10":
-        "a founder counts the members that it has seen: itself";
+        "an initial member counts the members that it has seen: itself";
     "advertised-urls-unchecked", EXPECT, "F-12":
-        "a founder starts although its advertised peer URL is not the one in the list of members";
+        "an initial member starts although its advertised peer URL is not the one in the list of members";
     "empty-directory-taken-back", EXPECT, "F-14":
         "a member whose directory is empty comes back under its old id";
     "quorum-before-the-addition", EXPECT, "F-15", with membership:
@@ -142,7 +142,7 @@ pub const ALL: &[Bug] = bugs! {
     "restored-log-looks-complete", EXPECT, "F-08":
         "the log of a restored member has no snapshot record, so new members get only that log";
     "database-without-a-log-is-replaced", EXPECT, "F-09":
-        "a member whose log is missing discards its database, and founds a new cluster";
+        "a member whose log is missing discards its database, and bootstraps a new cluster";
     "cluster-id-checked-on-streams-only", EXPECT, "F-11":
         "a single message of another cluster reaches Raft";
     "update-replaces-the-record", EXPECT, "F-16":

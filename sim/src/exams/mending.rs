@@ -29,7 +29,7 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     for host in bench.founders() {
         bench.serves(host).await?;
     }
-    has(log, 3, "founding the cluster")?;
+    has(log, 3, "bootstrapping the cluster")?;
     bench.examiner(0).ask(Method::Put, &json!({"key": base64("kept")})).await?;
     wait(6000).await;
     match bench.part(5) {
@@ -73,7 +73,7 @@ async fn two_volumes_are_lost(bench: &mut Bench, log: Log<'_>) -> Verdict {
         bench.end(host, Death::Kill);
         bench.disk(host).put_back(volume);
     }
-    has(log, 3, "founding the cluster")
+    has(log, 3, "bootstrapping the cluster")
 }
 
 /// A volume goes back at the worst time: only its member and the leader have the last write. With the third member it would

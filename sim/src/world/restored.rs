@@ -51,7 +51,7 @@ pub fn prepare(rt: &Rt, config: &MemberConfig) -> Result<(), String> {
     }
     let own = config.initial_cluster.iter().find(|(name, _)| *name == config.name);
     let own = own.map(|(_, urls)| ids::founding_member_id(urls, &config.initial_cluster_token));
-    let own = own.ok_or("it is no founder")?;
+    let own = own.ok_or("it is not an initial member")?;
     make_database(rt, config, &founders)?;
 
     let cluster_id = ids::cluster_id(&founders.iter().map(|founder| founder.id).collect::<Vec<_>>());

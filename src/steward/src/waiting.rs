@@ -99,7 +99,11 @@ impl Rounds {
         }
         if rt.mono_now() >= self.logs_at {
             self.logs_at = rt.mono_now() + LOG_INTERVAL;
-            tracing::warn!(answers, advice = self.advice, "waiting for a majority of the cluster, or for all founders");
+            tracing::warn!(
+                answers,
+                advice = self.advice,
+                "waiting for a majority of the cluster, or for all initial members"
+            );
         }
         rt.sleep(tunable!("waiting-round-pause", ROUND_PAUSE)).await;
         Ok(())

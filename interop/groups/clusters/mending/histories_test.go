@@ -263,6 +263,6 @@ func TestForcedCloneLeavesProductionAlone(t *testing.T) {
 	hasKeys(t, staging, "real/", staging.Members[0])
 	_, err := staging.Members[0].Client().Delete(t.Context(), "real/", clientv3.WithPrefix())
 	c.Must(err)
-	awaitLine(t, staging, staging.Members[1], time.Time{}, "waiting for a majority of the cluster, or for all founders")
+	awaitLine(t, staging, staging.Members[1], time.Time{}, "waiting for a majority of the cluster, or for all initial members")
 	hasKeys(t, c, "real/", c.Members...)
 }

@@ -10,7 +10,7 @@ metadata:
 spec:
   serviceName: {{ $name }}-members
   replicas: {{ include "quorate.pods" . }}
-  # A cluster is founded only when all its members run. Updates still go from member to member (policies.yaml).
+  # A cluster is bootstrapped only when all its members run. Updates still go from member to member (policies.yaml).
   podManagementPolicy: Parallel
   persistentVolumeClaimRetentionPolicy:
     whenScaled: {{ .Values.storage.whenScaled }}

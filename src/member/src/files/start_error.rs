@@ -132,8 +132,8 @@ impl StartError {
             }
             Self::DuplicateUrl { .. } => "give each member in --initial-cluster a URL of its own",
             Self::NoClusterInfo(_) => {
-                "check that a member in --initial-cluster runs, and that this machine reaches its peer URL. To found a \
-                 cluster, use --initial-cluster-state=new"
+                "check that a member in --initial-cluster runs, and that this machine reaches its peer URL. To \
+                 bootstrap a cluster, use --initial-cluster-state=new"
             }
             Self::MembersDiffer { .. } => {
                 "add this member with `quoratectl member add`, and start it with the settings that the command prints"

@@ -293,7 +293,7 @@ fn a_database_without_its_wal_is_no_empty_volume_at_any_start() {
         let mut daemon = Daemon::start(quorate(dir.path()).args(FREE_PORTS).args(flags));
         daemon.wait_until("it waits", |line| {
             assert_ne!(line["msg"], "all volumes are empty; restoring the cluster");
-            line["msg"] == "waiting for a majority of the cluster, or for all founders"
+            line["msg"] == "waiting for a majority of the cluster, or for all initial members"
         });
     }
     assert_db_is_the_database(dir.path());

@@ -217,7 +217,7 @@ impl Starting<'_> {
                 mark!("founded_with_all");
                 tracing::info!(
                     founders = mender.config.initial_cluster.len(),
-                    "founding the cluster: no founder had any data"
+                    "bootstrapping the cluster: no initial member had any data"
                 );
                 run(Plan::ByFlags, false)
             }

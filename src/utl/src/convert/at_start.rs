@@ -137,7 +137,8 @@ async fn found_on(rt: &Rt, config: &MemberConfig, database: &Path, is_snapshot: 
     tracing::warn!(
         revision = revision.0,
         cluster_id = %founding.cluster_id,
-        "the database has no log; founding a new cluster with its keys. Later writes, and keys of the v2 API, are not in it"
+        "the database has no log; bootstrapping a new cluster with its keys. Later writes, and keys of the v2 API, \
+         are not in it"
     );
     swap.finish(rt)
 }

@@ -80,7 +80,9 @@ fn nothing_answers(endpoint: &MemberFacts) -> Finding {
             "It hangs, or it is an etcd that has started without a quorum. Such an etcd answers at its peer URL: give \
              that as the endpoint."
         }
-        Absence::Mending { .. } => "It needs a majority of the others for that, or all founders. Give their URLs too.",
+        Absence::Mending { .. } => {
+            "It needs a majority of the others for that, or all initial members. Give their URLs too."
+        }
         _ => "Check that the member runs, and --endpoints, --cacert, --cert and --key.",
     };
     let text = format!("{}: {}. {advice}", endpoint.name(), why(absence));
