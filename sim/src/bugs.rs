@@ -58,7 +58,7 @@ pub const ALL: &[Bug] = bugs! {
     "apply-queue-without-a-limit", service::MEMORY, "found here: on real processes":
         "a member whose database hangs takes entries without a limit";
     "streams-stay-at-a-stale-member", service::STREAMS, "found here: on real processes":
-        "a member that has stepped aside or is far behind keeps its watches open and silent";
+        "a member that has stopped serving or is far behind keeps its watches open and silent";
     "writes-enter-the-log-at-any-lag", service::OVERLOAD, "found here: by reading":
         "an overloaded member fills its log with writes whose callers give up";
     "ack-before-fsync", "durable_acks", "Raft thesis 3.8":

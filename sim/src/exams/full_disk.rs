@@ -83,7 +83,7 @@ impl Session {
 
     fn is_aside(&self, is_aside: bool) -> Verdict {
         let member = self.bench.hosts[FULL].machine.member().ok_or("the member does not run")?;
-        same("whether it has stepped aside", member.stepped_aside().is_some(), is_aside)?;
+        same("whether it has stopped serving", member.stepped_aside().is_some(), is_aside)?;
         same("the metric of that", member.metrics().stepped_aside.get(), i64::from(is_aside))
     }
 

@@ -148,7 +148,8 @@ impl Metrics {
             ),
             health_state: gauge(
                 "quorate_server_health_state",
-                "0: serves. 1: out of touch with its cluster. 2: a peer proves it stale, so it ends all watches. 3: has stepped aside.",
+                "0: serves. 1: out of touch with its cluster. 2: a peer proves it stale, so it ends all watches. \
+                 3: has stopped serving, because its volume is nearly full.",
             ),
             has_leader: gauge("etcd_server_has_leader", "Whether a leader exists: 1 is yes."),
             is_leader: gauge("etcd_server_is_leader", "Whether this member leads: 1 is yes."),

@@ -43,9 +43,9 @@ pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
 fn stepped_aside(facts: &Facts, member: &MemberFacts) -> Finding {
     let name = member.name();
     let text = format!(
-        "The volume of {name} is nearly full, so it has stepped aside and takes no writes. Free space there, or enlarge \
-         the volume: it returns by itself. A compaction does not reach it. If its own data fill the volume, replace it \
-         by a member with a larger one.{}",
+        "The volume of {name} is nearly full, so it has stopped serving and takes no writes. Free space there, or \
+         enlarge the volume: it returns by itself. A compaction does not reach it. If its own data fill the volume, \
+         replace it by a member with a larger one.{}",
         reserve(facts)
     );
     let next = NextCommand::other("df -h").remark(format!("on {name}"));
@@ -114,8 +114,8 @@ fn no_quorum(facts: &Facts) -> Finding {
             missing.join(" or ")
         ),
         false if running - full < needed => format!(
-            "There is no leader: {needed} of {voters} voters are needed, and of the {running} that run, {full} stepped \
-             aside for a full volume."
+            "There is no leader: {needed} of {voters} voters are needed, and of the {running} that run, {full} stopped \
+             serving because of a full volume."
         ),
         false if facts.answering().next().is_none() => {
             format!("No member serves at its client URL, although {running} of {voters} voters run.")

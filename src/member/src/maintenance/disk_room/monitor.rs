@@ -200,7 +200,7 @@ impl DiskRoomMonitor {
         tracing::warn!(
             free_bytes,
             reserve_bytes = reserve_bytes(&self.config),
-            "the disk is nearly full: this member steps aside until twice the reserve is free"
+            "the disk is nearly full: this member stops serving until twice the reserve is free"
         );
         self.set_room(Room::Spared);
         // The others may need an election now.
