@@ -41,6 +41,9 @@ pub enum Action<M = MachineId> {
         /// The machine that gets nothing.
         to: M,
     },
+    /// Drops the large packets that the first machine sends to the second, as an MTU black hole does. A connection then
+    /// stalls behind its first large packet.
+    CutLarge(M, M),
     /// Repairs all cut links.
     MendAll,
     /// Gives all links these properties.
@@ -104,6 +107,7 @@ impl<M> Action<M> {
             Self::Pause(machine) => Action::Pause(aim(machine)),
             Self::Resume(machine) => Action::Resume(aim(machine)),
             Self::Cut { from, to } => Action::Cut { from: aim(from), to: aim(to) },
+            Self::CutLarge(from, to) => Action::CutLarge(aim(from), aim(to)),
             Self::MendAll => Action::MendAll,
             Self::Network(knobs) => Action::Network(*knobs),
             Self::Distances(most) => Action::Distances(*most),
@@ -133,8 +137,9 @@ impl<M: fmt::Display> fmt::Display for Action<M> {
             Self::Pause(machine) => write!(f, "pause {machine}"),
             Self::Resume(machine) => write!(f, "resume {machine}"),
             Self::Cut { from, to } => write!(f, "cut {from} -> {to}"),
-            Self::MendAll => write!(f, "mend all links"),
-            Self::Network(knobs) if *knobs == NetKnobs::default() => write!(f, "mend network"),
+            Self::CutLarge(from, to) => write!(f, "cut large packets {from} -> {to}"),
+            Self::MendAll => write!(f, "heal"),
+            Self::Network(knobs) if *knobs == NetKnobs::default() => write!(f, "heal network"),
             Self::Network(knobs) => {
                 let NetKnobs { latency, loss_per_million, reset_per_million, partial_percent, window_bytes } = knobs;
                 let Latency { base_ns, spread_ns, tail_per_million, tail_ns } = *latency;
@@ -159,7 +164,7 @@ impl<M: fmt::Display> fmt::Display for Action<M> {
                 let (reads, writes, syncs) = (Share(*reads), Share(*writes), Share(*syncs));
                 write!(f, "fail disk of {machine} reads {reads} writes {writes} syncs {syncs}")
             }
-            Self::MendDisk(machine) => write!(f, "mend disk of {machine}"),
+            Self::MendDisk(machine) => write!(f, "heal disk of {machine}"),
             Self::DiskRoom(machine, Some(bytes)) => write!(f, "leave {bytes} bytes on disk of {machine}"),
             Self::DiskRoom(machine, None) => write!(f, "free disk of {machine}"),
             Self::ClockRate(machine, ppm) => write!(f, "run clocks of {machine} wrong by {ppm:+}ppm"),
@@ -194,6 +199,7 @@ impl Action {
                 disk(machine).light_fuse(calls);
             }
             Self::Cut { from, to } => world.net.cut(from, to),
+            Self::CutLarge(from, to) => world.net.cut_large(from, to),
             Self::MendAll => world.net.mend_all(),
             Self::Network(new) => world.net.tune(|knobs| *knobs = new),
             Self::Distances(most) => world.net.set_distances(most, world.seed),

@@ -36,6 +36,7 @@ pub mod faults;
 pub mod history;
 mod lists;
 mod log;
+mod log_files;
 pub mod model;
 mod preset;
 pub mod recorded;
@@ -51,3 +52,4 @@ pub mod workloads;
 pub mod world;
 
 pub use log::LogCollector;
+pub use log_files::Logs;

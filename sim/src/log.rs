@@ -12,8 +12,9 @@ use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
 use crate::history::alarm::MemberDisarm;
 use crate::history::compaction::MemberCompaction;
+use crate::log_files::{DAEMON, LogFiles, Logs};
 use crate::world::clock::SimTime;
-use crate::world::cluster::machine_name;
+use crate::world::cluster::{Cluster, machine_name};
 use crate::world::net::MachineId;
 use crate::world::release::{Decision, Minor};
 use crate::world::{clock, lock, whose};
@@ -34,6 +35,7 @@ struct CollectorState {
     has_dropped: bool,
     /// Every line, if [`LogCollector::keep_all`] was called.
     all: Option<Vec<LogLine>>,
+    files: Option<LogFiles>,
     counts: BTreeMap<String, u64>,
     auto_compactions: Vec<MemberCompaction>,
     disarms: Vec<MemberDisarm>,
@@ -82,6 +84,15 @@ impl LogCollector {
 
     pub(crate) fn take_all(&self) -> Vec<LogLine> {
         lock(&self.state).all.take().unwrap_or_default()
+    }
+
+    /// From now on writes the log output of each member for [`Self::take_files`].
+    pub(crate) fn keep_files(&self, cluster: &Cluster) {
+        lock(&self.state).files = Some(LogFiles::of(cluster));
+    }
+
+    pub(crate) fn take_files(&self) -> Logs {
+        lock(&self.state).files.take().map(LogFiles::finish).unwrap_or_default()
     }
 
     /// The last lines, oldest first.
@@ -160,6 +171,10 @@ impl Subscriber for LogCollector {
     fn record_follows_from(&self, _span: &span::Id, _follows: &span::Id) {}
 
     fn event(&self, event: &Event<'_>) {
+        lock(&self.state).files.iter_mut().for_each(|files| files.add(event));
+        if event.metadata().target() == DAEMON {
+            return;
+        }
         let mut line = LoggedEvent::default();
         event.record(&mut line);
         let level = event.metadata().level();

@@ -52,7 +52,7 @@ fn every_checker_has_a_headline_of_its_own() {
 #[test]
 fn the_lanes_have_the_roles_faults_and_calls_of_the_run() {
     let timeline = "cluster: 3 members\n\nat 0s put x = 1\nat 20s kill m1\nat 21s start m1\nat 22s cut m2 -> m3\n\
-                    at 23s slow disk of m2 to 300%\nat 24s mend all links\nat 25s pause m3\nat 26s resume m3\n";
+                    at 23s slow disk of m2 to 300%\nat 24s heal\nat 25s pause m3\nat 26s resume m3\n";
     let page = page::play(&options_of(timeline, 0));
     assert_eq!((page.verdict, &page.timeline.moment), (Verdict::Good, &None));
     let seconds = |from: i64, to: i64| (from / SECOND, to / SECOND);

@@ -17,7 +17,9 @@ const CAUSED: &[(&str, &str, &str)] = &[
     ("failed to get version", "", CLUSTERS),
     ("failed to parse cluster version", "", "mending"),
     ("prober detected unhealthy status", "outage", CLUSTERS),
-    ("prober found high round-trip time", "", "outage full_disk mending"),
+    ("prober found high round-trip time", "", "outage failover full_disk mending"),
+    ("nothing arrives from the peer", "outage", CLUSTERS),
+    ("writes wait, and none is applied", "outage", CLUSTERS),
     ("waiting for ", "", CLUSTERS),
     ("no leader since the start", "", CLUSTERS),
     // Two members that start at the same instant may split their votes for seconds.
@@ -36,6 +38,8 @@ const CAUSED: &[(&str, &str, &str)] = &[
     // Slow members.
     ("leader failed to send out heartbeat on time", "", "failover outage"),
     ("slow fdatasync", "", "failover outage"),
+    ("a write of the WAL is slow", "", "failover outage full_disk"),
+    ("this member did not run", "", "failover outage"),
     ("disk is much slower than the others", "", "failover"),
     // Changes of members.
     ("rejecting promote learner", "", "mending"),

@@ -128,6 +128,9 @@ async fn play(
     }
 
     let cluster = Cluster::new(&world, plan.members, plan.spares, &plan.limits);
+    if options.keep_logs {
+        log.keep_files(&cluster);
+    }
     if plan.is_restored {
         cluster.restore_founders();
     }
@@ -206,7 +209,7 @@ async fn play(
         }
         (None, None) => play_long_enough(options, plan.length, &stage, &recorder).await,
     }
-    let acked = recorder.answered();
+    let (acked, logs) = (recorder.answered(), log.take_files());
     let judges_a_quorum = is_random && cluster.complaints().is_empty();
     let has_quota = workloads.contains(&Some(quota::NAME));
     stage.end_without(if judges_a_quorum { quorum::draw_minority(&stage) } else { Vec::new() });
@@ -466,6 +469,7 @@ async fn play(
         strikes: stage.strike_counts(),
         pairs: coverage::of(&stage.strikes(), evidence.calls(), &workloads),
         impact,
+        logs,
         ..report
     }
 }

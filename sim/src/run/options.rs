@@ -37,6 +37,8 @@ pub struct Options {
     pub flip_value: Option<u64>,
     /// Keeps a line for each event of the trace in the report.
     pub keep_trace: bool,
+    /// Keeps the members' log output in the report.
+    pub keep_logs: bool,
     /// The seeded bug that is switched on: see [`crate::bugs`].
     pub bug: Option<&'static str>,
     /// The world that plays the scenario. `None`: the simulator.
@@ -80,6 +82,7 @@ impl Options {
             unsafe_no_fsync: false,
             flip_value: None,
             keep_trace: false,
+            keep_logs: false,
             world: None,
             bug: None,
             scenario: None,

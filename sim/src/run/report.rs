@@ -68,6 +68,8 @@ pub struct Report {
     pub story: Vec<(SimTime, String)>,
     /// The last lines that members logged. Only a failed run has them.
     pub log_lines: Vec<String>,
+    /// The members' log output, if it is wanted.
+    pub logs: crate::Logs,
     /// How often members logged each message, by level and text.
     pub log_counts: BTreeMap<String, u64>,
     /// A line for each event of the trace, if they are wanted.

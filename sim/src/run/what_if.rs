@@ -4,7 +4,6 @@
 //! sides of a comparison play its events without the expectations, and for the same time.
 
 use crate::scenario::Scenario;
-use crate::scenario::budget::Impact;
 use crate::timeline::{Condition, Deed, Patience, TimelineCall, TimelineLine, WantedResult, When};
 use crate::world::settings::Setting;
 
@@ -80,5 +79,3 @@ fn without_expectations(lines: &[TimelineLine]) -> Vec<TimelineLine> {
     }
     kept
 }
-
-impl Impact {}

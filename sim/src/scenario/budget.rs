@@ -20,6 +20,8 @@ pub struct Impact {
     pub elections: u64,
     /// The beginning and the end of each time in which no member acknowledged a write.
     pub outages: Vec<(SimTime, SimTime)>,
+    /// The outages, joined with the times in which a write waited for more than a second at all members.
+    pub stalls: Vec<(SimTime, SimTime)>,
     /// How often a client that renews its lease at all members has lost it. Zero unless the budget is about leases.
     pub leases_lost: u64,
     /// The writes that no member acknowledged in time.
@@ -31,6 +33,11 @@ impl Impact {
     pub fn seconds(&self) -> impl Iterator<Item = f64> {
         self.outages.iter().map(|(from, to)| to.since(*from).as_secs_f64())
     }
+
+    /// The length of all stalls.
+    pub fn stalled(&self) -> Duration {
+        self.stalls.iter().map(|(from, to)| to.since(*from)).sum()
+    }
 }
 
 /// An amount of one kind of harm. In a budget it is the most that a run may cost.
@@ -40,6 +47,8 @@ pub enum Harm {
     Elections(u64),
     /// The time without service, in all.
     WithoutService(Duration),
+    /// The time without service or with slow writes, in all.
+    Stalled(Duration),
     /// Lost leases with this time to live.
     LeasesLost(u64, Duration),
     /// Failed calls.
@@ -49,12 +58,11 @@ pub enum Harm {
 impl Harm {
     /// The amount of this kind of harm in `impact`. Times are rounded up to tenths of a second.
     pub fn in_impact(self, impact: &Impact) -> Self {
+        let rounded = |seconds: f64| Duration::from_millis((seconds * 10.0).ceil() as u64 * 100);
         match self {
             Self::Elections(_) => Self::Elections(impact.elections),
-            Self::WithoutService(_) => {
-                let tenths = (impact.seconds().sum::<f64>() * 10.0).ceil() as u64;
-                Self::WithoutService(Duration::from_millis(tenths * 100))
-            }
+            Self::WithoutService(_) => Self::WithoutService(rounded(impact.seconds().sum())),
+            Self::Stalled(_) => Self::Stalled(rounded(impact.stalled().as_secs_f64())),
             Self::LeasesLost(_, ttl) => Self::LeasesLost(impact.leases_lost, ttl),
             Self::FailedCalls(_) => Self::FailedCalls(impact.failed_calls),
         }
@@ -69,7 +77,10 @@ impl Harm {
     pub(super) fn read(words: &mut LineWords) -> Result<Self, ScenarioError> {
         words.need("at most")?;
         if let Ok(time) = words.value("a time", time) {
-            words.need("without service")?;
+            if words.one_of("`without service` or `stalled`", ["without", "stalled"])? == "stalled" {
+                return Ok(Self::Stalled(time));
+            }
+            words.need("service")?;
             return Ok(Self::WithoutService(time));
         }
         let number = words.number("a number, or a time as in 5s")?;
@@ -93,6 +104,7 @@ impl fmt::Display for Harm {
         match *self {
             Self::Elections(number) => f.write_str(&count(number as usize, "election")),
             Self::WithoutService(time) => write!(f, "{} without service", span(time)),
+            Self::Stalled(time) => write!(f, "{} stalled", span(time)),
             Self::LeasesLost(number, ttl) => write!(f, "{} of {} lost", count(number as usize, "lease"), span(ttl)),
             Self::FailedCalls(number) => f.write_str(&count(number as usize, "failed call")),
         }

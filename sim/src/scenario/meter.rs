@@ -36,6 +36,9 @@ use crate::world::net::MachineId;
 /// If no member acknowledges a write for longer than this, the cluster is without service.
 pub const OUTAGE_MIN: Duration = Duration::from_millis(500);
 
+/// A write that takes longer at all members has stalled.
+const STALL_MIN: Duration = Duration::from_secs(1);
+
 /// The time between two writes.
 const WRITE_EVERY: Duration = Duration::from_millis(200);
 
@@ -63,6 +66,8 @@ pub struct Meter {
 struct Seen {
     /// When each write was first acknowledged, in order.
     acks: Vec<SimTime>,
+    /// When each write that has stalled was sent, and when it was acknowledged.
+    slow: Vec<(SimTime, SimTime)>,
     failed_calls: u64,
     leases_lost: u64,
     /// The terms that have had a leader, each with the time when that was first seen.
@@ -109,9 +114,18 @@ impl Meter {
         let begin = seen.terms.values().chain(seen.acks.first()).min().copied().unwrap_or_default();
         let times: Vec<_> = [begin].into_iter().chain(seen.acks.iter().copied()).chain([clock::now()]).collect();
         let gaps = times.windows(2).map(|pair| (pair[0], pair[1]));
+        let outages = Vec::from_iter(gaps.filter(|(from, to)| to.since(*from) > OUTAGE_MIN));
+        let mut stalls = [&outages[..], &seen.slow].concat();
+        stalls.sort();
+        stalls.dedup_by(|next, earlier| {
+            let is_same = next.0 <= earlier.1;
+            earlier.1 = if is_same { earlier.1.max(next.1) } else { earlier.1 };
+            is_same
+        });
         Impact {
             elections: seen.terms.keys().skip(1).filter(|term| !seen.planned.contains(term)).count() as u64,
-            outages: gaps.filter(|(from, to)| to.since(*from) > OUTAGE_MIN).collect(),
+            outages,
+            stalls,
             leases_lost: seen.leases_lost,
             failed_calls: seen.failed_calls,
         }
@@ -130,13 +144,17 @@ impl Meter {
 
     /// A transaction whose comparison fails. It goes through the log, and a full quota refuses it.
     async fn write(&self) {
-        let counts = !lock(&self.seen).terms.is_empty();
+        let (counts, sent_at) = (!lock(&self.seen).terms.is_empty(), clock::now());
         let key = Bytes::from_static(b"meter");
         let put = pb::request_op::Request::RequestPut(pb::PutRequest { key: key.clone(), ..Default::default() });
         let compare = vec![queue::created(&key, CompareResult::Less, 0)];
         let txn = pb::TxnRequest { compare, success: vec![pb::RequestOp { request: Some(put) }], failure: Vec::new() };
         match self.at_any(question!(KvClient.txn(txn.clone()))).await {
-            Some(_) => lock(&self.seen).acks.push(clock::now()),
+            Some(_) => {
+                let (mut seen, now) = (lock(&self.seen), clock::now());
+                seen.acks.push(now);
+                seen.slow.extend((counts && now.since(sent_at) > STALL_MIN).then_some((sent_at, now)));
+            }
             None => lock(&self.seen).failed_calls += u64::from(counts),
         }
     }

@@ -284,7 +284,7 @@ struct ClockState {
 }
 
 /// The wall time at which every run begins: 2026-01-01T00:00:00Z.
-const EPOCH_UNIX_NS: i64 = 1_767_225_600_000_000_000;
+pub(crate) const EPOCH_UNIX_NS: i64 = 1_767_225_600_000_000_000;
 
 impl MachineClock {
     /// A correct clock on a machine that booted `uptime` before the run began.

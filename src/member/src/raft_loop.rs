@@ -21,6 +21,7 @@
 //! applied. A leader that is to be removed first hands leadership over, and passes the change on to the new leader. So
 //! no proposal that is under way is lost ([`leaving`]).
 
+mod delays;
 mod elections;
 pub(crate) mod heard;
 pub(crate) mod held;
@@ -50,6 +51,7 @@ use quorate_runtime::sync::mpsc;
 use quorate_runtime::{BoxFuture, Rt, bug, invariant, invariant_in_tests, mark, select, tunable, witness};
 use quorate_types::{Error, LogIndex, MemberId, Term};
 
+use self::delays::Delays;
 use self::elections::ElectionReport;
 use self::leaving::OwnRemoval;
 pub use self::limits::RaftLimits;
@@ -128,6 +130,7 @@ pub struct RaftLoop {
     elections: ElectionReport,
     slow_disk: SlowDisk,
     record: HealthRecord,
+    delays: Delays,
     /// When this member last appended entries as the leader, if it gathers proposals.
     appended_at: Option<MonoTime>,
     /// When the held proposals are due, if they wait only for further ones.
@@ -186,6 +189,7 @@ impl RaftLoop {
             elections: ElectionReport::new(context.rt.mono_now()),
             slow_disk: SlowDisk::default(),
             record: HealthRecord::default(),
+            delays: Delays::default(),
             appended_at: None,
             gathered_until: None,
             queues: EntryQueues::new(context.limits.memory_limit_bytes),
@@ -256,6 +260,7 @@ impl RaftLoop {
                     if late > self.context.limits.heartbeat {
                         self.log.on_pause(late, rt.mono_now());
                     }
+                    self.log_delays(rt.mono_now(), late);
                     self.on_tick(&mut proposals);
                     next_tick = next_tick.max(rt.mono_now()) + self.context.limits.heartbeat;
                     tick = rt.sleep_until(next_tick);
@@ -295,12 +300,15 @@ impl RaftLoop {
 
     /// Handles the end of a write. Returns false if the member cannot go on.
     fn on_written(&mut self, written: Result<FinishedWrite, WorkerGone>) -> bool {
-        let Ok(FinishedWrite { result, number, cost, messages, installed, .. }) = written else {
+        let Ok(FinishedWrite { result, number, cost, messages, installed, is_short, .. }) = written else {
             self.context.stopping.ask(StopReason::Failed("the log's worker ended".to_owned()));
             return false;
         };
         self.context.metrics.log.observe(&cost);
         self.record.on_written(cost.writing + cost.syncing);
+        if is_short {
+            self.delays.in_own_writes += cost.writing + cost.syncing;
+        }
         if let Err(error) = result {
             // After a failed sync, the disk's content is unknown, and a second sync may report success without writing.
             // So the member stops.

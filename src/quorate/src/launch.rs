@@ -122,6 +122,7 @@ fn log_start(rt: &Rt, config: &ServerConfig, found: DataDirContent) {
         .with("max-request-bytes", member.max_request_bytes)
         .with("max-concurrent-streams", config.connections.max_concurrent_streams)
         .with("pre-vote", member.pre_vote)
+        .with("fast-failover", member.fast_failover)
         .with("unsafe-no-fsync", member.unsafe_no_fsync)
         .with("discovery-token", config.discovery.as_ref().and_then(Discovery::token).unwrap_or_default())
         .with("v2-deprecation", "write-only")

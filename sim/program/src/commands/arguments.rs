@@ -101,6 +101,7 @@ pub fn options(matches: &ArgMatches, seed: u64) -> Options {
         fault: matches.get_one::<String>("fault").and_then(|name| faults::named(name)),
         world: None,
         keep_trace: false,
+        keep_logs: false,
         bug: chosen_bug(matches),
         scenario: None,
     }

@@ -249,10 +249,10 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
                 let proof = proof.filter(|_| act.steps.is_empty());
                 act = act.at(from, format!("isolate {}", cast.machine(*member)?), proof);
             }
-            act.at(until, "mend all links", None)
+            act.at(until, "heal", None)
         }
         Cause::MemberUnreachable | Cause::TlsFailure | Cause::UnresolvedName => {
-            one().map(|(act, m)| act.at(from, format!("isolate {m}"), proof).at(until, "mend all links", None))?
+            one().map(|(act, m)| act.at(from, format!("isolate {m}"), proof).at(until, "heal", None))?
         }
         Cause::Partition | Cause::OneWayLink => {
             let mut act = Act::default();
@@ -265,7 +265,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
                     _ => act.at(from, format!("cut {a} -> {b}"), proof),
                 };
             }
-            act.at(until, "mend all links", None)
+            act.at(until, "heal", None)
         }
         Cause::SlowDisk | Cause::Overload => {
             let (act, m) = one()?;
@@ -275,13 +275,13 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
             } else {
                 until
             };
-            act.at(from, format!("slow disk of {m} to {percent}%"), proof).at(until, format!("mend disk of {m}"), None)
+            act.at(from, format!("slow disk of {m} to {percent}%"), proof).at(until, format!("heal disk of {m}"), None)
         }
         Cause::SlowNetwork => {
             let latency = (trouble.amount / 1000).max(night.election_timeout / 4000);
             Act::default().at(from, format!("network latency {latency}ms spread {}ms", latency / 4), proof).at(
                 until,
-                "mend network",
+                "heal network",
                 None,
             )
         }

@@ -111,7 +111,7 @@ pub fn cuts_links(scenario: &Scenario) -> bool {
     let cuts = |deed: &Deed| {
         matches!(
             deed,
-            Deed::Act(Action::Cut { .. })
+            Deed::Act(Action::Cut { .. } | Action::CutLarge(..))
                 | Deed::Isolate(_)
                 | Deed::Partition { .. }
                 | Deed::Program(ProgramDeed::IsolateMember)
@@ -160,6 +160,7 @@ fn can_perform(action: &Action<MachineSelector>) -> bool {
         Action::Start(_) | Action::Kill(_) | Action::Pause(_) | Action::Resume(_) => true,
         Action::Crash(_) | Action::CrashAfter(..) | Action::DiskSpeed(..) | Action::MendDisk(_) => true,
         Action::Cut { .. } | Action::MendAll | Action::Network(_) | Action::ResetConnection(_) => true,
+        Action::CutLarge(..) => true,
         Action::ClockJump(..) => wall_clock::CAN_MOVE,
         _ => false,
     }

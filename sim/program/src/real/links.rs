@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use quorate_sim::world::dice::Dice;
-use quorate_sim::world::net::{MachineId, NetKnobs};
+use quorate_sim::world::net::{MachineId, NetKnobs, PACKET_BYTES};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -76,6 +76,8 @@ impl Ports {
 /// The links between all machines.
 pub struct Links {
     cut: watch::Sender<BTreeSet<(MachineId, MachineId)>>,
+    /// The links that hold large pieces back.
+    narrow: watch::Sender<BTreeSet<(MachineId, MachineId)>>,
     knobs: Mutex<(NetKnobs, Dice)>,
     /// The process on each machine. `None` if no link is ever cut, so that the opener of a connection does not matter.
     processes: Option<Mutex<BTreeMap<MachineId, u32>>>,
@@ -86,6 +88,7 @@ impl Links {
     pub fn new(dice: Dice, may_be_cut: bool) -> Arc<Self> {
         Arc::new(Self {
             cut: watch::Sender::default(),
+            narrow: watch::Sender::default(),
             knobs: Mutex::new((NetKnobs::default(), dice)),
             processes: may_be_cut.then(Mutex::default),
             resets: Mutex::default(),
@@ -96,7 +99,12 @@ impl Links {
         self.cut.send_if_modified(|cut| cut.insert((from, to)));
     }
 
+    pub fn cut_large(&self, from: MachineId, to: MachineId) {
+        self.narrow.send_if_modified(|narrow| narrow.insert((from, to)));
+    }
+
     pub fn mend_all(&self) {
+        self.narrow.send_modify(BTreeSet::clear);
         self.cut.send_modify(BTreeSet::clear);
     }
 
@@ -181,6 +189,9 @@ impl Links {
             while let Some((arrival, piece)) = pieces.recv().await {
                 if let Some(arrival) = arrival {
                     tokio::time::sleep_until(arrival).await;
+                }
+                if piece.as_ref().is_ok_and(|piece| piece.len() > PACKET_BYTES) {
+                    drop(self.narrow.subscribe().wait_for(|narrow| !narrow.contains(&link)).await);
                 }
                 self.passable(&[link]).await;
                 sink.write_all(&piece?).await?;

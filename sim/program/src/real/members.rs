@@ -189,6 +189,7 @@ impl Members {
             Action::CrashAfter(number, _) if self.machine(number).process().is_none() => return Ok(false),
             Action::CrashAfter(number, calls) => self.machine(number).disk.set_fuse(Fuse::Burns(calls)),
             Action::Cut { from, to } => self.links.cut(from, to),
+            Action::CutLarge(from, to) => self.links.cut_large(from, to),
             Action::MendAll => self.links.mend_all(),
             Action::Network(knobs) => self.links.tune(knobs),
             Action::ResetConnection(number) => self.links.reset_one(number),

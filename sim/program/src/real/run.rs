@@ -11,7 +11,6 @@ use std::time::{Duration, Instant, SystemTime};
 use futures_util::future::join_all;
 use quorate_runtime::Rt;
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
-use quorate_sim::LogCollector;
 use quorate_sim::checkers::{self, EXPECT, Evidence, MemberHash, NO_PANIC, Violation};
 use quorate_sim::faults::Stage;
 use quorate_sim::history::{Outcome, Recorder, revision_of};
@@ -25,6 +24,7 @@ use quorate_sim::world::clock::{self, by};
 use quorate_sim::world::cluster::{Cluster, Depth, Limits};
 use quorate_sim::world::units::Span;
 use quorate_sim::world::{World, in_world};
+use quorate_sim::{LogCollector, Logs};
 
 use super::guest::visit::{Invitation, Visit};
 use super::guest::{Guest, LOOK_EVERY};
@@ -183,6 +183,11 @@ async fn play(
     }
     let (unmet_line, impact) = timeline.await;
     let acked = recorder.answered();
+    let files = members.machines.iter().filter(|_| options.keep_logs).map(|it| (it.name.clone(), it.log_from(0)));
+    let logs = Logs {
+        began: jiff::Timestamp::try_from(began).map_err(io::Error::other)?.as_microsecond(),
+        files: files.filter(|(_, text)| !text.is_empty()).collect(),
+    };
 
     members.heal().await;
     stage.end();
@@ -244,6 +249,7 @@ async fn play(
         log_lines: if violations.is_empty() { Vec::new() } else { last_lines(&members.machines) },
         violations,
         impact,
+        logs,
         ..Report::default()
     };
     write_story(folder, began, &report)?;

@@ -51,6 +51,7 @@ fn sentence(action: &Action<String>) -> String {
         Action::Pause(who) => format!("{who} is paused"),
         Action::Resume(who) => format!("{who} goes on"),
         Action::Cut { from, to } => format!("{from} can no longer send to {to}"),
+        Action::CutLarge(from, to) => format!("large packets from {from} no longer reach {to}"),
         Action::MendAll => "all links work again".to_owned(),
         Action::Distances(most) => {
             format!("each link gets a latency of its own, up to {}", Span(most.as_nanos() as u64))

@@ -6,15 +6,16 @@ use std::sync::atomic::Ordering;
 
 use futures_util::FutureExt as _;
 use quorate_archive::Location;
-use quorate_member::{ClusterState, StartError, StopReason};
+use quorate_member::{ClusterState, MemberConfig, StartError, StopReason};
 use quorate_raft::transport::Carrier;
 use quorate_runtime::sync::oneshot;
 use quorate_runtime::{Rt, witness};
 use quorate_server::discovery::Discovery;
 use quorate_server::{Listening, ServerConfig, StartFailure};
-use quorate_types::Url;
+use quorate_types::{GoDuration, Url};
 
 use super::{Cluster, Depth, MachineRole, MemberMachine, MemberServices, REMOVED};
+use crate::log_files::DAEMON;
 use crate::world::disk::Death;
 use crate::world::net::frames::FrameNet;
 use crate::world::net::meter::MeteredListener;
@@ -71,6 +72,7 @@ pub(super) async fn live(
         Some(Err(error)) => return cluster.ended(&machine, number, &format!("cannot use TLS: {error}"), true).await,
         None => {}
     }
+    log_start(&config.member);
     let net = &cluster.world.net;
     let frames = (machine.depth() == Depth::Core).then(|| FrameNet::open(net, machine.machine));
     let may_wait = config.member.auto_join || config.member.force_new_cluster;
@@ -139,7 +141,19 @@ pub(super) async fn live(
             process.server = Some(MemberServices { rt: Rt::clone(&rt), api, process: number, line: Arc::default() });
         }
     };
-    let reason = server.serve(async { drop(signalled.await) }, on_ready).await;
+    let asked = async {
+        drop(signalled.await);
+        tracing::info!(target: DAEMON, signal = "terminated", "received signal; shutting down");
+    };
+    let reason = server.serve(asked, on_ready).await;
+    match &reason {
+        _ if member.starts_again() => {
+            tracing::info!(target: DAEMON, "starting again, to repair or replace this member")
+        }
+        StopReason::Failed(error) => tracing::error!(target: DAEMON, error, "the member cannot go on"),
+        StopReason::Removed => log_removal(),
+        StopReason::Asked => {}
+    }
     match &reason {
         _ if member.starts_again() && machine.is_harmed() => {
             cluster.ended(&machine, number, "starts again, for self-healing", true).await;
@@ -154,9 +168,33 @@ pub(super) async fn live(
     _ = tell_end.send(reason);
 }
 
+/// The daemon's first line, with the fields that `explain` reads.
+fn log_start(config: &MemberConfig) {
+    tracing::info!(
+        target: DAEMON,
+        quorate_version = env!("CARGO_PKG_VERSION"),
+        name = config.name,
+        force_new_cluster = config.force_new_cluster,
+        heartbeat_interval = %GoDuration::from_millis(config.heartbeat_ms),
+        election_timeout = %GoDuration::from_millis(config.election_ms),
+        initial_cluster = Vec::from_iter(config.initial_cluster.iter().map(|(name, urls)| format!("{name}={}", urls.concat()))).join(","),
+        pre_vote = config.pre_vote,
+        fast_failover = config.fast_failover,
+        "starting an etcd server"
+    );
+}
+
+fn log_removal() {
+    tracing::warn!(target: DAEMON, "data-dir used by this member must be removed");
+}
+
 /// Reports a start that has failed.
 async fn refused(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>, number: u64, failure: StartFailure) {
     let how = format!("cannot start: {failure}");
+    match &failure {
+        StartFailure::Member(StartError::Removed { .. }) => log_removal(),
+        _ => tracing::error!(target: DAEMON, error = %failure, "{}", failure.heading()),
+    }
     let is_too_old =
         matches!(failure, StartFailure::Member(StartError::Incompatible)) || how.contains("invalid downgrade");
     if is_too_old {

@@ -14,7 +14,7 @@ use quorate_tls::HANDSHAKE_LIMIT;
 use crate::world::clock::{self, SimTime};
 use crate::world::lock;
 use crate::world::net::Descriptor;
-use crate::world::net::{MachineId, NetState, SimNet};
+use crate::world::net::{MachineId, NetState, PACKET_BYTES, SimNet};
 use crate::world::trace::TraceEvent;
 
 /// One of the two ends of a connection.
@@ -376,6 +376,8 @@ impl AsyncWrite for SimStream {
         }
         let arrives = state.arrival(self.id, towards);
         let connection = state.connections.get_mut(&self.id).expect("found above");
+        let link = (connection.machine_of(self.end), connection.machine_of(towards));
+        let arrives = if take > PACKET_BYTES && state.narrow.contains(&link) { SimTime::NEVER } else { arrives };
         if connection.ends[towards as usize] == EndState::Closed {
             // No process reads there. The answer is a reset, which arrives one latency after the segment.
             if arrives < SimTime::NEVER {

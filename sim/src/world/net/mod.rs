@@ -22,7 +22,7 @@ pub(crate) mod frames;
 mod listener;
 pub mod meter;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
@@ -109,6 +109,8 @@ struct NetState {
     distances: Option<(u64, u64)>,
     /// The links that are cut, and since when.
     cut: BTreeMap<(MachineId, MachineId), SimTime>,
+    /// The links that drop segments of more than [`PACKET_BYTES`].
+    narrow: BTreeSet<(MachineId, MachineId)>,
     /// Between these machines a cut spares the connections to this port, as a firewall may.
     spared: Option<(Vec<MachineId>, u16)>,
     /// For each link that was mended: from its cut until its senders have tried again.
@@ -145,6 +147,9 @@ struct Backlog {
     waiter: Option<Waker>,
 }
 
+/// A link that drops large packets carries no larger write.
+pub const PACKET_BYTES: usize = 1400;
+
 /// How long a connect tries before it gives up.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -172,6 +177,7 @@ impl SimNet {
                 machines: BTreeMap::new(),
                 names: BTreeMap::new(),
                 cut: BTreeMap::new(),
+                narrow: BTreeSet::new(),
                 distances: None,
                 spared: None,
                 past_cuts: Vec::new(),
@@ -238,6 +244,14 @@ impl SimNet {
         state.trace.note(TraceEvent::Fault, &[from, to], b"cut");
     }
 
+    /// Lets the link drop large segments, until [`Self::mend_all`].
+    pub fn cut_large(&self, from: MachineId, to: MachineId) {
+        let mut state = self.state();
+        state.narrow.insert((from, to));
+        state.counters.cuts += 1;
+        state.trace.note(TraceEvent::Fault, &[from, to], b"narrow");
+    }
+
     /// Mends the link from one machine to another, in this direction only. Segments that waited are sent again.
     pub fn mend(&self, from: MachineId, to: MachineId) {
         let mut state = self.state();
@@ -264,6 +278,9 @@ impl SimNet {
 
     /// Mends all links.
     pub fn mend_all(&self) {
+        // Their segments wait as those of a cut link do.
+        let narrow = std::mem::take(&mut self.state().narrow);
+        narrow.into_iter().for_each(|(from, to)| self.cut(from, to));
         let cut: Vec<_> = self.state().cut.keys().copied().collect();
         for (from, to) in cut {
             self.mend(from, to);

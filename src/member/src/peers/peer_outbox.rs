@@ -33,6 +33,11 @@ pub trait Outbox: Send {
     /// Notes that the leader has changed, so that earlier heartbeats do not make the next one look late.
     fn on_new_leader(&mut self) {}
 
+    /// For each other member, a counter that changes whenever something arrives from it.
+    fn heard(&self) -> Vec<(MemberId, u64)> {
+        Vec::new()
+    }
+
     /// True while a snapshot is under way, and for a while after: its receiver will need the entries that follow it.
     fn needs_old_entries(&self) -> bool {
         false
@@ -113,6 +118,10 @@ impl Outbox for PeerOutbox {
 
     fn on_new_leader(&mut self) {
         self.heartbeats.forget();
+    }
+
+    fn heard(&self) -> Vec<(MemberId, u64)> {
+        self.transport.heard()
     }
 
     fn needs_old_entries(&self) -> bool {

@@ -86,6 +86,8 @@ pub struct FinishedWrite {
     /// Each `ReadyWork` up to this number is durable now.
     pub number: u64,
     pub cost: WriteCost,
+    /// True if the write has run on the raft loop's own thread.
+    pub is_short: bool,
     /// True if the write was to be synced.
     syncs: bool,
     /// See [`NextWrite::release_to`]: what the write has left to the next one.
@@ -124,6 +126,11 @@ impl LogWriter {
     /// True if no write is under way.
     pub fn is_idle(&self) -> bool {
         matches!(self.state, Some(LogWriteState::Idle(_)))
+    }
+
+    /// A number that only the write under way has.
+    pub(crate) fn write_number(&self) -> Option<u64> {
+        self.writing_since.map(|_| self.writes_count)
     }
 
     /// How long the write under way has taken; zero if there is none.
@@ -191,7 +198,8 @@ impl LogWriter {
             let (is_given_up, cost) = (result.is_none(), wal.take_cost());
             let result = result.unwrap_or(Ok(LogIndex(0)));
             let (release_to, result) = (result.as_ref().copied().unwrap_or_default(), result.map(drop));
-            let finished = FinishedWrite { result, is_given_up, number, cost, syncs, release_to, messages, installed };
+            let finished =
+                FinishedWrite { result, is_given_up, number, cost, is_short, syncs, release_to, messages, installed };
             if let (Some((index, _)), Ok(()), false) = (installed, &finished.result, is_given_up) {
                 let (reply, switched) = oneshot::channel();
                 let _ = to_apply.send(RaftToApply::Install { index, reply });

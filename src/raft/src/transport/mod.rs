@@ -76,7 +76,7 @@ pub use probe_results::RoundTrips;
 pub use request_body::RequestBody;
 pub use response_body::ResponseBody;
 pub(crate) use settings::QUEUED_BYTES_DEFAULT;
-pub use settings::{PEER_LIMIT_MIN, PeerLimits, TransportConfig, TransportLimits};
+pub use settings::{LINK_HEARTBEAT_INTERVAL, PEER_LIMIT_MIN, PeerLimits, TransportConfig, TransportLimits};
 pub use snapshot_receive::RECEIVED_SUFFIX;
 pub use upload::SnapshotBody;
 pub use url::{PeerAddress, PeerUrl};
@@ -335,6 +335,17 @@ impl Transport {
     pub fn reads_raises(&self, peer: MemberId) -> Option<bool> {
         // A carrier connects only members of this program.
         if self.local.carrier.is_some() { Some(true) } else { self.peer(peer)?.reads_raises() }
+    }
+
+    /// For each other member, a counter that changes whenever something arrives from it.
+    pub fn heard(&self) -> Vec<(MemberId, u64)> {
+        let peers = self.peers();
+        peers
+            .by_id
+            .iter()
+            .filter(|(_, handle)| handle.is_member)
+            .map(|(id, handle)| (*id, handle.peer.heard()))
+            .collect()
     }
 
     /// The status of each peer, in order of their ids.

@@ -245,6 +245,11 @@ impl Peer {
         self.received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
+    /// Changes with each byte from the peer, or with each frame of a carrier.
+    pub(super) fn heard(&self) -> u64 {
+        self.received_bytes.load(Ordering::Relaxed).wrapping_add(self.heard_at_ns.load(Ordering::Relaxed))
+    }
+
     /// Counts a lost message. Always returns false, so that a caller can count and report the loss in one expression.
     pub(super) fn count_send_failure(&self) -> bool {
         self.send_failures.fetch_add(1, Ordering::Relaxed);

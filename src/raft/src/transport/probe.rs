@@ -31,7 +31,8 @@ const LOOK_LATER: Duration = Duration::from_secs(30);
 /// A larger difference of the clocks gives a warning.
 const DIFFERENCE_MAX_NS: i128 = 1_000_000_000;
 
-/// A longer round trip gives a warning. A slow network that causes no election would leave no other line.
+/// A round trip gives a warning if it takes longer than this, or than a quarter of the election timeout. The next probe
+/// then follows after this time, so that the warnings show how long the network was slow.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 
 /// Probes `peer`. Runs until it is dropped.
@@ -52,7 +53,8 @@ pub async fn probe(peer: Arc<Peer>) {
             let mut probed = peer.probed.lock().unwrap_or_else(PoisonError::into_inner);
             match result {
                 Ok(answer) => {
-                    if answer.round_trip > ROUND_TRIP_MAX {
+                    if answer.round_trip > ROUND_TRIP_MAX.min(peer.local().config.election_timeout / 4) {
+                        next_probe = next_probe.min(now + ROUND_TRIP_MAX);
                         let rtt = GoDuration::from(answer.round_trip);
                         tracing::warn!(remote_peer_id = %peer.id(), %rtt, "prober found high round-trip time");
                     }
@@ -83,7 +85,6 @@ async fn ask(peer: &Peer, kept: &mut Option<Connection>) -> Result<ProbeAnswer, 
     if !usable {
         *kept = None;
     }
-    let started = rt.mono_now();
     let connection = match kept {
         Some(connection) => connection,
         None => {
@@ -92,7 +93,7 @@ async fn ask(peer: &Peer, kept: &mut Option<Connection>) -> Result<ProbeAnswer, 
         }
     };
     let request = peer.local().headers.probe_request(&url, PATH_PROBING);
-    let limit = peer.local().read_limit();
+    let (started, limit) = (rt.mono_now(), peer.local().read_limit());
     let (head, body) = connection.call(rt, request, limit).await?.into_parts();
     let text = connection.drive(clock::timeout(&**rt, limit, read_text(body))).await;
     let text = text.map_err(|_| CallError::Timeout(limit))??;

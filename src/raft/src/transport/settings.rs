@@ -14,7 +14,7 @@ use super::codec;
 pub const PEER_LIMIT_MIN: Duration = Duration::from_secs(5);
 /// Time between two link heartbeats, which show a peer that an idle stream is alive. It does not depend on this
 /// member's own timeouts, because a peer's read timeout may be shorter.
-pub(super) const LINK_HEARTBEAT_INTERVAL: Duration = PEER_LIMIT_MIN.checked_div(3).expect("three is not zero");
+pub const LINK_HEARTBEAT_INTERVAL: Duration = PEER_LIMIT_MIN.checked_div(3).expect("three is not zero");
 
 pub(super) const PATH_POST: &str = "/raft";
 pub(super) const PATH_SNAPSHOT: &str = "/raft/snapshot";
