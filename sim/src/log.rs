@@ -22,6 +22,9 @@ use crate::world::{clock, lock, whose};
 /// The number of lines that are kept.
 const KEPT_LINES: usize = 5000;
 
+/// The target of Raft's own lines. They go only into the files.
+const RAFT: &str = "raft";
+
 /// Collects the log of our own crates on each thread for which it is the default subscriber.
 #[derive(Clone, Default)]
 pub struct LogCollector {
@@ -150,7 +153,8 @@ fn without_figures(message: &str) -> String {
 }
 
 fn is_ours(metadata: &Metadata<'_>) -> bool {
-    metadata.is_event() && metadata.target().starts_with("quorate") && *metadata.level() <= Level::INFO
+    let target = metadata.target();
+    metadata.is_event() && (target.starts_with("quorate") || target == RAFT) && *metadata.level() <= Level::INFO
 }
 
 impl Subscriber for LogCollector {
@@ -172,7 +176,7 @@ impl Subscriber for LogCollector {
 
     fn event(&self, event: &Event<'_>) {
         lock(&self.state).files.iter_mut().for_each(|files| files.add(event));
-        if event.metadata().target() == DAEMON {
+        if [DAEMON, RAFT].contains(&event.metadata().target()) {
             return;
         }
         let mut line = LoggedEvent::default();

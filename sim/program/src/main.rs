@@ -18,6 +18,7 @@ mod commands;
 mod configuration;
 mod files;
 mod import;
+mod incidents;
 mod interrupt;
 mod real;
 
@@ -43,6 +44,7 @@ const COMMANDS: &[Entry] = &[
     (commands::bugs::command, |matches| Ok(commands::bugs::execute(matches))),
     (commands::scenario::command, commands::scenario::execute),
     (commands::import::command, commands::import::execute),
+    (commands::incidents::command, commands::incidents::execute),
     (commands::check_history::command, commands::check_history::execute),
 ];
 

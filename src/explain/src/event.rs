@@ -6,6 +6,22 @@ pub type Micros = i64;
 /// One second.
 pub const SECOND: Micros = 1_000_000;
 
+/// The time that two intervals share.
+pub fn shared(one: (Micros, Micros), other: (Micros, Micros)) -> Micros {
+    (one.1.min(other.1) - one.0.max(other.0)).max(0)
+}
+
+/// The union of `times`, in order. It bridges gaps of up to `gap`.
+pub fn joined(mut times: Vec<(Micros, Micros)>, gap: Micros) -> Vec<(Micros, Micros)> {
+    times.sort_unstable();
+    times.dedup_by(|next, earlier| {
+        let is_same = next.0 <= earlier.1 + gap;
+        earlier.1 = if is_same { earlier.1.max(next.1) } else { earlier.1 };
+        is_same
+    });
+    times
+}
+
 /// How much the logs say about the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Calendar {
@@ -71,6 +87,8 @@ pub enum Kind {
     ProbeFailed(Failure),
     /// A write of the log took as long as the value.
     SlowSync,
+    /// A Quorate has measured a delay as long as the value.
+    Delay(Delay),
     /// A heartbeat was late by the value.
     LateHeartbeat,
     /// A request took as long as the value.
@@ -119,6 +137,20 @@ pub enum Kind {
     Act(Act),
     /// A Quorate mends itself. The value is 1 if the line says that its log has gone back.
     Mending(Step),
+}
+
+/// What a member has waited for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Delay {
+    /// The processor.
+    Pause,
+    Wal,
+    /// The next entry to be applied.
+    Writes,
+    /// Anything from the peer.
+    Silence,
+    /// The peer's answer to a probe.
+    RoundTrip,
 }
 
 /// What an operator, or a job of theirs, has asked for.
@@ -256,6 +288,8 @@ pub struct Fact {
     pub size: i64,
     /// True if the level of the line says that the process ends.
     pub is_fatal: bool,
+    /// True if a delay has not ended yet.
+    pub is_ongoing: bool,
     /// Lines of one kind form a series only if this is equal. It stands for a prefix, or for the words of a warning.
     pub topic: u16,
     pub notes: Vec<Note>,
@@ -271,6 +305,8 @@ pub struct Event {
     pub count: u32,
     /// The file, as an index into the list of files.
     pub file: u32,
+    /// Tells the lines of one file and one prefix from all others.
+    pub stream: u32,
     /// The number of the first line of the series.
     pub first_line: u64,
     /// The number of the line. In a series it is the line with the largest value.
@@ -293,6 +329,7 @@ impl Kind {
                 | NoLeader
                 | Unreachable(_)
                 | ProbeFailed(_)
+                | Delay(_)
                 | LateHeartbeat
                 | SlowRequest
                 | TimedOut
@@ -306,6 +343,11 @@ impl Kind {
                 | NoSpace
                 | RemovedCalls
         )
+    }
+
+    /// True if the line is about a slow write of the WAL.
+    pub fn is_sync(self) -> bool {
+        matches!(self, Self::SlowSync | Self::Delay(Delay::Wal))
     }
 
     /// True if the line complains.
@@ -344,7 +386,18 @@ impl Fact {
     }
 
     pub fn new(kind: Kind) -> Self {
-        Self { kind, own: 0, peer: 0, term: 0, value: 0, size: 0, is_fatal: false, topic: 0, notes: Vec::new() }
+        Self {
+            kind,
+            own: 0,
+            peer: 0,
+            term: 0,
+            value: 0,
+            size: 0,
+            is_fatal: false,
+            is_ongoing: false,
+            topic: 0,
+            notes: Vec::new(),
+        }
     }
 
     /// True if the line shows that the process has `--force-new-cluster`.

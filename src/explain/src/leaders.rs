@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::event::{Failure, Id, Kind, Micros, Role, SECOND};
+use crate::event::{Failure, Id, Kind, Micros, Role, SECOND, joined};
 use crate::member::{Exit, Member, Proof, Standing};
 use crate::night::Night;
 
@@ -228,14 +228,8 @@ pub fn outages(night: &Night, absences: &[(usize, Micros, Option<Micros>)]) -> V
     outages.extend(
         night.elections.iter().filter(|election| !election.is_planned).map(|election| (election.missed, election.at)),
     );
-    outages.retain(|(from, until)| from < until);
-    outages.sort();
-    outages.dedup_by(|next, earlier| {
-        let is_same = next.0 <= earlier.1;
-        earlier.1 = if is_same { earlier.1.max(next.1) } else { earlier.1 };
-        is_same
-    });
-    outages
+    outages.retain(|(from, until)| from < until || *until == night.end);
+    joined(outages, 0)
 }
 
 fn has_leader(night: &Night, views: &[View], at: Micros) -> bool {

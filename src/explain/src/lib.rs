@@ -6,10 +6,10 @@
 //! | module | its step |
 //! |---|---|
 //! | `read` | bytes become lines, and lines become events; `read/phrases.rs` has all messages that are understood, and other warnings are kept as they are |
-//! | `identity` | who wrote each line, and who belongs to the cluster |
+//! | `identity` `clones` | who wrote each line, and who belongs to the cluster |
 //! | `order` `clocks` | one order of time for each member, and then for all |
 //! | `lives` `leaders` | who ran when, and who led |
-//! | `causes` | what went wrong, and which of that did the harm |
+//! | `causes` | the harm, what went wrong, and which of that did the harm |
 //! | `show` | the answers |
 //!
 //! ```
@@ -22,6 +22,7 @@
 
 mod causes;
 mod clocks;
+mod clones;
 mod event;
 mod identity;
 mod leaders;
@@ -34,7 +35,7 @@ mod show;
 mod window;
 mod words;
 
-pub use causes::{Cause, Finding, Incident, Trouble, Verdict};
+pub use causes::{Cause, Finding, Harm, Incident, Reach, Trouble, Verdict};
 pub use event::{Ending, Id, Micros, SECOND};
 pub use leaders::Election;
 pub use member::{Down, Exit, Member, Proof, Standing};

@@ -1,6 +1,6 @@
 //! Works out when each member belonged to the cluster, and when its process ran.
 
-use crate::event::{Ending, Event, Failure, Kind, Micros, SECOND, Start, Step};
+use crate::event::{Delay, Ending, Event, Failure, Kind, Micros, SECOND, Start, Step};
 use crate::member::{Down, Exit, Member, Proof, Standing};
 use crate::read::phrases::ending_in;
 
@@ -194,9 +194,14 @@ fn first_missed(members: &[Member], own: usize, from: Micros, until: Micros) -> 
         let about = other.between(from - SECOND, until).rev().filter(|(_, event)| event.fact.peer == id && id != 0);
         let since =
             about.take_while(|(_, event)| event.fact.kind != Kind::Reachable && !event.fact.kind.is_from_peer());
-        let misses =
-            |(_, event): &(usize, &Event)| event.fact.kind.failure().is_some() || event.fact.kind == Kind::LostLeader;
-        Vec::from_iter(since.filter(misses).map(|(event, line)| (line.at, Proof { member, event }, line.fact.kind)))
+        let misses = |(event, line): (usize, &Event)| {
+            let (proof, kind) = (Proof { member, event }, line.fact.kind);
+            match kind {
+                Kind::Delay(Delay::Silence) if line.fact.is_ongoing => Some((line.at - line.fact.value, proof, kind)),
+                _ => (kind.failure().is_some() || kind == Kind::LostLeader).then_some((line.at, proof, kind)),
+            }
+        };
+        Vec::from_iter(since.filter_map(misses))
     };
     let all = Vec::from_iter(members.iter().enumerate().filter(|(at, _)| *at != own).flat_map(of));
     // The kernel closes the streams of a process at its end, so whoever missed it well before that had another reason.

@@ -1,6 +1,6 @@
 //! A member, with all that its own log says about it.
 
-use crate::event::{Ending, Event, Id, Kind, Micros, Note, SECOND};
+use crate::event::{Delay, Ending, Event, Id, Kind, Micros, Note, SECOND};
 
 /// A member of the cluster, with or without a log.
 #[derive(Clone, Debug, Default)]
@@ -31,6 +31,8 @@ pub struct Member {
     pub(crate) settings: Vec<Setting>,
     /// True if its log has the steps of Raft. One that was filtered for warnings does not show what the member heard.
     pub(crate) shows_raft: bool,
+    /// True if it logs its delays, as Quorate does from 0.5.0 on.
+    pub(crate) measures: bool,
     /// The other cluster with which the file of its log goes on.
     pub(crate) next_cluster: Option<Id>,
     pub(crate) lacks_zone: bool,
@@ -55,6 +57,8 @@ pub enum Standing {
     Member,
     /// It is from another cluster that has talked to this one.
     Foreign,
+    /// It is that of a second process with a member's id.
+    Clone,
     /// It has the lines of a shared file that do not show which member wrote them.
     Mixed,
 }
@@ -132,15 +136,18 @@ impl Member {
         self.events.iter().flat_map(|event| &event.fact.notes)
     }
 
-    /// Sets `settings` and `shows_raft`.
+    /// Sets `settings`, `shows_raft` and `measures`.
     pub(crate) fn survey(&mut self) {
         for (event, line) in self.events.iter().enumerate() {
             self.shows_raft |= matches!(line.fact.kind, Kind::Became(_)) || line.fact.kind.is_from_peer();
+            self.measures |= matches!(line.fact.kind, Kind::Delay(delay) if delay != Delay::RoundTrip);
             self.settings.extend(line.fact.notes.iter().filter_map(|note| match *note {
                 Note::Setting(flag, value) => Some(Setting { at: line.at, flag, value, event }),
                 _ => None,
             }));
         }
+        // Earlier releases do not log this flag.
+        self.measures |= self.setting("fast-failover", Micros::MAX).is_some();
     }
 
     /// The value of `flag` at this time.

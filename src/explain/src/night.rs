@@ -1,14 +1,14 @@
 //! Everything that the logs tell, and the steps that work it out.
 
-use crate::causes::{self, Incident, Stall, Trouble, Verdict};
-use crate::event::{Calendar, Event, Id, Kind, Micros, Note, SECOND};
+use crate::causes::{self, Harm, Incident, Stall, Trouble, Verdict};
+use crate::event::{Calendar, Event, Failure, Id, Kind, Micros, Note, SECOND};
 use crate::leaders::{self, Election};
-use crate::member::{Member, Proof, Standing};
+use crate::member::{Down, Exit, Member, Proof, Standing};
 use crate::order;
 use crate::read::heap::Heap;
 use crate::read::{Error, LogFile, Reader};
 use crate::window::Window;
-use crate::{clocks, identity, lives};
+use crate::{clocks, clones, identity, lives};
 
 /// What happened to one cluster. Members are named by their index in [`Night::members`].
 #[derive(Clone, Debug)]
@@ -29,6 +29,8 @@ pub struct Night {
     pub elections: Vec<Election>,
     /// The times without a leader, in order.
     pub outages: Vec<(Micros, Micros)>,
+    /// The measured harm, in the order of its beginning.
+    pub harms: Vec<Harm>,
     /// All that went wrong, in the order of its beginning.
     pub troubles: Vec<Trouble>,
     /// The incidents, the newest first.
@@ -75,6 +77,7 @@ impl Night {
             doubts.push("All that happened in the middle: there were too many elections and starts to keep. Give --since and --until with dates.".to_owned());
         }
         let since = cut_to(heap.window, calendar, &mut members)?;
+        clones::split_off(&mut members);
         members.iter_mut().for_each(Member::survey);
         lives::find_changes(&mut members);
         lives::find_downs(&mut members);
@@ -96,6 +99,7 @@ impl Night {
             elections: Vec::new(),
             outages: Vec::new(),
             stalls: Vec::new(),
+            harms: Vec::new(),
             troubles: Vec::new(),
             incidents: Vec::new(),
             verdict: Verdict::default(),
@@ -148,6 +152,18 @@ impl Night {
         let (voters, quorum) = self.voters_and_quorum(from);
         let logs = self.members.iter().filter(|member| member.has_log()).count();
         near.clone().max().filter(|last| near.count() >= logs.min(voters - quorum + 1) && from - last > SECOND)
+    }
+
+    /// True if a process ended, and no peer saw its connections close: its machine was gone too.
+    pub fn was_silent(&self, down: &Down) -> bool {
+        let is_silence = |kind| matches!(kind, Kind::Delay(_) | Kind::LostLeader | Kind::Unreachable(Failure::Silent));
+        down.exit == Exit::Vanished && is_silence(self.event(down.proof).fact.kind)
+    }
+
+    /// The elections after `from`, and up to `until`.
+    pub fn elections_between(&self, from: Micros, until: Micros) -> &[Election] {
+        let after = |at: Micros| self.elections.partition_point(|election| election.at <= at);
+        &self.elections[after(from.min(until))..after(until)]
     }
 
     /// The member that led at this time, as far as the logs show it.

@@ -5,6 +5,7 @@ pub mod bugs;
 pub mod check_history;
 pub mod demo;
 pub mod import;
+pub mod incidents;
 pub mod merge;
 pub mod outages;
 mod output;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_explain::{Cause, Down, Ending, Exit, Micros, Night, Proof, SECOND, Trouble, count};
+use quorate_explain::{Cause, Down, Ending, Exit, Micros, Night, Proof, Reach, SECOND, Standing, Trouble, count};
 
 use super::cast::Cast;
 
@@ -16,13 +16,18 @@ const QUOTA_BYTES: u64 = 1_000_000;
 const FILLING_BYTES: u64 = QUOTA_BYTES / 5 * 4;
 
 /// A usual sync of the simulated disk takes about this many microseconds.
-const SYNC: Micros = 700;
+const SYNC: Micros = 600;
 
 /// The time after the last event in which its consequences are still measured.
 const AFTERMATH: Micros = 4 * SECOND;
 
 /// The time for two elections with the longest timeout, so that a file can be played with any settings.
 pub const SERVES_WITHIN_SECS: u64 = 240;
+
+/// A pause between two steps is cut to this time. A longer one changes nothing, and would only cost time.
+pub fn pause_max(night: &Night) -> Micros {
+    (30 * SECOND).max(12 * night.election_timeout)
+}
 
 /// One line of the timeline.
 pub struct Step {
@@ -69,6 +74,14 @@ impl Act {
         act
     }
 
+    /// Ends a fault at `until`. One that outlasts the logs stays until the scenario ends.
+    fn ending(self, until: Option<Micros>, deed: impl Into<String>) -> Self {
+        match until {
+            Some(until) => self.at(until, deed, None),
+            None => self,
+        }
+    }
+
     fn losing(self, machine: &str) -> Self {
         Self { is_final: true, ..self.then(format!("lose {machine}")) }
     }
@@ -96,6 +109,8 @@ pub fn settings(night: &Night) -> Vec<String> {
     };
     let has_old_default = night.members.iter().filter_map(|member| member.program()).any(is_old);
     settings.push(format!("pre-vote {}", night.setting("pre-vote").map_or(!has_old_default, |value| value != 0)));
+    let is_fast = night.setting("fast-failover").map_or(!is_etcd(night), |value| value != 0);
+    settings.extend((!is_fast).then(|| "fast-failover false".to_owned()));
     settings.extend(
         night.setting("snapshot-count").filter(|count| *count > 0).map(|count| format!("snapshot-count {count}")),
     );
@@ -105,15 +120,14 @@ pub fn settings(night: &Night) -> Vec<String> {
     settings
 }
 
-/// For logs of etcd: how long the played disks of leaders hold up its writes. Quorate's leader does not wait for its own.
+fn is_etcd(night: &Night) -> bool {
+    night.members.iter().filter_map(|member| member.program()).all(|program| program.starts_with("etcd"))
+}
+
+/// For logs of etcd: how long slow disks have stalled the cluster. Quorate's leader does not wait for its own.
 pub fn stall_of_etcd(night: &Night) -> Micros {
-    let is_etcd = night.members.iter().filter_map(|member| member.program()).all(|program| program.starts_with("etcd"));
-    let stalls = night.troubles.iter().filter(|trouble| {
-        let leads = trouble.members.first().is_some_and(|member| night.leader_at(trouble.from) == Some(*member));
-        is_etcd && leads && trouble.cause == Cause::SlowDisk && trouble.matters()
-    });
-    // The last slow sync ends after the repair.
-    stalls.map(|trouble| (trouble.until - trouble.from).max(2 * trouble.amount) + trouble.amount).sum()
+    let harms = night.harms.iter().filter(|harm| harm.reach == Reach::Cluster && is_etcd(night));
+    harms.filter(|harm| night.troubles[harm.trouble].cause == Cause::SlowDisk).map(|harm| harm.length()).sum()
 }
 
 /// False if the simulator cannot play the likely cause, so that a broken budget has another reason.
@@ -125,18 +139,11 @@ pub fn plays_cause(night: &Night, cast: &Cast) -> bool {
 pub fn steps(night: &Night, cast: &Cast) -> (Vec<Step>, Vec<String>) {
     let (mut acts, mut left_out) = (Vec::new(), BTreeSet::new());
     for trouble in &night.troubles {
-        if trouble.cause == Cause::LostMajority && !trouble.is_over {
-            left_out.insert("that the majority stays lost; its members come back where the logs end".to_owned());
-        }
         match of_trouble(night, cast, trouble) {
             Some(act) if act.steps.is_empty() => {}
             Some(act) => acts.push(act),
-            None => {
-                let is_unknown = trouble.cause == Cause::Unknown;
-                left_out.insert(
-                    if is_unknown { "elections whose reason the logs lack" } else { trouble.cause.title() }.to_owned(),
-                );
-            }
+            None if trouble.is_open() => _ = left_out.insert("harm whose cause the logs lack".to_owned()),
+            None => _ = left_out.insert(trouble.cause.title().to_owned()),
         }
     }
     for (at, member) in night.members.iter().enumerate() {
@@ -175,36 +182,43 @@ pub fn steps(night: &Night, cast: &Cast) -> (Vec<Step>, Vec<String>) {
 /// Puts the leader of the logs in place before each act.
 fn timeline(night: &Night, cast: &Cast, mut acts: Vec<Act>) -> Vec<Step> {
     acts.retain(|act| !act.steps.is_empty());
-    let times: Vec<_> = acts.iter().map(|act| (act.from(), act.until())).collect();
-    let (mut steps, mut end) = (Vec::new(), night.begin);
-    for (number, act) in acts.into_iter().enumerate() {
-        let from = act.from();
-        let is_first = times[..number].iter().all(|(_, other)| *other < from - 2 * SECOND);
-        let mut before = Act::default();
-        if let Some(leader) =
-            night.leader_at(from).and_then(|leader| cast.machine(leader)).filter(|_| is_first && cast.founders > 1)
-        {
-            before = before.at(from - SECOND, format!("try move leader to {leader}"), None);
+    let (mut steps, mut end, mut calm_since) = (Vec::new(), night.begin, Micros::MIN);
+    for act in acts {
+        // A member needs five election timeouts to learn how regular its leader is.
+        let from = act.from() - if steps.is_empty() { 6 * night.election_timeout } else { SECOND };
+        let leader = night.leader_at(act.from() - SECOND / 2).and_then(|leader| cast.machine(leader));
+        if let Some(leader) = leader.filter(|_| calm_since < from - SECOND && cast.founders > 1) {
+            steps.extend(Act::default().at(from, format!("try move leader to {leader}"), None).steps);
         }
+        // A step that is still to come, such as the return of a member, does not disturb a transfer.
+        calm_since = act.from().max(calm_since);
+        calm_since = act.steps.iter().map(|step| step.at).filter(|at| *at < night.end).fold(calm_since, Micros::max);
         end = end.max(act.until());
-        steps.extend(before.steps.into_iter().chain(act.steps));
+        steps.extend(act.steps);
     }
     steps.retain(|step| step.deed != "wait" || step.proof.is_some());
     steps.sort_by_key(|step| step.at);
-    steps.extend(
-        Act::default().at(end + AFTERMATH, format!("expect all serves within {SERVES_WITHIN_SECS}s"), None).steps,
-    );
-    steps
+    // What happens after the logs cannot be compared with them.
+    let goes_on = night
+        .troubles
+        .iter()
+        .any(|trouble| !trouble.is_over && trouble.matters() && trouble.cause != Cause::ClockDrift)
+        || night
+            .members
+            .iter()
+            .any(|member| member.downs.last().is_some_and(|down| down.until.is_none() && down.exit != Exit::Stopped));
+    let last = match goes_on {
+        true => Act::default().at(night.end.max(end), "wait", None),
+        false => Act::default().at(end + AFTERMATH, format!("expect all serves within {SERVES_WITHIN_SECS}s"), None),
+    };
+    steps.into_iter().chain(last.steps).collect()
 }
 
 /// `None` if the simulator cannot play the trouble. An act without steps is not needed.
 fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
     let (from, proof) = (trouble.from, trouble.proofs.first().copied());
-    let until = if trouble.is_over {
-        trouble.until
-    } else {
-        trouble.until.max(night.end).max(from + 5 * night.election_timeout)
-    };
+    let (until, end) =
+        (if trouble.is_over { trouble.until } else { night.end }, trouble.is_over.then_some(trouble.until));
     let member = trouble.members.first().copied();
     let is_away = matches!(trouble.cause, Cause::FrozenMember | Cause::MemberDown | Cause::MemberUnreachable);
     let is_played_as_down =
@@ -215,6 +229,8 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
     let before_start = starts.filter(|start| (from - 10 * SECOND..=from).contains(start)).max().unwrap_or(from);
     let act = match trouble.cause {
         _ if !trouble.matters() && !is_away => return Some(Act::default()),
+        // Slow requests are the effect of something, which the logs may lack.
+        _ if trouble.is_open() => return None,
         Cause::MemberCrashed
         | Cause::OutOfMemory
         | Cause::BadConfiguration
@@ -223,36 +239,27 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
         | Cause::RestartLoop => {
             return Some(Act::default());
         }
-        // Slow requests are mostly the effect of another trouble.
-        Cause::Overload
-            if trouble.elections == 0 && night.cause().is_some_and(|cause| cause.cause != Cause::Overload) =>
-        {
-            return Some(Act::default());
-        }
         Cause::MemberDown if is_played_as_down => return Some(Act::default()),
         // The founders are not started at the same instant.
         _ if is_away && !trouble.matters() && night.leader_at(from).is_none() && trouble.is_over => {
             return Some(Act::default());
         }
         Cause::MemberDown => {
-            one().map(|(act, m)| act.at(from, format!("kill {m}"), proof).at(until, format!("start {m}"), None))?
+            one().map(|(act, m)| act.at(from, format!("kill {m}"), proof).ending(end, format!("start {m}")))?
         }
         Cause::FrozenMember => {
             let all =
                 trouble.members.iter().map(|member| cast.machine(*member)).collect::<Option<Vec<_>>>()?.join(", ");
-            Act::on(member?).at(from, format!("pause {all}"), proof).at(until, format!("resume {all}"), None)
+            Act::on(member?).at(from, format!("pause {all}"), proof).ending(end, format!("resume {all}"))
         }
         Cause::TlsFailure if trouble.until == from && trouble.is_over => return None,
-        Cause::MemberUnreachable if trouble.members.len() > 1 => {
+        Cause::MemberUnreachable | Cause::TlsFailure | Cause::UnresolvedName => {
             let mut act = Act::default();
             for member in &trouble.members {
                 let proof = proof.filter(|_| act.steps.is_empty());
                 act = act.at(from, format!("isolate {}", cast.machine(*member)?), proof);
             }
-            act.at(until, "heal", None)
-        }
-        Cause::MemberUnreachable | Cause::TlsFailure | Cause::UnresolvedName => {
-            one().map(|(act, m)| act.at(from, format!("isolate {m}"), proof).at(until, "heal", None))?
+            act.ending(end, "heal")
         }
         Cause::Partition | Cause::OneWayLink => {
             let mut act = Act::default();
@@ -260,30 +267,24 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
                 let (a, b, proof) =
                     (cast.machine(sender)?, cast.machine(receiver)?, proof.filter(|_| act.steps.is_empty()));
                 act = match trouble.cause {
+                    _ if trouble.is_of_large_packets() => act.at(from, format!("cut large packets {a} -> {b}"), proof),
                     Cause::Partition if sender > receiver => act,
                     Cause::Partition => act.at(from, format!("partition {a} from {b}"), proof),
                     _ => act.at(from, format!("cut {a} -> {b}"), proof),
                 };
             }
-            act.at(until, "heal", None)
+            act.ending(end, "heal")
         }
-        Cause::SlowDisk | Cause::Overload => {
+        Cause::SlowDisk => {
             let (act, m) = one()?;
             let percent = trouble.amount.clamp(SECOND / 10, 30 * SECOND) / SYNC / 10 * 1000;
-            let until = if trouble.cause == Cause::SlowDisk {
-                until.max(from + 2 * trouble.amount.min(30 * SECOND))
-            } else {
-                until
-            };
-            act.at(from, format!("slow disk of {m} to {percent}%"), proof).at(until, format!("heal disk of {m}"), None)
+            act.at(from, format!("slow disk of {m} to {percent}%"), proof).ending(end, format!("heal disk of {m}"))
         }
-        Cause::SlowNetwork => {
-            let latency = (trouble.amount / 1000).max(night.election_timeout / 4000);
-            Act::default().at(from, format!("network latency {latency}ms spread {}ms", latency / 4), proof).at(
-                until,
-                "heal network",
-                None,
-            )
+        // The simulator can only slow all links.
+        Cause::SlowNetwork if trouble.members.is_empty() => {
+            let latency = trouble.amount / 1000;
+            let slow = format!("network latency {}ms spread {}ms", latency * 7 / 8, latency / 4);
+            Act::default().at(from, slow, proof).ending(end, "heal network")
         }
         // The absences of its members are troubles of their own. If the logs show none, there is nothing to play.
         Cause::LostMajority => {
@@ -303,21 +304,13 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
             if is_played_as_down {
                 act = act.expecting(format!("{m} ended within 5s"), format!("{m} ended"));
             }
-            return Some(act.at(until, format!("free disk of {m}"), None));
+            return Some(act.ending(end, format!("free disk of {m}")));
         }
         Cause::ClockDrift => {
             let (act, m) = one()?;
-            let act = act.at(
-                night.begin,
-                format!("move clock of {m} by {:+}ms", trouble.amount.clamp(-YEAR, YEAR) / 1000),
-                proof,
-            );
-            let ahead = if trouble.amount > 0 { m } else { format!("all but {m}") };
-            let act = act.at(night.end + SECOND, "wait", None);
-            return Some(act.expecting(
-                format!("log of {ahead} has \"the clock difference against peer\" within 40s"),
-                "the clocks were seen to differ",
-            ));
+            // It changes nothing else, so its time does not matter.
+            let at = night.cause().map_or(night.end, |cause| cause.from.min(night.end));
+            act.at(at, format!("move clock of {m} by {:+}ms", trouble.amount.clamp(-YEAR, YEAR) / 1000), proof)
         }
         Cause::WipedMember => {
             let (act, m) = one()?;
@@ -331,6 +324,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
             let act = act.at(before_start, format!("stop {m}"), proof).then(format!("flip a bit in the log of {m}"));
             return Some(act.expecting(format!("start {m} fails"), format!("{m} refused its files")).losing(&m));
         }
+        Cause::ForeignCluster if member.is_some_and(|at| night.members[at].standing == Standing::Clone) => return None,
         Cause::ForeignCluster => {
             // A stranger has the URLs of this cluster only if it takes the place of a member.
             let is_follower = |at: &usize| cast.machine(*at).is_some() && night.leader_at(from) != Some(*at);
@@ -354,7 +348,8 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
                     .expecting(format!("start {m} fails with \"removed\""), format!("{m} was refused")),
             );
         }
-        Cause::TwoLeaders | Cause::LostWrites | Cause::ForcedNewCluster | Cause::Unknown => return None,
+        Cause::TwoLeaders | Cause::LostWrites | Cause::ForcedNewCluster => return None,
+        Cause::SlowNetwork | Cause::Overload | Cause::Unknown => return None,
         Cause::FileLimit | Cause::LargeReads | Cause::BlockedStart => return None,
         Cause::UnequalSettings | Cause::Defragmentation | Cause::Compaction => return None,
     };
@@ -372,10 +367,13 @@ fn of_down(night: &Night, member: usize, machine: &str, down: &Down) -> Option<A
     if is_shutdown || has_left || down.exit == Exit::Failed(Ending::DiskFull) {
         return None;
     }
-    let verb = if down.exit == Exit::Stopped { "stop" } else { "kill" };
-    let until = down.until.unwrap_or(night.end.max(down.from + 5 * night.election_timeout));
+    let verb = match down.exit {
+        Exit::Stopped => "stop",
+        _ if night.was_silent(down) => "crash",
+        _ => "kill",
+    };
     let act = Act::on(member).at(down.from, format!("{verb} {machine}"), Some(down.proof));
-    Some(act.at(until, format!("start {machine}"), down.back))
+    Some(down.until.into_iter().fold(act, |act, until| act.at(until, format!("start {machine}"), down.back)))
 }
 
 /// The addition, the promotion and the removal of a member.

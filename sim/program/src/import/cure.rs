@@ -181,15 +181,18 @@ pub fn verdict(budget: &[Harm], as_written: &Trial, search: Option<&Search>) -> 
     let worst =
         |trial: &Trial| budget.iter().map(|limit| trial.worst(*limit).to_string()).collect::<Vec<_>>().join(", ");
     let seeds = count(as_written.impacts.len(), "seed");
-    let Some(search) = search else {
+    let (broken, excess) = (as_written.breaking(budget).len(), as_written.excess(budget));
+    if broken == 0 {
         return format!(
             "These settings keep the budget on {seeds}, so the file passes. At worst: {}.",
             worst(as_written)
         );
-    };
-    let (broken, excess) = (as_written.breaking(budget).len(), as_written.excess(budget));
+    }
     let mut lines =
         vec![format!("These settings break it on {broken} of {seeds}, with up to {excess}. So the file fails.")];
+    let Some(search) = search else {
+        return lines.remove(0) + "\nNo setting is proposed: one that helps this replay may not help your cluster.";
+    };
     if let Some(cure) = &search.cure {
         lines.push(format!("The first change that keeps the budget: {}", cure.name()));
         lines.push(format!("  With it, at worst on {}: {}.", count(cure.impacts.len(), "seed"), worst(cure)));

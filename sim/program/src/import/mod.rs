@@ -12,10 +12,10 @@ mod logged;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use quorate_explain::{Micros, Night, SECOND, count};
+use quorate_explain::{Micros, Night, SECOND, Trouble, count};
 use quorate_sim::checkers::EXPECT;
 use quorate_sim::run::Report;
-use quorate_sim::scenario::budget::Harm;
+use quorate_sim::scenario::budget::{Harm, Impact};
 use quorate_sim::scenario::{Scenario, parse};
 
 use self::acts::Step;
@@ -50,7 +50,7 @@ pub struct Draft<'a> {
     cast: Cast,
     steps: Vec<Step>,
     left_out: Vec<String>,
-    budget: [Harm; 4],
+    budget: Vec<Harm>,
 }
 
 impl<'a> Draft<'a> {
@@ -58,12 +58,32 @@ impl<'a> Draft<'a> {
     pub fn of(night: &'a Night, path: &'a str) -> Self {
         let cast = Cast::of(night);
         let (steps, left_out) = acts::steps(night, &cast);
-        Self { night, path, cast, steps, left_out, budget: USUAL_BUDGET }
+        Self { night, path, cast, steps, left_out, budget: USUAL_BUDGET.to_vec() }
     }
 
     /// The draft as it is now.
     pub fn scenario(&self) -> Scenario {
         self.parsed(&write(self, &[]).0)
+    }
+
+    /// The cost of the first run that is like the logs. It searches no cure.
+    pub fn first_match(mut self, trials: &Trials<'_>) -> Option<Impact> {
+        self.doubt().is_none().then_some(())?;
+        trials.seeds.clone().find_map(|seed| {
+            let mut trial = self.play(&Trials { world: trials.world.clone(), seeds: seed..seed + 1, ..*trials });
+            (!self.compare(&trial).0.is_empty()).then(|| trial.impacts.remove(0).1)
+        })
+    }
+
+    /// Plays the draft. Each step that cannot be played becomes a comment.
+    fn play(&mut self, trials: &Trials<'_>) -> Trial {
+        loop {
+            let trial = trials.play(&self.scenario(), Vec::new());
+            match trial.failure.as_ref().and_then(|report| self.unmet_step(report)) {
+                Some((step, why)) => self.steps[step].unmet = Some(why),
+                None => return trial,
+            }
+        }
     }
 
     fn parsed(&self, text: &str) -> Scenario {
@@ -72,28 +92,22 @@ impl<'a> Draft<'a> {
 
     /// Plays the draft, gives it a budget that it breaks, and searches a cure.
     pub fn finish(mut self, trials: &Trials<'_>) -> Imported {
-        let as_written = loop {
-            let trial = trials.play(&self.scenario(), Vec::new());
-            match trial.failure.as_ref().and_then(|report| self.unmet_step(report)) {
-                Some((step, why)) => self.steps[step].unmet = Some(why),
-                None => break trial,
-            }
-        };
-        // An incident with only a short outage gets half of that as its budget.
-        let shortest = as_written.impacts.iter().map(|(_, impact)| impact.seconds().sum::<f64>()).reduce(f64::min);
-        if let Some(seconds) = shortest.filter(|it| *it >= 1.0 && as_written.breaking(&self.budget).is_empty()) {
-            self.budget[1] = Harm::WithoutService(Duration::from_millis((seconds * 5.0) as u64 * 100));
+        let as_written = self.play(trials);
+        // An incident that keeps the usual budget gets half of its stalls as a further limit.
+        let shortest = as_written.impacts.iter().map(|(_, impact)| impact.stalled()).min();
+        if let Some(time) = shortest.filter(|it| it.as_secs() >= 1 && as_written.breaking(&self.budget).is_empty()) {
+            self.budget.push(Harm::Stalled(Duration::from_millis(time.as_millis() as u64 / 200 * 100)));
         }
-        let breaking = as_written.breaking(&self.budget);
-        let mut search = (as_written.failure.is_none() && !breaking.is_empty())
-            .then(|| trials.search(&self.scenario(), &as_written));
+        let (breaking, (matching, verdict)) = (as_written.breaking(&self.budget), self.compare(&as_written));
+        // What helps against another incident would only make CI green.
+        let mut search =
+            (!matching.is_empty() && !breaking.is_empty()).then(|| trials.search(&self.scenario(), &as_written));
         let stall = acts::stall_of_etcd(self.night);
         let etcd_would_wait = Harm::WithoutService(Duration::from_micros(stall as u64)) > self.budget[1];
         if let Some(search) = search.as_mut().filter(|_| trials.world.is_none() && etcd_would_wait) {
             let waits = |cure: &mut Trial| cure.changes.iter().any(|change| change.name == "election-timeout");
             search.in_vain.extend(search.cure.take_if(waits));
         }
-        let (matching, verdict) = self.compare(&as_written);
         // The file begins with a run that shows the incident.
         let first = breaking.iter().find(|seed| matching.contains(seed)).or(breaking.first());
         let mut remarks = Vec::from_iter(first.filter(|seed| **seed > 0).map(|seed| format!("seed:    {seed}")));
@@ -102,41 +116,50 @@ impl<'a> Draft<'a> {
         let (text, _) = write(&self, &remarks);
         let mut summary = summary(&self);
         if as_written.failure.is_none() {
-            let budget = self.budget.map(|limit| limit.to_string()).join(", ");
+            let budget = Vec::from_iter(self.budget.iter().map(Harm::to_string)).join(", ");
             let cure = cure::verdict(&self.budget, &as_written, search.as_ref());
             let _ = write!(summary, "\n{verdict}\nBudget: at most {budget}.\n{cure}");
         }
         Imported { scenario: self.parsed(&text), text, summary, failure: as_written.failure }
     }
 
+    /// Why no replay can be compared with the logs.
+    fn doubt(&self) -> Option<&'static str> {
+        Some(match self.night.cause() {
+            None => "no cause was found in the logs",
+            Some(cause) if cause.is_open() => {
+                "the logs do not show what did most of the harm, so the file does not test this incident"
+            }
+            _ if !acts::plays_cause(self.night, &self.cast) => {
+                "the likely cause cannot be replayed, so the file does not test this incident"
+            }
+            _ if self.steps.iter().any(|step| step.unmet.is_some() && step.outcome.is_none()) => {
+                "a step of the incident could not be played"
+            }
+            _ if !Logged::of(self.night, &self.steps).has_harm() => {
+                "the logs show no election and no outage to compare the replay with"
+            }
+            _ => return None,
+        })
+    }
+
     /// The seeds on which the replay has cost what the logs show, and a verdict on whether it is their incident.
     fn compare(&self, replay: &Trial) -> (Vec<u64>, String) {
-        let logged = Logged::of(self.night);
-        let why_not = if replay.failure.is_some() {
-            "the replay has failed a check"
-        } else if self.night.cause().is_none() {
-            "no cause was found in the logs"
-        } else if !acts::plays_cause(self.night, &self.cast) {
-            "the likely cause cannot be replayed, so the file does not test this incident"
-        } else if self.steps.iter().any(|step| step.unmet.is_some() && step.outcome.is_none()) {
-            "a step of the incident could not be played"
-        } else if !logged.has_harm() {
-            "the logs show no election and no outage to compare the replay with"
-        } else {
-            let matching = replay.impacts.iter().filter(|(_, impact)| logged.resembles(impact));
-            let matching = Vec::from_iter(matching.map(|(seed, _)| *seed));
-            let shown = replay.impacts.iter().find(|(seed, _)| matching.first().is_none_or(|first| first == seed));
-            let kinds = [Harm::Elections(0), Harm::WithoutService(Duration::ZERO)];
-            let cost = shown.map(|(_, impact)| kinds.map(|kind| kind.in_impact(impact).to_string()).join(" and "));
-            let word = if matching.is_empty() { "Not reproduced" } else { "This is the incident" };
-            let (cost, seeds) = (cost.unwrap_or_default(), count(replay.impacts.len(), "seed"));
-            let verdict = format!(
-                "{word}: the logs have {logged}.\n  The replay has {cost}, and matches on {} of {seeds}.",
-                matching.len()
-            );
-            return (matching, verdict);
-        };
-        (Vec::new(), format!("Not judged: {why_not}."))
+        if let Some(why) = replay.failure.as_ref().map(|_| "the replay has failed a check").or(self.doubt()) {
+            return (Vec::new(), format!("Not judged: {why}."));
+        }
+        let logged = Logged::of(self.night, &self.steps);
+        let matching =
+            Vec::from_iter(replay.impacts.iter().filter(|(_, it)| logged.resembles(it)).map(|(seed, _)| *seed));
+        let shown = replay.impacts.iter().find(|(seed, _)| matching.first().is_none_or(|first| first == seed));
+        let kinds = [Harm::Elections(0), Harm::Stalled(Duration::ZERO)];
+        let cost = shown.map(|(_, impact)| kinds.map(|kind| kind.in_impact(impact).to_string()).join(" and "));
+        let word = if matching.is_empty() { "Not reproduced" } else { "This is the incident" };
+        let (cost, seeds, matches) = (cost.unwrap_or_default(), count(replay.impacts.len(), "seed"), matching.len());
+        (
+            matching,
+            format!("{word}: the logs have {logged}.\n  The replay has {cost}, and matches on {matches} of {seeds}."),
+        )
     }
 
     /// The step whose line has failed in this run, and why.
@@ -164,9 +187,8 @@ impl<'a> Draft<'a> {
 }
 
 fn cause(night: &Night, cast: &Cast) -> String {
-    let Some(cause) = night.cause() else { return "No cause was found in the logs.".to_owned() };
-    let whose = if cause.members.is_empty() { String::new() } else { format!(" ({})", cast.all(&cause.members)) };
-    format!("Likely cause: {}{whose}.", cause.cause.title())
+    let members = night.cause().map(|cause| cast.all(&cause.members)).filter(|members| !members.is_empty());
+    format!("{}{}.", night.headline(), members.map_or(String::new(), |members| format!(" ({members})")))
 }
 
 fn summary(Draft { night, cast, steps, left_out, .. }: &Draft<'_>) -> String {
@@ -200,24 +222,24 @@ fn write(draft: &Draft<'_>, remarks: &[String]) -> (String, Vec<Option<usize>>) 
         format!("title:   From the logs: {title}"),
         format!("source:  the logs of {logs}, imported"),
         format!("then:    {}", cause(night, cast)),
-        format!("         The logs have {}.", Logged::of(night)),
+        format!("         The logs have {}.", Logged::of(night, steps)),
     ];
     lines.extend(left_out.iter().map(|what| format!("         Not played: {what}.")));
     let spares = if cast.spares == 0 { String::new() } else { format!(" and {}", count(cast.spares, "spare machine")) };
     lines.push(format!("cluster: {}{spares}", count(cast.founders, "member")));
     lines.extend(acts::settings(night).into_iter().map(|setting| format!("option:  {setting}")));
-    lines.push("load:    2 register at 20 calls a second padding 100".to_owned());
+    let padding = if night.troubles.iter().any(Trouble::is_of_large_packets) { 8000 } else { 100 };
+    lines.push(format!("load:    2 register at 20 calls a second padding {padding}"));
     lines.extend(budget.iter().map(|limit| format!("budget:  at most {limit}")));
     lines.extend(remarks.iter().cloned().chain([String::new()]));
 
-    // Longer pauses change nothing, and would only cost time.
-    let pause_max = (20 * SECOND).max(12 * night.election_timeout);
     // Times are relative, so that the events strike a working cluster with any election timeout.
     lines.push(format!("{:25} expect all serves within {}s", "then", acts::SERVES_WITHIN_SECS));
     let (mut numbers, mut before) = (Vec::new(), None::<Micros>);
     for step in steps {
         let tenths = step.at.div_euclid(SECOND / 10);
-        let pause = before.replace(tenths).map_or(20, |before| (tenths - before).min(pause_max / (SECOND / 10)));
+        let pause =
+            before.replace(tenths).map_or(20, |before| (tenths - before).min(acts::pause_max(night) / (SECOND / 10)));
         if let Some(proof) = step.proof {
             let mut comment = format!("# {}: ", cast.alias(proof.member));
             let _ = write!(comment, "{:.110}", night.anonymous_line(proof, &|member| cast.alias(member)));

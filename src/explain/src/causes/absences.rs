@@ -69,7 +69,9 @@ fn complaints(night: &Night) -> Vec<Complaint> {
                 && reached.get(&about).is_some_and(|at| event.at - at < LAG / 2 + SECOND);
             let is_down = other.down_near(event.at, SECOND, if failure == Failure::Silent { 0 } else { LAG }).is_some();
             let has_left = other.left.is_some_and(|left| left <= event.at + 2 * SECOND);
-            if is_stale || is_down || has_left || member.down_near(event.at, 0, -1).is_some() {
+            // A measured silence says more than a connection that fails without an answer.
+            let is_measured = member.measures && !matches!(failure, Failure::Tls | Failure::Name | Failure::Refused);
+            if is_measured || is_stale || is_down || has_left || member.down_near(event.at, 0, -1).is_some() {
                 continue;
             }
             // While a peer is away, the prober complains every few seconds.
@@ -190,11 +192,8 @@ fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
     let is_over = began.is_some() || group.iter().any(|complaint| complaint.is_over && complaint.until == until);
     let is_shut_down = group.iter().all(|complaint| night.members[complaint.by].down_near(until, LAG, 0).is_some());
     let is_like_a_restart = [Failure::Tls, Failure::Silent].into_iter().all(|failure| proof(failure).is_none());
-    let gravity = match cause {
-        _ if (is_over || is_shut_down) && is_like_a_restart && until - from < RESTART => Gravity::Normal,
-        Cause::TlsFailure | Cause::UnresolvedName if !is_over => Gravity::Lasting,
-        _ => Gravity::Fault,
-    };
+    let is_restart = (is_over || is_shut_down) && is_like_a_restart && until - from < RESTART;
+    let gravity = if is_restart { Gravity::Normal } else { Gravity::Fault };
     let trouble =
         Trouble::new(cause, vec![about], (from, began.map_or(until, |began| until.min(began))), gravity, what);
     let why = match member.may_be_among(&night.members) {

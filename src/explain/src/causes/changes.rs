@@ -1,10 +1,8 @@
 //! Changes of the membership, of the leader or of a data directory that tell more about a symptom.
 
 use super::trouble::LAG;
-use super::warnings::PAUSE;
 use super::{Cause, Reason, Trouble};
-use crate::event::{Act, Ending, Event, Kind, Micros, Note, SECOND};
-use crate::leaders::Election;
+use crate::event::{Act, Ending, Kind, Micros, Note, SECOND};
 use crate::member::Member;
 use crate::night::Night;
 
@@ -19,7 +17,7 @@ pub fn of_voters(night: &Night, loss: Trouble, at: Micros) -> Trouble {
         ];
         all.into_iter().filter_map(move |(when, kind, verb)| Some((when?, kind, verb, own)))
     });
-    let recent = changes.filter(|(when, ..)| (at - 4 * night.longest_timeout() - SECOND..=at).contains(when));
+    let recent = changes.filter(|(when, ..)| (at - 4 * night.longest_timeout() - SECOND..=at + SECOND).contains(when));
     let Some((when, kind, verb, changed)) = recent.max_by_key(|(when, ..)| *when) else { return loss };
     let fails_later = |&member: &usize| night.members[member].down_near(at, 0, 0).is_some_and(|down| down.from > when);
     if loss.members.iter().any(fails_later) {
@@ -90,22 +88,5 @@ pub fn of_directory(night: &Night, trouble: &mut Trouble) {
         let doubt = Some("Whether the old directory still has its data.".to_owned());
         *trouble = Trouble { reason: Some(Reason::OtherDirectory), what, doubt, advice: None, ..trouble.clone() }
             .shown_by([proof]);
-    }
-}
-
-/// Points at the old leader if slowness began under it, and ended on all members with its leadership.
-pub fn of_leader(night: &Night, trouble: &mut Trouble) {
-    let next = night.elections.get(night.elections.partition_point(|election| election.at <= trouble.from));
-    let Some(&Election { at, missed, previous: Some(old), .. }) = next else { return };
-    let is_slow = |(_, event): (usize, &Event)| {
-        matches!(event.fact.kind, Kind::SlowRequest | Kind::TimedOut | Kind::LateHeartbeat) && event.until > at + LAG
-    };
-    let is_calm = || !night.members.iter().any(|own| own.between(at - 6 * LAG, at + PAUSE).any(is_slow));
-    let goes_on = trouble.cause == Cause::Overload && night.members[trouble.members[0]].log_end() > Some(at + PAUSE);
-    if trouble.from < missed - LAG && (trouble.until - at).abs() < LAG && goes_on && is_calm() {
-        let name = night.name(old);
-        trouble.what += &format!(" The slowness ended when {name} ceased to lead.");
-        trouble.advice = Some(format!("Look at the CPU and the disk of {name} first. {}", trouble.cause.advice()));
-        trouble.doubt = Some(format!("Whether {name} was slow, or the load ended at that time."));
     }
 }

@@ -1,9 +1,12 @@
-//! Divides the troubles into incidents, and finds the worst trouble of each.
+//! Divides the troubles into incidents, and finds the one that has done the most harm.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use super::trouble::{LAG, Reach, STALL};
 use super::{Cause, Finding, Gravity, Incident, Reason, Trouble, Verdict};
 use crate::event::{Micros, SECOND};
+use crate::night::Night;
 
 /// Troubles with a longer pause between them belong to two incidents.
 const PAUSE: Micros = 300 * SECOND;
@@ -14,13 +17,32 @@ const REACH: Micros = 1800 * SECOND;
 /// An incident that is this much older than the last fault is not the likely cause.
 const NIGHT: Micros = 12 * 3600 * SECOND;
 
-/// The incidents with the newest first, and the verdict on all of them. `troubles` are in the order of their beginning.
-pub fn find(troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
+/// What troubles have done. The first field in which two differ decides which is worse.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Damage {
+    is_violation: bool,
+    stops_cluster_at_the_end: bool,
+    lacks_data_at_the_end: bool,
+    /// Whole seconds of harm. A single election is too short to count here.
+    of_cluster: i64,
+    has_lost_data: bool,
+    of_members: i64,
+    is_fault: bool,
+    /// A clock that is off by minutes breaks tokens and certificates. A smaller skew yields to any other warning.
+    is_large_skew: bool,
+    is_slow: bool,
+    is_no_skew: bool,
+    is_named: bool,
+}
+
+/// The incidents with the newest first, and the verdict on all of them.
+pub fn find(night: &Night) -> (Vec<Incident>, Verdict) {
+    let troubles = &night.troubles;
     let key = |finding: Finding| (troubles[finding.worst].cause, &troubles[finding.worst].members);
     let mut groups = close_in_time(troubles);
     groups.dedup_by(|next, earlier| {
-        let is_same = key(findings(troubles, next)[0].1)
-            == key(findings(troubles, &earlier[earlier.len().saturating_sub(256)..])[0].1);
+        let is_same =
+            key(findings(night, next)[0].1) == key(findings(night, &earlier[earlier.len().saturating_sub(256)..])[0].1);
         if is_same {
             earlier.append(next);
         }
@@ -29,14 +51,13 @@ pub fn find(troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
     let mut rest = Vec::from_iter((0..troubles.len()).filter(|&at| troubles[at].gravity == Gravity::Slight));
     let mut incidents = Vec::new();
     for group in groups.iter().rev() {
-        let findings = findings(troubles, group);
-        let (weight, cause) = findings[0];
+        let findings = findings(night, group);
+        let (damage, cause) = findings[0];
         // Large reads may have slowed the member down or filled its memory, whatever else went wrong.
         let counts = |finding: &Finding| {
             let (trouble, blamed) = (&troubles[finding.worst], &troubles[cause.worst]);
             // The same warning at other members is no less a cause.
-            let is_alike =
-                (trouble.cause, trouble.reason, trouble.gravity) == (blamed.cause, blamed.reason, blamed.gravity);
+            let is_alike = (trouble.cause, trouble.reason) == (blamed.cause, blamed.reason) && !trouble.is_symptom();
             trouble.gravity >= Gravity::Fault || trouble.cause == Cause::LargeReads || is_alike
         };
         let also: Vec<Finding> = findings[1..].iter().map(|(_, finding)| *finding).filter(counts).collect();
@@ -44,11 +65,11 @@ pub fn find(troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
             also.iter().chain([&cause]).any(|named| key(*named) == (troubles[at].cause, &troubles[at].members))
         };
         rest.extend(group.iter().filter(|&&at| !is_named(at)));
-        let until = group.iter().map(|&at| troubles[at].until).max().unwrap_or_default();
-        let last = group.iter().map(|&at| troubles[at].from).max().unwrap_or_default();
-        incidents.push(Incident { from: troubles[group[0]].from, until, cause, also, weight, last });
+        let times = |time: fn(&Trouble) -> Micros| group.iter().map(move |&at| time(&troubles[at]));
+        let (from, until) = (times(|it| it.from).min().unwrap_or(0), times(|it| it.until).max().unwrap_or(0));
+        incidents.push(Incident { from, until, cause, also, damage, last: times(|it| it.from).max().unwrap_or(0) });
     }
-    let is_fault = |incident: &&Incident| troubles[incident.cause.worst].gravity >= Gravity::Fault;
+    let is_fault = |incident: &&Incident| incident.damage.is_fault;
     let newest = incidents.iter().find(is_fault).or(incidents.first());
     let is_recent = |incident: &&Incident| {
         let cause = &troubles[incident.cause.worst];
@@ -60,7 +81,7 @@ pub fn find(troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
     };
     // A fault that goes on at the end of the logs is what the reader has come for.
     let goes_on = |incident: &&Incident| is_fault(incident) && !troubles[incident.cause.worst].is_over;
-    let main = newest.filter(goes_on).or(incidents.iter().filter(is_recent).max_by_key(|incident| incident.weight));
+    let main = newest.filter(goes_on).or(incidents.iter().filter(is_recent).max_by_key(|incident| incident.damage));
     let cause = main.map(|incident| incident.cause);
     let faults = incidents.iter().flat_map(|incident| {
         is_fault(&incident).then_some(incident.cause).into_iter().chain(incident.also.iter().copied())
@@ -71,7 +92,7 @@ pub fn find(troubles: &[Trouble]) -> (Vec<Incident>, Verdict) {
         troubles.iter().any(|it| it.cause == Cause::TlsFailure || it.reason == Some(Reason::Authentication));
     let is_harmless = |it: &Finding| troubles[it.worst].cause == Cause::ClockDrift && !has_refusals;
     let (harmless, mut not_judged): (Vec<_>, _) =
-        findings(troubles, &rest).into_iter().map(|it| it.1).partition(is_harmless);
+        findings(night, &rest).into_iter().map(|it| it.1).partition(is_harmless);
     not_judged.sort_by_key(|finding| troubles[finding.worst].is_symptom());
     (incidents, Verdict { cause, also, harmless, not_judged })
 }
@@ -105,46 +126,58 @@ fn close_in_time(troubles: &[Trouble]) -> Vec<Vec<usize>> {
     groups.into_iter().map(|(.., group)| group).collect()
 }
 
-/// How many more exits the member of `group` had around that time. They have become a part of a lost majority.
-fn exits_beside(troubles: &[Trouble], group: &[usize]) -> usize {
-    let (first, last) = (&troubles[group[0]], &troubles[group[group.len() - 1]]);
-    if first.cause != Cause::MemberCrashed {
-        return 0;
+/// What the troubles with these indexes have done together.
+fn damage(night: &Night, group: &[usize]) -> Damage {
+    let mut sum = Damage::default();
+    for &at in group {
+        let trouble = &night.troubles[at];
+        // An error that keeps a member from running also stands for the absence that it follows or is a part of.
+        let is_absence = |other: &&Trouble| {
+            let is_near = other.from - LAG <= trouble.from && trouble.from <= other.end(night) + LAG;
+            other.is_symptom()
+                && !other.is_open()
+                && is_near
+                && other.members.iter().any(|it| trouble.members.contains(it))
+        };
+        let near = night.troubles[at.saturating_sub(16)..].iter().take(32);
+        for it in near.filter(|_| trouble.cause.keeps_away() && trouble.strikes()).filter(is_absence).chain([trouble]) {
+            let is_out = it.gravity >= Gravity::Fault && it.strikes() && !it.cause.is_slowness();
+            let out = if is_out { it.end(night) - it.from } else { 0 };
+            sum.of_cluster += it.harmed[Reach::Cluster as usize];
+            sum.of_members += it.harmed[Reach::Member as usize].max(out);
+            sum.is_slow |= it.harmed[Reach::Slowness as usize] > 0;
+            let is_last =
+                |harm: &super::Harm| std::ptr::eq(&night.troubles[harm.trouble], it) && harm.until == night.end;
+            sum.stops_cluster_at_the_end |= !it.is_over
+                && night.harms.iter().rev().take(64).any(|harm| harm.reach == Reach::Cluster && is_last(harm));
+        }
+        sum.is_violation |= trouble.gravity == Gravity::Violation;
+        sum.has_lost_data |= trouble.gravity == Gravity::Grave;
+        sum.lacks_data_at_the_end |= trouble.gravity == Gravity::Grave && !trouble.is_over;
+        sum.is_fault |= trouble.gravity >= Gravity::Fault;
+        sum.is_named = !trouble.is_symptom();
+        sum.is_no_skew = trouble.cause != Cause::ClockDrift;
+        sum.is_large_skew |= !sum.is_no_skew && trouble.amount.abs() > 60 * SECOND;
     }
-    let later = &troubles[troubles.partition_point(|it| it.from < first.from - PAUSE)..];
-    let near = later.iter().take_while(|it| it.from <= last.from + PAUSE);
-    near.filter(|it| it.gravity == Gravity::Normal && (it.cause, &it.members) == (first.cause, &first.members)).count()
+    let of_cluster = if sum.of_cluster < STALL { 0 } else { sum.of_cluster / SECOND };
+    Damage { of_cluster, of_members: sum.of_members.max(sum.of_cluster) / SECOND, ..sum }
 }
 
-/// The troubles with these indexes by their kinds and members, with the weight of each finding. The heaviest is first.
-fn findings(troubles: &[Trouble], indexes: &[usize]) -> Vec<(Micros, Finding)> {
-    let mut groups = BTreeMap::<_, Vec<usize>>::new();
+/// The troubles with these indexes by their kinds and members, with the damage of each finding. The worst is first.
+fn findings(night: &Night, indexes: &[usize]) -> Vec<(Damage, Finding)> {
+    let (troubles, mut groups) = (&night.troubles, BTreeMap::<_, Vec<usize>>::new());
     for &at in indexes {
         groups.entry((troubles[at].cause, troubles[at].reason, &troubles[at].members)).or_default().push(at);
     }
-    let weight = |trouble: &Trouble, harm: Micros| {
-        harm.saturating_add(match trouble.gravity {
-            Gravity::Normal | Gravity::Slight => 0,
-            Gravity::Warning => 1,
-            Gravity::Lasting if !trouble.is_over => 60 * SECOND,
-            Gravity::Fault | Gravity::Lasting => SECOND,
-            Gravity::Grave => 600 * SECOND,
-            Gravity::Violation => Micros::MAX / 2,
-        })
-    };
-    let mut findings = Vec::new();
-    for group in groups.into_values() {
-        let own_weight = |&at: &usize| {
-            let trouble = &troubles[at];
-            let goes_on = !trouble.is_over && trouble.gravity >= Gravity::Fault;
-            (goes_on, weight(trouble, trouble.harm), trouble.amount.abs(), usize::MAX - at)
+    let mut findings = Vec::from_iter(groups.into_values().map(|group| {
+        let own = |&at: &usize| {
+            let goes_on = !troubles[at].is_over && troubles[at].gravity >= Gravity::Fault;
+            (goes_on, damage(night, &[at]), troubles[at].amount.abs(), Reverse(at))
         };
-        let worst = group.iter().copied().max_by_key(own_weight).expect("a group has a trouble");
-        let harm = group.iter().fold(0, |sum: Micros, &at| sum.saturating_add(troubles[at].harm));
+        let worst = group.iter().copied().max_by_key(own).expect("a group has a trouble");
         let elections = group.iter().map(|&at| troubles[at].elections).sum();
-        let heaviest = group.iter().map(|&at| weight(&troubles[at], harm)).max().unwrap_or(0);
-        findings.push((heaviest, Finding { worst, times: group.len() + exits_beside(troubles, &group), elections }));
-    }
-    findings.sort_by_key(|(weight, finding)| (-weight, troubles[finding.worst].cause, troubles[finding.worst].from));
+        (damage(night, &group), Finding { worst, times: group.len(), elections })
+    }));
+    findings.sort_by_key(|(damage, it)| (Reverse(*damage), troubles[it.worst].cause, troubles[it.worst].from));
     findings
 }

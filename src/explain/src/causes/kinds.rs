@@ -40,7 +40,7 @@ pub enum Cause {
     Compaction,
 }
 
-/// The reason behind a symptom. The simulator replays the symptom, so this is no [`Cause`].
+/// The reason behind a symptom, or a special case of a [`Cause`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Reason {
     Authentication,
@@ -54,6 +54,9 @@ pub(crate) enum Reason {
     RefusedConnections,
     OtherCluster,
     SnapshotTransfer,
+    NetworkStall,
+    StuckStreams,
+    Clone,
 }
 
 impl Reason {
@@ -83,6 +86,12 @@ impl Reason {
                  --initial-advertise-peer-urls, or each member forms a cluster of its own. Explain the new cluster with --cluster."),
             Self::SnapshotTransfer => ("snapshot-transfer", "a slow snapshot transfer",
                 "Keep the member out of the clients' endpoints until it is healthy. Compact and defragment to make the snapshot smaller, and check the bandwidth between the members."),
+            Self::NetworkStall => ("network-stall", "a short stall of the network",
+                "Look at the packet loss, the retransmissions and the traffic between these machines at that time. A longer --election-timeout tolerates short stalls."),
+            Self::StuckStreams => (Cause::Partition.name(), "connections that open and then stall",
+                "Check the MTU between these machines (`ping -M do -s 1472`), and that ICMP passes. If large packets arrive, compare the traffic with the bandwidth, and look for a proxy that buffers."),
+            Self::Clone => ("cloned-member", "a second process with a member's ID",
+                "Keep the second process stopped, and delete its copy of the data. Do not change the member itself."),
             Self::MembershipChange => ("membership-change", "a membership change",
                 "Start the missing members, or make their peer URLs reachable: without a quorum the change cannot be undone. Next time, change the membership only while all members are healthy, and add a member with `member add --learner`."),
         }
@@ -111,26 +120,14 @@ impl Cause {
         self.words().2
     }
 
-    /// True if it tells why a member took no part.
+    /// True if it is an error that keeps a member from running.
     pub(super) fn keeps_away(self) -> bool {
-        use Cause::*;
-        matches!(
-            self,
-            BadConfiguration
-                | TlsFailure
-                | UnresolvedName
-                | FileLimit
-                | Panic
-                | RestartLoop
-                | MemberCrashed
-                | BlockedStart
-                | FrozenMember
-        )
+        self <= Self::RestartLoop || matches!(self, Self::ForcedNewCluster | Self::OutOfMemory | Self::BlockedStart)
     }
 
-    /// False for troubles that leave the leader in place, whatever happens at the same time.
-    pub(super) fn causes_elections(self) -> bool {
-        !matches!(self, Self::ClockDrift | Self::QuotaFull | Self::TwoLeaders | Self::Compaction)
+    /// True if its members go on, but slowly.
+    pub(super) fn is_slowness(self) -> bool {
+        matches!(self, Self::SlowDisk | Self::SlowNetwork | Self::LargeReads | Self::Defragmentation | Self::Compaction)
     }
 
     #[rustfmt::skip]

@@ -7,12 +7,15 @@ use super::stalls::is_late;
 use super::trouble::{LAG, STALL};
 use super::{Cause, Gravity, Reason, Trouble, details, names};
 use crate::event::{Failure, Kind, Micros, Role, SECOND};
+use crate::leaders::Election;
 use crate::member::Proof;
 use crate::night::Night;
 use crate::words::{count, span};
 
 /// So many campaigns in a row without an effect show that messages are lost.
 const CAMPAIGNS: usize = 3;
+
+const WHERE: &str = "Where between the machines the messages were lost, and whether the link was down or saturated.";
 
 /// A sign that the messages of one member did not reach another.
 struct Sign {
@@ -71,8 +74,7 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
                     ran(night, &[about], from)
                 ),
             };
-            let gravity = if is_over { Gravity::Fault } else { Gravity::Lasting };
-            let trouble = Trouble::new(cause, vec![about], (from, until), gravity, what).detailed(detail);
+            let trouble = Trouble::new(cause, vec![about], (from, until), Gravity::Fault, what).detailed(detail);
             troubles.push(Trouble { is_over, ..trouble.shown_by([proof]) });
         } else if let Some(proof) = proof(Failure::Silent) {
             signs.push(sign(Strength::Certain, proof, night.event(proof).at - 4 * SECOND));
@@ -91,11 +93,13 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
         let is_its = |delay: &&Trouble| [sign.sender, sign.receiver].contains(&delay.members[0]);
         begun.iter().rev().take(8).any(|delay| delay.until >= sign.from && is_its(delay))
     };
-    let of_campaigns = (0..night.members.len()).flat_map(|member| campaigns_in_vain(night, member, away));
+    let of_campaigns = (0..night.members.len())
+        .filter(|&member| !night.members[member].measures)
+        .flat_map(|member| campaigns_in_vain(night, member, away));
     // No message reaches a member whose name or certificate fails, that accepts no connection, or that has stepped aside.
     let shuts_out = |trouble: &&Trouble| {
         matches!(trouble.cause, Cause::DiskFull | Cause::FileLimit | Cause::ForeignCluster)
-            && trouble.gravity >= Gravity::Lasting
+            && trouble.gravity >= Gravity::Fault
     };
     let full: Vec<_> = warnings.iter().filter(shuts_out).collect();
     let is_told = |sign: &Sign| {
@@ -120,7 +124,32 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
         next.from <= until + LAG / 2
     });
     troubles.extend(episodes.filter_map(|signs| judge(night, signs)));
+    troubles.extend(stalled(night, &troubles));
     troubles
+}
+
+/// Elections in which the leader and a follower missed each other, although both ran at full speed. A stall of the network
+/// that is too short to fail a connection leaves no other sign.
+fn stalled(night: &Night, known: &[Trouble]) -> Vec<Trouble> {
+    let judge = |election: &Election| {
+        let (leader, from, timeout) = (election.previous?, election.missed, night.election_timeout);
+        let first =
+            |member, kind| night.lines_between(member, from, from + 3 * timeout).find(|(_, it)| it.fact.kind == kind);
+        let (fall, fell) = first(leader, Kind::QuorumLost).filter(|_| !night.members[leader].measures)?;
+        let others = (0..night.members.len()).filter(|&member| member != leader);
+        let campaigns = others.clone().filter_map(|member| first(member, Kind::Campaign));
+        let (campaign, _) = campaigns.filter(|(_, it)| it.at < fell.at + timeout / 2).min_by_key(|(_, it)| it.at)?;
+        // A member whose disk hangs is not heard either, until it logs its slow sync.
+        let heard = others.clone().flat_map(|member| night.members[member].between(fell.at, fell.at + LAG));
+        let heard = heard.filter(|(_, it)| it.fact.kind.is_from_peer() && it.fact.peer == night.members[leader].id);
+        let until = heard.map(|(_, it)| it.at).min()?;
+        let is_known =
+            known.iter().rev().take(256).any(|it| it.strikes() && it.from <= from + timeout && from <= it.until);
+        let is_busy = (0..night.members.len()).any(|member| is_late(night, member, from - STALL, until + LAG / 2));
+        let links = Links::from_iter(others.flat_map(|other| [(leader, other), (other, leader)]));
+        (!is_known && !is_busy).then(|| brief(night, &links, (from, until)).shown_by([campaign, fall]))
+    };
+    night.elections.iter().filter(|election| !election.is_planned).filter_map(judge).collect()
 }
 
 /// A clause that says that `members` ran, if each has logged something since `from`.
@@ -175,8 +204,11 @@ fn missed_leaders(night: &Night, away: &Away, signs: &[Sign]) -> Vec<Sign> {
 fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) -> Vec<Trouble> {
     let (mut late, mut prompt) = (Vec::new(), BTreeSet::new());
     for (sender, own) in night.members.iter().enumerate() {
-        for (receiver, peer) in
-            night.members.iter().enumerate().filter(|(receiver, peer)| *receiver != sender && peer.has_log())
+        for (receiver, peer) in night
+            .members
+            .iter()
+            .enumerate()
+            .filter(|(receiver, peer)| *receiver != sender && peer.has_log() && !peer.measures)
         {
             let step = if own.is_coarse || peer.is_coarse { SECOND } else { 1 };
             let (mut was_lost, mut last) = (false, None);
@@ -242,11 +274,7 @@ fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) 
         let times = (late[0].0.from - night.election_timeout, late[late.len() - 1].0.until);
         let trouble =
             Trouble::new(Cause::SlowNetwork, Vec::new(), times, Gravity::Fault, what).shown_by([campaign, arrival]);
-        Trouble {
-            amount,
-            harm: times.1 - times.0,
-            ..trouble.doubting("Whether the network was slow, or all machines were overloaded.")
-        }
+        Trouble { amount, ..trouble.doubting("Whether the network was slow, or all machines were overloaded.") }
     };
     times.filter(is_general).filter(is_steady).map(judge).collect()
 }
@@ -351,15 +379,14 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     let is_mutual = |&(sender, receiver): &(usize, usize)| links.contains_key(&(receiver, sender));
     let is_one_way = |&(sender, receiver): &(usize, usize)| hears(night, sender, receiver, (from, until));
     let involved: BTreeSet<usize> = links.keys().flat_map(|&(sender, receiver)| [sender, receiver]).collect();
-    let is_in_all = |member: &usize| links.keys().all(|(sender, receiver)| [sender, receiver].contains(&member));
-    let centre: Vec<usize> = involved.iter().copied().filter(is_in_all).collect();
+    let pairs = BTreeSet::from_iter(links.keys().copied());
     let time = span(until - from);
     let is_over = signs.iter().any(|sign| sign.is_over && sign.until > until - LAG);
     let proofs = || links.values().map(|sign| sign.proof).take(3);
     let all = names(night, &Vec::from_iter(involved.iter().copied()));
     let is_of_network = blames_network(night, signs);
     if !is_of_network {
-        let members = if centre.is_empty() { Vec::from_iter(involved.iter().copied()) } else { centre.clone() };
+        let members = named(&pairs);
         let lines = involved.iter().flat_map(|&member| night.lines_between(member, from - LAG / 2, until));
         let refusals =
             lines.filter(|(_, event)| event.fact.kind == Kind::TlsRefused && !event.text.contains("client endpoint"));
@@ -370,8 +397,7 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
             && let Some((proof, event)) = refusals.first()
         {
             let what = format!("For about {time}, {all} refused {} with each other.", count(refused, "TLS handshake"));
-            let gravity = if is_over { Gravity::Fault } else { Gravity::Lasting };
-            let trouble = Trouble::new(Cause::TlsFailure, members, (from, until), gravity, what);
+            let trouble = Trouble::new(Cause::TlsFailure, members, (from, until), Gravity::Fault, what);
             Some(trouble.detailed(details::certificate(&event.text)).shown_by([*proof]))
         } else {
             let has_looked_up = |&at: &usize| night.members[at].logged(Kind::Unresolved, from, until);
@@ -393,50 +419,17 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
         let failures = BTreeSet::from_iter(of_sender.filter_map(|(_, event)| event.fact.kind.failure()));
         failures.into_iter().eq([Failure::Closed])
     };
-    if !is_cut && strongest == Strength::Certain && links.keys().all(is_only_slow) {
-        let what = format!("For about {time}, messages between {all} were late or lost, but some packets arrived.");
-        let trouble = Trouble::new(Cause::Unknown, Vec::from_iter(involved), (from, until), Gravity::Fault, what)
-            .advising("Compare the size of the requests of that time with the throughput of the links.")
-            .doubting("Whether the links were saturated, or a proxy held the messages back.");
-        return Some(Trouble { is_over, ..trouble.shown_by(proofs()) });
-    }
-    let (cause, members, what) = if is_of_network && is_cut {
-        let sides = match centre[..] {
-            [one] => format!(
-                "{} was partitioned from {}",
-                night.name(one),
-                names(night, &Vec::from_iter(involved.iter().copied().filter(|other| *other != one)))
-            ),
-            [one, other] => format!("{} and {} were partitioned from each other", night.name(one), night.name(other)),
-            _ => format!(
-                "The network was partitioned between {}",
-                names(night, &Vec::from_iter(involved.iter().copied()))
-            ),
-        };
-        let has_ended = |&at: &usize| night.members[at].downs.iter().any(|down| (from..until).contains(&down.from));
-        let running = if involved.iter().any(has_ended) { "" } else { " The processes kept running." };
-        let members = if centre.is_empty() { Vec::from_iter(involved) } else { centre };
-        (Cause::Partition, members, format!("{sides} for about {time}.{running}"))
-    } else {
-        let side = |pick: fn(&(usize, usize)) -> usize| Vec::from_iter(links.keys().map(pick).collect::<BTreeSet<_>>());
-        let (senders, receivers) = (names(night, &side(|link| link.0)), names(night, &side(|link| link.1)));
-        let what = match strongest {
-            Strength::Certain => format!(
-                "For about {time}, messages from {senders} did not reach {receivers}. The other direction worked."
-            ),
-            Strength::Either => {
-                let ran = ran(night, &side(|link| link.0), from);
-                format!("For about {time}, {receivers} could not reach {senders}{ran}.")
-            }
-        };
+    let mut trouble = match strongest {
+        Strength::Certain if !is_cut && links.keys().all(is_only_slow) => stuck(night, &pairs, (from, until)),
         // A failed connection does not show which direction was at fault.
-        match side(|link| link.0) {
-            senders if strongest == Strength::Either => (Cause::MemberUnreachable, senders, what),
-            _ => (Cause::OneWayLink, if centre.is_empty() { Vec::from_iter(involved) } else { centre }, what),
+        Strength::Either if !(is_of_network && is_cut) => {
+            let (senders, receivers) = (side(&pairs, |link| link.0), names(night, &side(&pairs, |link| link.1)));
+            let (name, ran) = (names(night, &senders), ran(night, &senders, from));
+            let what = format!("For about {time}, {receivers} could not reach {name}{ran}.");
+            Trouble::new(Cause::MemberUnreachable, senders, (from, until), Gravity::Fault, what).doubting(WHERE)
         }
+        _ => cut(night, &pairs, (from, until), !is_cut),
     };
-    let mut trouble = Trouble::new(cause, members, (from, until), Gravity::Fault, what).shown_by(proofs());
-    let mut doubt = "Where between the machines the messages were lost, and whether the link was down or saturated.";
     // A refusal is an answer, so the machines reach each other.
     let failure = |sign: &&Sign| night.event(sign.proof).fact.kind.failure();
     let refusals = || signs.iter().filter(|sign| failure(sign) == Some(Failure::Refused));
@@ -447,20 +440,73 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     let has_lost_some = signs
         .iter()
         .any(|sign| matches!(failure(&sign), Some(Failure::Silent | Failure::NoAnswer | Failure::Unserved)));
-    if let Some(refusal) = refusal.filter(|_| cause == Cause::Partition && !has_lost_some) {
+    if let Some(refusal) = refusal.filter(|_| trouble.cause == Cause::Partition && !has_lost_some) {
         let sides = match trouble.members[..] {
             [one] => format!("between {} and its peers", night.name(one)),
             _ => format!("between {all}"),
         };
         let what = format!("For about {time}, connections {sides} were refused. The processes kept running.");
         trouble = Trouble { reason: Some(Reason::RefusedConnections), what, ..trouble.shown_by([refusal.proof]) };
-        doubt = "Whether nothing listened at the peer URLs, or a firewall rejected the connections.";
+        trouble =
+            trouble.doubting("Whether nothing listened at the peer URLs, or a firewall rejected the connections.");
     }
-    let both_ways = |&(sender, receiver): &(usize, usize)| [(sender, receiver), (receiver, sender)];
-    let links: BTreeSet<_> = if cause == Cause::Partition {
-        links.keys().flat_map(both_ways).collect()
-    } else {
-        links.into_keys().collect()
+    Some(Trouble { is_over, ..trouble.shown_by(proofs()) })
+}
+
+/// Links that have failed: who sent, and who did not hear it.
+pub type Links = BTreeSet<(usize, usize)>;
+
+fn side(links: &Links, end: fn(&(usize, usize)) -> usize) -> Vec<usize> {
+    Vec::from_iter(BTreeSet::from_iter(links.iter().map(end)))
+}
+
+fn ends(links: &Links) -> Vec<usize> {
+    Vec::from_iter(BTreeSet::from_iter(links.iter().flat_map(|link| [link.0, link.1])))
+}
+
+/// The members that are an end of each link.
+pub fn centre(links: &Links) -> Vec<usize> {
+    ends(links).into_iter().filter(|end| links.iter().all(|link| [link.0, link.1].contains(end))).collect()
+}
+
+fn named(links: &Links) -> Vec<usize> {
+    Some(centre(links)).filter(|centre| !centre.is_empty()).unwrap_or_else(|| ends(links))
+}
+
+/// Links that deliver nothing, although their members run.
+pub fn cut(night: &Night, links: &Links, (from, until): (Micros, Micros), is_one_way: bool) -> Trouble {
+    let (time, names) = (span(until - from), |members: Vec<usize>| names(night, &members));
+    let what = match centre(links)[..] {
+        _ if is_one_way => {
+            let (senders, receivers) = (names(side(links, |link| link.0)), names(side(links, |link| link.1)));
+            format!("For about {time}, messages from {senders} did not reach {receivers}. The other direction worked.")
+        }
+        [one] => {
+            let others = names(ends(links).into_iter().filter(|end| *end != one).collect());
+            format!("{} was partitioned from {others} for about {time}.", night.name(one))
+        }
+        _ => format!("The network was partitioned between {} for about {time}.", names(ends(links))),
     };
-    Some(Trouble { links: Vec::from_iter(links), is_over, ..trouble.doubting(doubt) })
+    let back = links.iter().filter(|_| !is_one_way).map(|&(sender, receiver)| (receiver, sender));
+    let cause = if is_one_way { Cause::OneWayLink } else { Cause::Partition };
+    let trouble = Trouble::new(cause, named(links), (from, until), Gravity::Fault, what).doubting(WHERE);
+    Trouble { links: Vec::from_iter(links | &back.collect()), ..trouble }
+}
+
+/// Links that deliver nothing, for too short a time to tell a cut from a delay.
+pub fn brief(night: &Night, links: &Links, (from, until): (Micros, Micros)) -> Trouble {
+    let (time, all) = (span(until - from), names(night, &ends(links)));
+    let what = format!("For {time}, messages between {all} were late or lost. The processes kept running.");
+    let gravity = if until - from < SECOND { Gravity::Slight } else { Gravity::Fault };
+    Trouble { reason: Some(Reason::NetworkStall), what, gravity, ..cut(night, links, (from, until), false) }
+}
+
+/// Links on which a stream delivers nothing, while other packets arrive.
+pub fn stuck(night: &Night, links: &Links, (from, until): (Micros, Micros)) -> Trouble {
+    let (time, all) = (span(until - from), names(night, &ends(links)));
+    let what = format!("For about {time}, streams between {all} stalled, although other packets arrived.");
+    let trouble = Trouble { reason: Some(Reason::StuckStreams), what, ..cut(night, links, (from, until), false) };
+    let trouble = trouble
+        .doubting("Whether large packets were lost, the links were saturated, or a proxy held the messages back.");
+    Trouble { is_over: night.end - until > LAG / 2, ..trouble }
 }

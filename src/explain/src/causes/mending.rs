@@ -101,14 +101,8 @@ fn judge(night: &Night, name: &str, lines: &[Line<'_>]) -> Option<Trouble> {
         ),
         _ => ("It is repairing itself when the logs end.".to_owned(), "Wait, and run `quoratectl doctor`."),
     };
-    let gravity = match line(Step::GaveUp) {
-        _ if is_over => Gravity::Fault,
-        Some(_) => Gravity::Grave,
-        None => Gravity::Lasting,
-    };
+    let gravity = if line(Step::GaveUp).is_some() && !is_over { Gravity::Grave } else { Gravity::Fault };
     let until = if is_over { end.at } else { night.end };
     let trouble = Trouble::new(cause, vec![member], (begin.at, until), gravity, format!("{found} {outcome}"));
-    // It outweighs the end of the process that came with it.
-    let harm = super::processes::RESTART;
-    Some(Trouble { is_over, harm, ..trouble.shown_by([first, last]).advising(advice) })
+    Some(Trouble { is_over, ..trouble.shown_by([first, last]).advising(advice) })
 }

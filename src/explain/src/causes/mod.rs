@@ -1,15 +1,19 @@
-//! Finds what went wrong, and weighs it by the harm that it did.
+//! Finds what went wrong, and which of that did the harm.
 //!
-//! The stalls are measured first. What the members log about themselves comes next: their ends, their maintenance, their
-//! settings and their warnings. The network gets only what none of these explains.
+//! What the members log about themselves comes first: their ends, their pauses, their maintenance, their settings and their
+//! warnings. The network gets only what none of these explains. `harm` measures what clients have suffered, and `blame`
+//! gives each interval of that its cause.
 
 mod absences;
+mod blame;
 mod changes;
 mod details;
+mod harm;
 mod incidents;
 mod kinds;
 mod links;
 mod majority;
+mod measured;
 mod mending;
 mod pauses;
 mod processes;
@@ -24,19 +28,16 @@ mod warnings;
 pub use kinds::Cause;
 pub(crate) use kinds::Reason;
 pub(crate) use stalls::doubt;
-pub use trouble::{Finding, Incident, Trouble, Verdict};
+pub use trouble::{Finding, Harm, Incident, Reach, Trouble, Verdict};
 pub(crate) use trouble::{Gravity, Stall};
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use crate::event::{Event, Kind, Micros, SECOND};
-use crate::leaders::{self, Election};
+use crate::event::{Kind, Micros};
+use crate::leaders;
 use crate::member::Proof;
 use crate::night::Night;
 use crate::words::list;
-
-/// An election counts as much harm as this time without a leader.
-const ELECTION_HARM: Micros = 2 * SECOND;
 
 impl Trouble {
     fn new(cause: Cause, members: Vec<usize>, (from, until): (Micros, Micros), gravity: Gravity, what: String) -> Self {
@@ -49,7 +50,6 @@ impl Trouble {
             until,
             is_over: true,
             amount: 0,
-            lasts_until: None,
             links,
             proofs,
             elections: 0,
@@ -58,7 +58,7 @@ impl Trouble {
             advice: None,
             is_alarm: false,
             gravity,
-            harm: 0,
+            harmed: [0; 3],
             waited: 0,
         }
     }
@@ -118,10 +118,43 @@ impl Trouble {
         self.reason.is_none() && self.cause.is_symptom()
     }
 
+    /// True if it only describes harm: the logs show neither its reason nor a member that was missing.
+    pub fn is_open(&self) -> bool {
+        self.reason.is_none() && matches!(self.cause, Cause::Overload | Cause::Unknown)
+    }
+
+    /// True if it slows down a member or a link, or takes it away. Other troubles leave Raft alone.
+    fn strikes(&self) -> bool {
+        use Cause::*;
+        match self.cause {
+            ClockDrift | QuotaFull | TwoLeaders | LostMajority | Overload | Unknown => false,
+            // A refused client, or a name that resolves a moment later, deposes no leader.
+            TlsFailure | UnresolvedName | FileLimit | ForeignCluster | RemovedMember | BlockedStart => {
+                self.gravity >= Gravity::Fault
+            }
+            _ => self.reason != Some(Reason::Clone),
+        }
+    }
+
+    /// True if it strikes `member`, or one of its links.
+    fn involves(&self, member: usize) -> bool {
+        self.members.is_empty() || self.members.contains(&member)
+    }
+
+    /// True if it is a link on which only large messages are lost.
+    pub fn is_of_large_packets(&self) -> bool {
+        self.reason == Some(Reason::StuckStreams)
+    }
+
     /// True if its members took no part in the cluster, although their processes were not seen to end.
     pub(crate) fn is_absence(&self) -> bool {
         matches!(self.cause, Cause::FrozenMember | Cause::MemberDown | Cause::MemberUnreachable)
-            && self.members.len() == 1
+    }
+
+    /// True if it is the time after a signal to stop, which the member has logged.
+    pub fn is_stop(&self, night: &Night) -> bool {
+        self.cause == Cause::MemberDown
+            && self.proofs.first().is_some_and(|proof| night.event(*proof).fact.kind == Kind::Stopping)
     }
 
     /// When it ended, or else the logs.
@@ -139,9 +172,9 @@ fn names(night: &Night, members: &[usize]) -> String {
     list(members.iter().map(|&member| night.name(member)))
 }
 
-/// Sets the troubles, the outages and the verdict of `night`, and drops what was over before `since`.
+/// Sets the troubles, the harm and the verdict of `night`, and drops what was over before `since`.
 pub(crate) fn find(night: &mut Night, since: Micros) {
-    night.stalls = stalls::measure(night);
+    night.stalls = harm::stalls(night);
     let mut troubles = processes::find(night);
     let maintenance = stalls::maintenance(night);
     let (mut absences, complaints) = absences::find(night);
@@ -149,121 +182,34 @@ pub(crate) fn find(night: &mut Night, since: Micros) {
     let away = absences::Away::of(night, &absences);
     let warnings = [maintenance, settings::find(night), warnings::find(night, &away)].concat();
     troubles.extend(links::find(night, &complaints, &away, &warnings));
-    troubles.extend(rules::check(night));
-    let spans = absences.iter().filter(|trouble| trouble.is_absence());
-    let spans: Vec<_> =
-        spans.map(|trouble| (trouble.members[0], trouble.from, trouble.is_over.then_some(trouble.until))).collect();
-    night.outages = leaders::outages(night, &spans);
-    troubles.extend(pauses::joined(night, absences).into_iter().chain(warnings).chain(majority::find(night, &away)));
+    troubles.extend(rules::check(night).into_iter().chain(warnings).chain(pauses::joined(night, absences)));
+    mending::find(night, &mut troubles);
+    troubles.extend(measured::network(night, &troubles));
+    let absent = troubles
+        .iter()
+        .filter(|trouble| trouble.is_absence() && trouble.gravity != Gravity::Slight && !trouble.is_stop(night));
+    let absent =
+        absent.flat_map(|it| it.members.iter().map(|&member| (member, it.from, it.is_over.then_some(it.until))));
+    night.outages = leaders::outages(night, &Vec::from_iter(absent));
     troubles.iter_mut().for_each(|trouble| changes::of_peer_url(night, trouble));
     troubles.iter_mut().for_each(|trouble| changes::of_directory(night, trouble));
-    mending::find(night, &mut troubles);
-    let unexplained = share_out_elections(night, &mut troubles);
-    majority::take_over_harm(&mut troubles);
-    let unknown = majority::unexplained(night, &unexplained, &troubles);
-    troubles.extend(unknown);
-    stalls::share_out(night, &mut troubles);
-    troubles.iter_mut().for_each(|trouble| changes::of_leader(night, trouble));
-    for trouble in &mut troubles {
-        trouble.until = trouble.until.max(trouble.lasts_until.unwrap_or(trouble.until));
-    }
+    let mut harms = blame::find(night, &mut troubles);
     troubles.extend(startups::find(night, &troubles));
     troubles.extend(refusals::find(night));
     troubles.extend(warnings::floods(night, &away, &troubles));
-    warnings::stress_the_last(night, &mut troubles);
-    troubles.extend(majority::open_campaign(night, &troubles));
-    troubles.sort_by_key(|trouble| trouble.from);
     night.begin = night.begin.max(since);
     night.outages.retain(|(_, until)| *until >= since);
     // The last election before that time tells who leads.
     night.elections.drain(..night.elections.partition_point(|election| election.at < since).saturating_sub(1));
-    troubles.retain(|trouble| trouble.until >= since);
     night.stalls.retain(|stall| stall.until >= since);
-    (night.incidents, night.verdict) = incidents::find(&troubles);
-    night.troubles = troubles;
+    harms.retain(|harm| harm.until >= since);
+    let blamed = BTreeSet::from_iter(harms.iter().map(|harm| harm.trouble));
+    let mut kept =
+        Vec::from_iter(troubles.into_iter().enumerate().filter(|(at, it)| it.until >= since || blamed.contains(at)));
+    kept.sort_by_key(|(_, trouble)| trouble.from);
+    let places = BTreeMap::from_iter(kept.iter().enumerate().map(|(now, (before, _))| (*before, now)));
+    harms.iter_mut().for_each(|harm| harm.trouble = places[&harm.trouble]);
+    (night.troubles, night.harms) = (kept.into_iter().map(|(_, trouble)| trouble).collect(), harms);
+    (night.incidents, night.verdict) = incidents::find(night);
     night.differences = settings::differences(night, night.cause().map_or(night.end, |cause| cause.until));
-}
-
-/// Adds each unplanned election to the harm of the troubles that explain it. Returns the elections that none explains.
-fn share_out_elections(night: &Night, troubles: &mut [Trouble]) -> Vec<Election> {
-    let elections: Vec<&Election> = night.elections.iter().filter(|election| !election.is_planned).collect();
-    // The rank of the first trouble that explains each election. Slowness is often the effect of something else.
-    let rank = |trouble: &Trouble| match trouble.cause {
-        Cause::Overload | Cause::Unknown => 2,
-        Cause::SlowNetwork | Cause::LargeReads | Cause::UnequalSettings | Cause::Defragmentation => 1,
-        _ => 0,
-    };
-    let (mut ranks, mut counted) = (vec![None; elections.len()], BTreeSet::new());
-    troubles.sort_by_key(rank);
-    let after = 3 * night.longest_timeout() + 2 * SECOND;
-    // A refused client or a name that resolves a moment later deposes no leader.
-    let is_aside = |trouble: &Trouble| {
-        matches!(trouble.cause, Cause::TlsFailure | Cause::UnresolvedName | Cause::FileLimit) && !trouble.matters()
-    };
-    for trouble in troubles.iter_mut().filter(|trouble| trouble.cause.causes_elections() && !is_aside(trouble)) {
-        let first = elections.partition_point(|election| election.at < trouble.from - SECOND);
-        for (election, taken) in elections[first..].iter().zip(&mut ranks[first..]) {
-            // A stalled leader logs its warning afterwards, and a member that was cut off disturbs when it is back.
-            if election.missed > trouble.until + after {
-                break;
-            }
-            if taken.is_none_or(|taken| taken == rank(trouble)) && explains(night, trouble, election) {
-                *taken = Some(rank(trouble));
-                // Troubles of one kind and of the same members are added up later.
-                trouble.elections += usize::from(counted.insert((election.at, trouble.cause, trouble.members.clone())));
-                trouble.harm += ELECTION_HARM + election.at - election.missed;
-                trouble.gravity = trouble.gravity.max(Gravity::Fault);
-                if trouble.elections == 1 {
-                    trouble.proofs.truncate(3);
-                    *trouble = trouble.clone().shown_by(election.loss.into_iter().chain([election.proof]));
-                }
-            }
-        }
-    }
-    elections.into_iter().zip(ranks).filter(|(_, rank)| rank.is_none()).map(|(election, _)| *election).collect()
-}
-
-fn explains(night: &Night, trouble: &Trouble, election: &Election) -> bool {
-    use Cause::*;
-    // A follower that was only slow disturbs no leader afterwards. One that was away does when it is back.
-    let is_slow = matches!(trouble.cause, SlowDisk | Defragmentation | LargeReads | Overload);
-    let (timeout, early) = (night.election_timeout, election.missed - 3 * night.election_timeout);
-    let end = if is_slow { election.at.min(trouble.until + timeout + SECOND / 2) } else { election.at };
-    let is_of_leader = election.previous.is_some_and(|previous| trouble.members.contains(&previous));
-    let is_of_all = trouble.members.iter().all(|&member| night.members[member].id == 0);
-    let before = night.elections[..night.elections.partition_point(|earlier| earlier.at < election.at)].last();
-    // The election comes only when the followers are back, which may be long after their leader has stepped down.
-    let since = before.map_or(Micros::MIN, |before| before.at).max(trouble.from - SECOND).min(early);
-    let lacked_followers = trouble.members.iter().any(|&member| night.members[member].votes_at(election.missed))
-        && election.previous.is_some_and(|previous| night.members[previous].logged(Kind::QuorumLost, since, end));
-    let is_needed = is_of_leader || is_of_all || lacked_followers;
-    let has_seen_it = |&at: &usize| {
-        let mut lines = night.lines_between(at, election.at - SECOND, trouble.from);
-        night.members[at].downs.iter().any(|down| down.from == trouble.from)
-            && lines.any(|(_, event)| event.fact.kind == Kind::Leader && event.fact.term == election.term)
-    };
-    match trouble.cause {
-        // An exit has not caused an election whose result the member has still logged.
-        _ if election.at <= trouble.from + SECOND && trouble.members.iter().any(has_seen_it) => false,
-        // The first election after a start is the last that the start or the end before it can cause.
-        WipedMember | MemberCrashed if before.is_some_and(|before| before.at >= trouble.until - SECOND) => false,
-        Partition | OneWayLink | SlowNetwork | LostMajority | ForcedNewCluster => true,
-        // Requests time out because there is no leader.
-        Unknown if stalls::is_slowness(night, trouble) => false,
-        Overload | LargeReads => {
-            // Requests are slow during any election. Only slowness that began before it can be its cause.
-            let is_long = |event: &Event| match event.fact.kind {
-                Kind::LateHeartbeat => event.fact.value >= timeout / 3,
-                Kind::SlowRequest => {
-                    event.fact.value >= timeout / 2 && event.at - event.fact.value < election.missed - timeout / 4
-                }
-                _ => false,
-            };
-            let member = trouble.members[0];
-            let is_its = |event| trouble.cause == Overload || stalls::reads_explain(night, member, event);
-            let mut lines = night.lines_between(member, election.missed - 10 * SECOND, election.at + 10 * SECOND);
-            is_needed && lines.any(|(_, event)| is_long(event) && is_its(event))
-        }
-        _ => is_needed || trouble.members.iter().any(|&at| night.members[at].logged(Kind::Campaign, early, end)),
-    }
 }

@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::trouble::{LAG, STALL};
-use super::{Cause, Gravity, Trouble, names};
+use super::{Cause, Gravity, Trouble, measured, names};
 use crate::event::{Event, Failure, Kind, Micros, Role, SECOND};
 use crate::member::Proof;
 use crate::night::Night;
@@ -87,14 +87,16 @@ fn slack(night: &Night) -> Micros {
     if night.members.iter().any(|own| own.is_coarse) { 3 * SECOND / 2 } else { SECOND / 2 }
 }
 
-/// The pauses that Raft's timers prove. Each has one member, and those of a member may overlap.
+/// The pauses that members have measured, or that Raft's timers prove. Each has one member, and those of a member may overlap.
 pub fn find(night: &Night) -> Vec<Trouble> {
     let mut campaigns = Vec::from_iter((0..night.members.len()).flat_map(|member| night.campaigns(member)));
     campaigns.sort_by_key(|(_, event)| event.at);
     let mut leaders = [late_leaders(night, &campaigns), deposed_leaders(night)].concat();
     leaders.sort_by_key(|trouble| trouble.from);
     let followers = idle_followers(night, &campaigns, &leaders);
-    [all_at_once(night), leaders, followers].concat()
+    let mut all = [all_at_once(night), leaders, followers].concat();
+    all.retain(|trouble| !night.members[trouble.members[0]].measures);
+    all.into_iter().chain((0..night.members.len()).flat_map(|member| measured::pauses(night, member))).collect()
 }
 
 /// Leaders that report a late heartbeat, and that have logged no request for their vote meanwhile. A leader that only
@@ -200,7 +202,7 @@ fn all_at_once(night: &Night) -> Vec<Trouble> {
     troubles
 }
 
-fn paused(night: &Night, members: Vec<usize>, (from, until): (Micros, Micros)) -> Trouble {
+pub fn paused(night: &Night, members: Vec<usize>, (from, until): (Micros, Micros)) -> Trouble {
     let (role, were, they) = match members[..] {
         [member] => (if night.leader_at(from) == Some(member) { "The leader " } else { "" }, "was", "it"),
         _ => ("", "were", "they"),
@@ -208,15 +210,17 @@ fn paused(night: &Night, members: Vec<usize>, (from, until): (Micros, Micros)) -
     let (names, time) = (names(night, &members), span(until - from));
     let what = format!("{role}{names} {were} frozen for about {time}: {they} sent nothing, and logged nothing.");
     let trouble = Trouble::new(Cause::FrozenMember, members, (from, until), Gravity::Fault, what);
-    // It takes over the harm of a lost quorum, and must outweigh that symptom.
-    Trouble { harm: 1, ..trouble.doubting("What paused it: a frozen process cannot log why.") }
+    trouble.doubting("What paused it: a frozen process cannot log why.")
 }
 
 /// Makes one trouble of the members that woke up at the same moment.
 pub fn joined(night: &Night, mut absences: Vec<Trouble>) -> Vec<Trouble> {
     let mut frozen = Vec::from_iter(absences.extract_if(.., |trouble| trouble.cause == Cause::FrozenMember));
     frozen.sort_by_key(|trouble| trouble.until);
-    absences.extend(frozen.chunk_by(|one, next| next.until - one.until < SECOND).map(|all| {
+    let is_same = |one: &Trouble, next: &Trouble| {
+        next.until - one.until < SECOND && (one.gravity, next.gravity) == (Gravity::Fault, Gravity::Fault)
+    };
+    absences.extend(frozen.chunk_by(is_same).map(|all| {
         let members = Vec::from_iter(all.iter().map(|trouble| trouble.members[0]).collect::<BTreeSet<_>>());
         if members.len() == 1 {
             return all[0].clone();

@@ -22,6 +22,10 @@ const NO_DATA: &str = "Whether its data were deleted, or are not where it looked
 pub fn find(night: &Night) -> Vec<Trouble> {
     let (together, mut troubles) = (ended_together(night), Vec::new());
     for (at, member) in night.members.iter().enumerate() {
+        if member.standing == Standing::Clone {
+            troubles.push(cloned(night, at));
+            continue;
+        }
         let is_told = |down: &Down| {
             let last = together[..together.partition_point(|all| all.from <= down.from)].last();
             last.is_some_and(|all| down.exit == Exit::Vanished && down.from <= all.until && all.members.contains(&at))
@@ -60,6 +64,19 @@ pub fn find(night: &Night) -> Vec<Trouble> {
     troubles
 }
 
+fn cloned(night: &Night, clone: usize) -> Trouble {
+    let (own, lines) = (&night.members[clone], || night.lines_of(clone).map(|(proof, _)| proof));
+    let what = format!("While the member itself ran, {} was started.", own.name);
+    let trouble = Trouble::new(
+        Cause::ForeignCluster,
+        vec![clone],
+        (own.events[0].at, own.log_end().unwrap_or(0)),
+        Gravity::Fault,
+        what,
+    );
+    Trouble { reason: Some(Reason::Clone), ..trouble.shown_by(lines().take(1).chain(lines().next_back())) }
+}
+
 /// The members whose logs go on with a start in another cluster.
 fn went_to_another_cluster(night: &Night) -> Option<Trouble> {
     let has_gone = |own: &&Member| own.left.is_none() && own.next_cluster.is_some();
@@ -69,7 +86,7 @@ fn went_to_another_cluster(night: &Night) -> Option<Trouble> {
     let from = downs.iter().map(|down| down.from).min()?;
     let what =
         format!("After that exit, the log of {} goes on with a start in another cluster.", names(night, &members));
-    let trouble = Trouble::new(Cause::ForeignCluster, members, (from, night.end), Gravity::Lasting, what);
+    let trouble = Trouble::new(Cause::ForeignCluster, members, (from, night.end), Gravity::Fault, what);
     let trouble = trouble.shown_by(downs.iter().map(|down| down.proof)).doubting("Whether that was intended.");
     Some(Trouble { reason: Some(Reason::OtherCluster), is_over: false, ..trouble })
 }
@@ -97,7 +114,7 @@ fn ended_together(night: &Night) -> Vec<Trouble> {
             .shown_by(proofs)
             .doubting("When in that time they exited, and why: a process that is killed or loses power logs nothing.")
             .advising("Look for what they have in common: the power, a host, or a job that kills them. `last -x` shows reboots.");
-        (trouble.members.len() > 1).then_some(Trouble { harm: RESTART / 2 + until - from, ..trouble })
+        (trouble.members.len() > 1).then_some(trouble)
     };
     crate::leaders::outages(night, &[]).iter().filter_map(of).collect()
 }
@@ -125,11 +142,9 @@ fn stopped_again_and_again(night: &Night, member: usize) -> Vec<Trouble> {
         );
         let is_over = last.until.is_some_and(|back| night.end - back > 2 * longest);
         let until = last.until.filter(|_| is_over).unwrap_or(night.end);
-        let gravity = if is_over { Gravity::Fault } else { Gravity::Lasting };
-        let trouble = Trouble::new(Cause::RestartLoop, vec![member], (run[0].0.from, until), gravity, what);
+        let trouble = Trouble::new(Cause::RestartLoop, vec![member], (run[0].0.from, until), Gravity::Fault, what);
         let proofs = [Some(run[0].0.proof), run[0].0.back, Some(last.proof)].into_iter().flatten();
-        let harm = run.iter().map(|(down, _)| down.until.map_or(0, |until| until - down.from)).sum();
-        Trouble { is_over, harm, ..trouble.shown_by(proofs).doubting("Who sent the signals.") }
+        Trouble { is_over, ..trouble.shown_by(proofs).doubting("Who sent the signals.") }
     };
     runs.map(judge).collect()
 }
@@ -169,11 +184,6 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
     };
     let start =
         night.lines_between(at, down.from - 30 * SECOND, down.from).rfind(|(_, event)| event.fact.kind.is_start());
-    let has_recovered = || {
-        down.until.is_some()
-            && night.lines_between(at, until, until + 10 * RESTART).any(|(_, event)| event.fact.kind == Kind::Leader)
-    };
-    let lasting = || if has_recovered() { Gravity::Fault } else { Gravity::Lasting };
     let text = &*night.event(down.proof).text;
     let ends = || {
         night
@@ -233,15 +243,11 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
                     .lines_between(other, down.from + RESTART, until)
                     .any(|(_, event)| event.fact.peer == member.id && event.fact.kind.failure().is_some())
             };
-            if down.until.is_some() || member.left.is_some() || !(0..night.members.len()).any(is_missed) {
-                return None;
-            }
-            (
-                Cause::MemberDown,
-                Gravity::Fault,
-                format!("{name} was stopped, and was not started again."),
-                "Who stopped it.",
-            )
+            // A stop is a fault only if the member is missed.
+            let stays = down.until.is_none() && member.left.is_none() && (0..night.members.len()).any(is_missed);
+            let (gravity, more) =
+                if stays { (Gravity::Fault, " It was not started again.") } else { (Gravity::Normal, &*how_long) };
+            (Cause::MemberDown, gravity, format!("{name} was stopped.{more}"), "Who stopped it.")
         }
         Exit::Vanished if member.left.is_some_and(|left| left <= down.from + SECOND) => return None,
         Exit::Vanished => {
@@ -273,7 +279,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
                 _ => None,
             });
             let doubt = "Whether the error in its text, a bug or damaged data made it panic.";
-            (Cause::Panic, lasting(), format!("{name} panicked{}.{how_long}", frame.unwrap_or_default()), doubt)
+            (Cause::Panic, Gravity::Fault, format!("{name} panicked{}.{how_long}", frame.unwrap_or_default()), doubt)
         }
         Exit::Failed(Ending::Killed) => {
             (Cause::MemberCrashed, Gravity::Fault, format!("{name} was killed.{how_long}"), "Who killed it.")
@@ -281,17 +287,17 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         Exit::Failed(Ending::Other)
             if start.is_some() && !member.logged(Kind::Leader, down.from - 30 * SECOND, down.from) =>
         {
-            (Cause::MemberCrashed, lasting(), format!("{name} exited with an error while it started."), "")
+            (Cause::MemberCrashed, Gravity::Fault, format!("{name} exited with an error while it started."), "")
         }
         Exit::Failed(Ending::Configuration) if !had_served => {
-            (Cause::BadConfiguration, lasting(), format!("{name} refused to start."), "")
+            (Cause::BadConfiguration, Gravity::Fault, format!("{name} refused to start."), "")
         }
         Exit::Failed(Ending::Other | Ending::Configuration) => {
-            (Cause::MemberCrashed, lasting(), format!("{name} exited with an error.{how_long}"), "")
+            (Cause::MemberCrashed, Gravity::Fault, format!("{name} exited with an error.{how_long}"), "")
         }
         Exit::Failed(Ending::OutOfMemory) => (
             Cause::OutOfMemory,
-            Gravity::Lasting,
+            Gravity::Fault,
             format!("{name} ran out of memory.{how_long}{}", warnings::reads_before(night, at, down.from)),
             "",
         ),
@@ -313,7 +319,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         // Entries that have passed their checksum may come from a peer, or from another version.
         Exit::Failed(Ending::Damaged) if has_panicked && text.contains("proto: ") => (
             Cause::Panic,
-            lasting(),
+            Gravity::Fault,
             format!("{name} panicked on data that it could not decode.{how_long}"),
             "Whether those data are damaged, or were written by another version.",
         ),
@@ -353,7 +359,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         }
         Exit::Failed(Ending::Removed) if most_believe_a_removal(night) => (
             Cause::MemberCrashed,
-            Gravity::Lasting,
+            Gravity::Fault,
             format!("{name} exited as if it had been removed. Most members did so, but no log shows a removal."),
             "Who answered at the peer URLs.",
         ),
@@ -365,7 +371,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             let doubt = "Who removed it, and why.";
             (
                 Cause::RemovedMember,
-                Gravity::Lasting,
+                Gravity::Fault,
                 format!("{name} exited because it has been removed from the cluster."),
                 doubt,
             )

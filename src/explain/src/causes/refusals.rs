@@ -7,7 +7,7 @@ use crate::event::{Act, Kind, SECOND};
 use crate::night::Night;
 use crate::words::{count, span};
 
-/// Refusals explain no election and no stall, so call this after those are shared out.
+/// Refusals explain no election and no stall, but are harm of their own.
 pub fn find(night: &Night) -> Vec<Trouble> {
     let is_change = |kind| matches!(kind, Kind::Act(Act::AuthEnabled | Act::AuthChanged));
     let mut lines = Vec::from_iter(night.lines().filter(|(_, event)| event.fact.kind == Kind::AuthRefused));
@@ -24,11 +24,12 @@ pub fn find(night: &Night) -> Vec<Trouble> {
             before.rfind(|(_, event)| is_change(event.fact.kind) && night.members[member].runs_at(event.at))
         });
         // Tokens expire in healthy clusters too. Refusals are a fault only if a change has started them.
-        let (gravity, harm) = match (total(lines) >= FLOOD || fill_the_logs(night, lines), change) {
-            (true, Some(_)) => (Gravity::Fault, dense_time(lines)),
-            (true, None) => (Gravity::Warning, 1),
-            (false, _) => (Gravity::Slight, 0),
+        let gravity = match (total(lines) >= FLOOD || fill_the_logs(night, lines), change) {
+            (true, Some(_)) => Gravity::Fault,
+            (true, None) => Gravity::Warning,
+            (false, _) => Gravity::Slight,
         };
+        let harmed = [0, if gravity == Gravity::Fault { dense_time(lines) } else { 0 }, 0];
         let during = if until - from >= SECOND { format!(" in {}", span(until - from)) } else { String::new() };
         let refusals = count(total(lines), "warning");
         let what = format!("{} logged {refusals}{during} about refused credentials.", names(night, &members));
@@ -38,7 +39,7 @@ pub fn find(night: &Night) -> Vec<Trouble> {
         let trouble = Trouble::new(Cause::Unknown, members, (from, until), gravity, what)
             .shown_by(change.map(|(proof, _)| proof).into_iter().chain([lines[0].0, lines[lines.len() - 1].0]))
             .doubting("Which clients were refused, and whether they succeeded at the next try.");
-        Trouble { reason: Some(Reason::Authentication), is_over, harm, ..trouble }
+        Trouble { reason: Some(Reason::Authentication), is_over, harmed, ..trouble }
     };
     runs.map(judge).collect()
 }

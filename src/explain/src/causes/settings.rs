@@ -67,7 +67,7 @@ pub fn find(night: &Night) -> Vec<Trouble> {
             let start = Some(Proof { member, event: timeout.event }).filter(|at| !night.event(*at).text.is_empty());
             let trouble = Trouble::new(Cause::UnequalSettings, vec![member], (from, until), gravity, what);
             let trouble = trouble.shown_by(start.into_iter().chain([proof]));
-            troubles.push(Trouble { is_over: night.end - until > LAG, harm: until - from, ..trouble });
+            troubles.push(Trouble { is_over: night.end - until > LAG, ..trouble });
         }
     }
     troubles

@@ -34,7 +34,7 @@ pub fn find(night: &Night, known: &[Trouble]) -> Vec<Trouble> {
             let until = snapshot.map_or(until, |(_, event)| event.at);
             let what = format!("{} served no client for at least {} after its start.", own.name, span(until - from));
             let trouble = Trouble::new(Cause::Unknown, vec![member], (from, until), Gravity::Fault, what);
-            let trouble = Trouble { harm: until - from, ..trouble.shown_by([start, failure]) };
+            let trouble = Trouble { harmed: [0, until - from, 0], ..trouble.shown_by([start, failure]) };
             troubles.push(match snapshot {
                 Some((proof, _)) => {
                     let what = format!("{} It waited for a snapshot from the leader.", trouble.what);

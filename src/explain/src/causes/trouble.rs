@@ -1,5 +1,6 @@
 //! A trouble that the logs show, and the verdict on all of them.
 
+use super::incidents::Damage;
 use super::kinds::{Cause, Reason};
 use crate::event::{Micros, SECOND};
 use crate::member::Proof;
@@ -10,10 +11,41 @@ pub const LAG: Micros = 10 * SECOND;
 /// A shorter stall also happens in a healthy cluster on a busy machine.
 pub const STALL: Micros = 2 * SECOND;
 
-/// Slowness below a stall counts as this much harm: more than a mere warning, and less than any fault.
-pub const SLOWNESS_HARM: Micros = SECOND / 1000;
+/// An interval of measured harm.
+#[derive(Clone, Copy, Debug)]
+pub struct Harm {
+    /// Who has suffered.
+    pub reach: Reach,
+    /// The member, if it is only one.
+    pub member: Option<usize>,
+    /// When it began.
+    pub from: Micros,
+    /// When it ended, or else the logs.
+    pub until: Micros,
+    /// The number of unplanned elections in it.
+    pub elections: usize,
+    /// The index of its cause in [`Night::troubles`](crate::Night::troubles). If that [is open](Trouble::is_open), the
+    /// harm is unexplained.
+    pub trouble: usize,
+    /// The part of it without a leader.
+    pub(crate) leaderless: Micros,
+    /// The line with the longest wait.
+    pub(crate) wait: Option<Proof>,
+}
 
-/// A time in which one member always had a request or a heartbeat that was late by a second or more.
+/// Who suffers from harm, and how. The worst is first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reach {
+    /// There is no leader, an alarm refuses writes, or the leader or a majority stalls.
+    Cluster,
+    /// One member stalls.
+    Member,
+    /// One member logs many slow requests.
+    Slowness,
+}
+
+/// A time in which one member always had a request or a heartbeat that was late by a second or more, or
+/// has measured that it served no write.
 #[derive(Clone, Copy, Debug)]
 pub struct Stall {
     pub from: Micros,
@@ -33,7 +65,7 @@ pub struct Incident {
     pub cause: Finding,
     /// Its other faults, the worst first.
     pub also: Vec<Finding>,
-    pub(super) weight: Micros,
+    pub(super) damage: Damage,
     /// When its last trouble began.
     pub(super) last: Micros,
 }
@@ -53,10 +85,8 @@ pub struct Trouble {
     pub until: Micros,
     /// True if the logs show its end.
     pub is_over: bool,
-    /// The longest sync of a slow disk, or how far a clock is ahead.
+    /// The mean sync of a slow disk, the latency of a slow network, or how far a clock is ahead.
     pub amount: Micros,
-    /// Its end, if only its beginning can explain an election or a stall. It becomes `until` when those are explained.
-    pub(super) lasts_until: Option<Micros>,
     /// The links that failed: who sent, and who did not hear it.
     pub links: Vec<(usize, usize)>,
     /// The lines that show it, the best first.
@@ -72,25 +102,24 @@ pub struct Trouble {
     /// True if it has raised an alarm that refuses writes.
     pub(crate) is_alarm: bool,
     pub(crate) gravity: Gravity,
-    pub(super) harm: Micros,
+    /// The length of the harm that it explains, by [`Reach`].
+    pub(super) harmed: [Micros; 3],
     /// The longest wait of a request in the stalls that it explains.
     pub(crate) waited: Micros,
 }
 
-/// How much a trouble counts if it has caused no election.
+/// What a trouble is by itself. One that explains an outage or a stall is at least a fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Gravity {
     /// It is a part of another trouble, or it happens in healthy clusters too.
     Normal,
-    /// A warning that is never blamed.
+    /// A warning that is no incident.
     Slight,
     /// A warning that is named if there is nothing else.
     Warning,
     /// The cluster had a member less, or a link.
     Fault,
-    /// It stays until an operator acts.
-    Lasting,
-    /// Writes were refused, or data were lost.
+    /// Data were lost or damaged.
     Grave,
     /// A rule of Raft was broken.
     Violation,

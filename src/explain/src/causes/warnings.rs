@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::absences::Away;
-use super::trouble::{LAG, SLOWNESS_HARM};
-use super::{Cause, Gravity, Trouble, details, names, stalls};
-use crate::event::{Ending, Event, Id, Kind, Micros, SECOND};
-use crate::member::{Exit, Proof, Standing};
+use super::trouble::LAG;
+use super::{Cause, Gravity, Trouble, details, measured, names, stalls};
+use crate::event::{Delay, Event, Id, Kind, Micros, SECOND};
+use crate::member::{Proof, Standing};
 use crate::night::Night;
 use crate::words::{count, span};
 
@@ -38,11 +38,12 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
             let lines = night.lines_of(member).filter(|(_, event)| kinds.contains(&event.fact.kind));
             lines.filter(|(_, event)| !away.has(member, event.at, 2 * SECOND)).collect::<Vec<_>>()
         };
-        add(own(&[Kind::SlowSync]), PAUSE, &slow_disk);
+        let measures = night.members[member].measures;
+        add(own(if measures { &[] } else { &[Kind::SlowSync] }), PAUSE, &slow_disk);
         add(own(&[Kind::LateHeartbeat, Kind::SlowRequest, Kind::TimedOut]), PAUSE, &|night, lines| {
             overload(night, away, lines)
         });
-        let mut congested = own(&[Kind::Congested]);
+        let mut congested = own(if measures { &[] } else { &[Kind::Congested, Kind::Delay(Delay::RoundTrip)] });
         congested.retain(|(_, event)| {
             is_calm(night, away, event.at)
                 && night.index_of(event.fact.peer).is_none_or(|peer| !away.has(peer, event.at, LAG))
@@ -79,11 +80,8 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
         left.is_none_or(|left| event.until > left.saturating_add(LAG))
     });
     add(callers, Micros::MAX, &removed_calls);
+    troubles.extend((0..night.members.len()).flat_map(|member| measured::disks(night, member)));
     troubles.extend(shifted_clocks(night).filter(|_| !has_drift_warnings));
-    // A clock that is off by minutes breaks tokens and certificates. A smaller skew yields to any other warning.
-    for skew in troubles.iter_mut().filter(|trouble| trouble.cause == Cause::ClockDrift) {
-        skew.harm = if skew.amount.abs() > 60 * SECOND { SLOWNESS_HARM } else { -1 };
-    }
     troubles
 }
 
@@ -138,16 +136,6 @@ pub fn floods(night: &Night, away: &Away, troubles: &[Trouble]) -> Vec<Trouble> 
     floods
 }
 
-/// Logs without a leader cannot show that slowness was harmless. If they end with it, and have nothing else, it counts.
-pub fn stress_the_last(night: &Night, troubles: &mut [Trouble]) {
-    if night.elections.is_empty() && !troubles.iter().any(Trouble::matters) {
-        let is_slowness =
-            |trouble: &&mut Trouble| trouble.cause == Cause::SlowDisk || stalls::is_slowness(night, trouble);
-        let last = troubles.iter_mut().filter(is_slowness).filter(|trouble| night.end - trouble.until < PAUSE);
-        last.for_each(|trouble| trouble.gravity = Gravity::Warning);
-    }
-}
-
 pub fn times(lines: &Lines<'_>) -> (Micros, Micros) {
     (lines[0].1.at, lines.iter().map(|(_, event)| event.until).max().unwrap_or(0))
 }
@@ -193,14 +181,8 @@ fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
         Gravity::Slight
     };
     let trouble = Trouble::new(Cause::SlowDisk, vec![member], (from - lines[0].1.fact.value, until), gravity, what);
-    // k3s ends when it cannot renew a lease in time, and a kubelet kills a member whose probes time out.
-    let has_died = night.members[member]
-        .down_near(until, 3 * LAG, 0)
-        .is_some_and(|down| matches!(down.exit, Exit::Vanished | Exit::Failed(Ending::Killed)) && down.from >= until);
-    let harm = if has_died && gravity == Gravity::Warning { 10 * SECOND } else { 0 };
     Trouble {
-        amount: took,
-        harm,
+        amount: lines.iter().map(|(_, event)| event.fact.value).sum::<Micros>() / lines.len() as Micros,
         ..trouble.shown_by([proof, lines[0].0]).doubting(match lines.len() {
             1 => "Whether the disk was slow, or the whole process was frozen during this fsync.",
             _ => "Whether the disk itself is slow, or other programs keep it busy.",
@@ -278,7 +260,8 @@ fn overload(night: &Night, away: &Away, lines: &Lines<'_>) -> Trouble {
         || calm.len() >= 30
         || calm.iter().any(|(_, event)| event.fact.kind == Kind::TimedOut && u64::from(event.count) >= FLOOD)
         || total(&calm) >= 5 * FLOOD
-        || fill_the_logs(night, &calm);
+        || fill_the_logs(night, &calm)
+        || (night.elections.is_empty() && night.end - until < PAUSE);
     let what = format!("{} logged {}.", night.name(member), crate::words::list(parts));
     let gravity = if is_much { Gravity::Warning } else { Gravity::Slight };
     let times = (from - lines[0].1.fact.value.min(PAUSE), until);
@@ -336,7 +319,7 @@ fn unresolved(night: &Night, lines: &Lines<'_>) -> Trouble {
     // The name of a pod appears some seconds after its start.
     let is_over = own.logged(Kind::Leader, until, Micros::MAX) || own.log_end().is_some_and(|end| end > until + PAUSE);
     let gravity = match is_over {
-        false => Gravity::Lasting,
+        false => Gravity::Fault,
         true if until - from > PAUSE || fill_the_logs(night, lines) => Gravity::Warning,
         true => Gravity::Slight,
     };
@@ -349,7 +332,7 @@ fn blocked_start(night: &Night, lines: &Lines<'_>) -> Trouble {
     let ((proof, _), (from, until)) = (lines[lines.len() - 1], times(lines));
     let own = &night.members[proof.member];
     let is_over = own.logged(Kind::Leader, until, Micros::MAX);
-    let gravity = if is_over { Gravity::Warning } else { Gravity::Lasting };
+    let gravity = if is_over { Gravity::Warning } else { Gravity::Fault };
     let what = format!("{} could not open its data: another process holds their lock, or they open slowly.", own.name);
     let trouble = Trouble::new(Cause::BlockedStart, vec![proof.member], (from, until), gravity, what);
     Trouble { is_over, ..trouble.shown_by([proof]).doubting("Which process, if any, has the directory.") }
@@ -358,11 +341,11 @@ fn blocked_start(night: &Night, lines: &Lines<'_>) -> Trouble {
 fn file_limit(night: &Night, lines: &Lines<'_>) -> Trouble {
     let reached = lines.iter().find(|(_, event)| event.text.contains("too many open files"));
     let (gravity, how) =
-        if reached.is_some() { (Gravity::Lasting, "had reached") } else { (Gravity::Warning, "was near") };
+        if reached.is_some() { (Gravity::Fault, "had reached") } else { (Gravity::Warning, "was near") };
     let (proof, _) = reached.unwrap_or(&lines[0]);
     let what = format!("{} {how} its limit of open files.", night.name(proof.member));
     let trouble = Trouble::new(Cause::FileLimit, vec![proof.member], times(lines), gravity, what).shown_by([*proof]);
-    Trouble { is_over: night.end - trouble.until > PAUSE, harm: reached.map_or(0, |_| dense_time(lines)), ..trouble }
+    Trouble { is_over: night.end - trouble.until > PAUSE, ..trouble }
 }
 
 fn congestion(night: &Night, lines: &Lines<'_>) -> Trouble {
@@ -373,7 +356,8 @@ fn congestion(night: &Night, lines: &Lines<'_>) -> Trouble {
         count(total(lines), "warning")
     );
     let gravity = if lines.len() >= 4 || fill_the_logs(night, lines) { Gravity::Warning } else { Gravity::Slight };
-    let (proof, slowest) = worst(lines, Kind::Congested).unwrap_or(lines[0]);
+    let (proof, slowest) =
+        worst(lines, Kind::Delay(Delay::RoundTrip)).or(worst(lines, Kind::Congested)).unwrap_or(lines[0]);
     // A queue also fills for a peer that is slow or gone. Only a measured round trip is the network's.
     let is_late = |member| stalls::is_late(night, member, slowest.at - LAG, slowest.until + LAG);
     let cause = if slowest.fact.value > 0 && !(0..night.members.len()).any(is_late) {
@@ -393,7 +377,7 @@ fn disk_full(night: &Night, lines: &Lines<'_>) -> Trouble {
     let what = format!("The disk of {} ran out of space.", night.name(member));
     until_disarmed(
         night,
-        Trouble::new(Cause::DiskFull, vec![member], times(lines), Gravity::Grave, what).shown_by([lines[0].0]),
+        Trouble::new(Cause::DiskFull, vec![member], times(lines), Gravity::Fault, what).shown_by([lines[0].0]),
     )
 }
 
@@ -407,11 +391,10 @@ fn refused_certificates(night: &Night, lines: &Lines<'_>) -> Trouble {
     let gravity = if is_much || (has_ended && total(lines) > 1) { Gravity::Warning } else { Gravity::Slight };
     let stated =
         lines.iter().rev().take(1000).find_map(|(proof, event)| Some((*proof, details::certificate(&event.text)?)));
-    let trouble = Trouble::new(Cause::TlsFailure, vec![member], (from, from), gravity, what)
-        .shown_by([stated.as_ref().map_or(lines[0].0, |(proof, _)| *proof)])
-        .detailed(stated.map(|(_, detail)| detail));
-    // A scanner may fail its handshakes for days.
-    let trouble = Trouble { lasts_until: is_much.then_some(until), ..trouble };
+    let trouble =
+        Trouble::new(Cause::TlsFailure, vec![member], (from, if is_much { until } else { from }), gravity, what)
+            .shown_by([stated.as_ref().map_or(lines[0].0, |(proof, _)| *proof)])
+            .detailed(stated.map(|(_, detail)| detail));
     trouble.doubting(match lines.iter().all(|(_, event)| event.text.contains("client endpoint")) {
         true => "Which clients those were: look up their addresses.",
         false => "Whether those were members or clients: compare their addresses.",
@@ -460,7 +443,7 @@ fn foreign_cluster(night: &Night, lines: &Lines<'_>) -> Trouble {
     let are_most = 2 * total(&nameless) > total(lines);
     if let Some((proof, _)) = worst(lines, Kind::Mismatch).filter(|(_, event)| are_most && event.fact.value == 1) {
         let what = "Members refuse each other's cluster ID, but no line names another cluster.".to_owned();
-        let trouble = Trouble::new(Cause::Unknown, vec![proof.member], times(lines), Gravity::Lasting, what);
+        let trouble = Trouble::new(Cause::Unknown, vec![proof.member], times(lines), Gravity::Fault, what);
         let trouble = trouble.advising("Check whether a proxy between the members drops the header X-Etcd-Cluster-ID.");
         return Trouble { is_over: night.end - trouble.until > PAUSE, ..trouble.shown_by([proof]) };
     }
@@ -476,16 +459,16 @@ fn foreign_cluster(night: &Night, lines: &Lines<'_>) -> Trouble {
     let asks = |event: &Event| event.text.contains("request sent") || event.text.contains("dial");
     let (members, gravity, what) = if !replaced.is_empty() {
         let what = format!("At the peer URL of {} answers a member of another cluster.", names(night, &replaced));
-        (replaced, Gravity::Lasting, what)
+        (replaced, Gravity::Fault, what)
     } else if !strangers.is_empty() {
         let what =
             format!("{} belongs to another cluster, and has the peer URLs of this one.", names(night, &strangers));
-        let gravity = if strangers.iter().any(is_replaced) { Gravity::Lasting } else { Gravity::Warning };
+        let gravity = if strangers.iter().any(is_replaced) { Gravity::Fault } else { Gravity::Warning };
         (strangers, gravity, what)
     } else if ours.iter().any(|(_, event)| asks(event)) {
         (
             Vec::new(),
-            Gravity::Lasting,
+            Gravity::Fault,
             format!("The peers of {} are in another cluster than it is.", night.name(lines[0].0.member)),
         )
     } else {
@@ -542,7 +525,7 @@ fn quota_full(night: &Night, lines: &Lines<'_>) -> Trouble {
         Cause::QuotaFull,
         Vec::from_iter(over.map(|(proof, _)| proof.member)),
         times(lines),
-        Gravity::Grave,
+        Gravity::Fault,
         what,
     );
     let proofs = [over, worst(lines, Kind::NoSpace)].into_iter().flatten().map(|(proof, _)| proof);
@@ -568,7 +551,7 @@ fn until_disarmed(night: &Night, trouble: Trouble) -> Trouble {
     let end = end.or((!tells_its_end && night.end - trouble.until > LONG_PAUSE).then_some(trouble.until));
     let until = end.unwrap_or(night.end).max(trouble.from);
     let is_alarm = trouble.cause != Cause::DiskFull || night.lines().any(|(_, event)| event.fact.kind == Kind::NoSpace);
-    Trouble { until, is_alarm, is_over: end.is_some(), harm: until - trouble.from, ..trouble }
+    Trouble { until, is_alarm, is_over: end.is_some(), ..trouble }
 }
 
 fn removed_calls(night: &Night, lines: &Lines<'_>) -> Trouble {

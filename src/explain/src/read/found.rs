@@ -2,7 +2,7 @@
 
 use super::fields::Fields;
 use super::stamp;
-use crate::event::{Ending, Fact, Failure, Id, Kind, Micros, Note, Role, SECOND, Start};
+use crate::event::{Delay, Ending, Fact, Failure, Id, Kind, Micros, Note, Role, SECOND, Start};
 use crate::words::harmless;
 
 /// The fields that name the other member.
@@ -97,6 +97,12 @@ impl Found<'_> {
     /// A fact with the duration in the field `name`, or the first one after the phrase.
     pub fn lasting(&self, kind: Kind, name: &str) -> Option<Fact> {
         Some(Fact::new(kind).value(self.duration(name, self.after)))
+    }
+
+    /// A measured delay, whose length is in the field `name`.
+    pub fn delay(&self, delay: Delay, name: &str) -> Option<Fact> {
+        let fact = self.with_peer(Kind::Delay(delay))?.value(self.duration(name, ""));
+        Some(Fact { is_ongoing: self.fields.get("ongoing") == Some("true"), ..fact })
     }
 
     /// A request that took long: because of its size, because it found no leader, or for no reason that the line has.
@@ -200,6 +206,7 @@ impl Found<'_> {
         };
         let millis = |name| Some(Note::Setting(name, get(name).and_then(stamp::duration)? as u64 / 1000));
         let plain = |name| Some(Note::Setting(name, get(name).and_then(number)?));
+        let switch = |name| Some(Note::Setting(name, u64::from(get(name)? == "true")));
         let notes = [
             get("name").and_then(word).map(Note::Name),
             program.map(Note::Program),
@@ -210,7 +217,8 @@ impl Found<'_> {
             (get("force-new-cluster") == Some("true")).then_some(Note::Setting("force-new-cluster", 1)),
             plain("quota-backend-bytes"),
             plain("max-request-bytes"),
-            get("pre-vote").map(|value| Note::Setting("pre-vote", u64::from(value == "true"))),
+            switch("pre-vote"),
+            switch("fast-failover"),
         ];
         let founders = founders(get("initial-cluster").unwrap_or_default());
         Some(Fact::new(Kind::Boot).notes(notes.into_iter().flatten()).notes(founders))

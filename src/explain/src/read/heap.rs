@@ -75,7 +75,7 @@ impl Heap {
     /// Adds what the line with this number says.
     pub fn add(&mut self, stream: usize, number: u64, line: &Line<'_>, mut fact: Fact) {
         self.read_time(stream, line);
-        let stream = &mut self.streams[stream];
+        let (place, stream) = (stream as u32, &mut self.streams[stream]);
         let (at, basis) = self.last.map_or((number as Micros, None), |(at, basis)| (at, Some(basis)));
         stream.is_members |= line.writer == Writer::Member || fact.own != 0 || fact.kind == Kind::Boot;
         if basis.is_some_and(|basis| basis.has_year) && self.window.is_far_from(at) {
@@ -92,7 +92,8 @@ impl Heap {
             let continues = |(event, of): &&mut (Event, Option<Basis>)| {
                 // A stall is measured from the time of its line, which a long series would lose.
                 let longest = if fact.is_long_wait() { SECOND / 4 } else { SERIES_MAX };
-                let is_alike = *of == basis && (event.fact.size > 0) == (fact.size > 0);
+                let is_alike =
+                    !matches!(fact.kind, Kind::Delay(_)) && *of == basis && (event.fact.size > 0) == (fact.size > 0);
                 is_alike && (0..=SERIES_GAP).contains(&(at - event.until)) && at - event.at < longest
             };
             if let Some((event, _)) = stream.series.get(&key).map(|&at| &mut stream.events[at]).filter(continues) {
@@ -115,7 +116,17 @@ impl Heap {
         } else {
             text_of(line)
         };
-        let event = Event { fact, at, until: at, count: 1, file: stream.file, first_line: number, line: number, text };
+        let event = Event {
+            fact,
+            at,
+            until: at,
+            count: 1,
+            file: stream.file,
+            stream: place,
+            first_line: number,
+            line: number,
+            text,
+        };
         self.bytes += size(&event);
         stream.events.push((event, basis));
         if self.bytes > BYTES_MAX {

@@ -10,7 +10,7 @@ use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
 use super::fields::{Fields, unescaped};
 use super::found::{Found, PEER_FIELDS, about, ended, founders, id, just, number, past, word};
 use super::line::{Line, Writer};
-use crate::event::{Act, Ending, Fact, Kind, Note, Role, SECOND, Start, Step};
+use crate::event::{Act, Delay, Ending, Fact, Kind, Note, Role, SECOND, Start, Step};
 use crate::words::{harmless, shape};
 
 type Meaning = fn(&Found<'_>) -> Option<Fact>;
@@ -105,7 +105,7 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["dropped internal Raft message", "dropped internal raft message", "dropped Raft message", "sending buffer is full"], |m| {
         m.with_peer(if m.fields.get("remote-peer-active") == Some("false") { Kind::Alive } else { Kind::Congested })
     }),
-    (&["prober found high round-trip time"], |m| Some(m.with_peer(Kind::Congested)?.value(m.duration("rtt", "")))),
+    (&["prober found high round-trip time"], |m| m.delay(Delay::RoundTrip, "rtt")),
     (&["rejected connection"], |m| {
         let error = m.fields.get("error").unwrap_or(m.after);
         let is_tls = ["x509", "certificate", "tls: ", "open "].iter().any(|words| error.contains(words));
@@ -117,6 +117,11 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["file descriptor limit is used", "of file descriptors are used"], |_| just(Kind::FileLimit)),
     (&["sending database snapshot", "start to send database snapshot"], |m| m.with_peer(Kind::SnapshotSent).filter(|fact| fact.peer != 0)),
     (&["applying snapshot"], |_| just(Kind::SnapshotReceived)),
+    // What a Quorate measures.
+    (&["this member did not run"], |m| m.delay(Delay::Pause, "took")),
+    (&["a write of the WAL is slow"], |m| m.delay(Delay::Wal, "took")),
+    (&["writes wait, and none is applied"], |m| m.delay(Delay::Writes, "took")),
+    (&["nothing arrives from the peer"], |m| m.delay(Delay::Silence, "took")),
     // Slowness.
     (&["slow fdatasync", "sync duration of ", "disk is much slower than the others"], |m| m.lasting(Kind::SlowSync, "took")),
     (&["a write of the log hangs"], |m| {
@@ -180,7 +185,7 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&[", expected hash "], |m| Some(Fact::new(Kind::Diverged).peer(past(m.before, " from member ").and_then(id)))),
     // Mending.
     (&["found damage in the database"], |_| just(Kind::Mending(Step::Damaged))),
-    (&["starting again, to mend this member"], |_| just(Kind::Mending(Step::Again))),
+    (&["starting again, to "], |_| just(Kind::Mending(Step::Again))),
     (&["this member repairs it from a majority"], |_| just(Kind::Mending(Step::Repairing))),
     (&["repaired the database with a peer's state"], |_| just(Kind::Mending(Step::Repaired))),
     (&["the log was damaged; its segments were removed"], |_| just(Kind::Mending(Step::LogShed))),
@@ -191,8 +196,8 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["removed a member that has lost its log"], |m| Some(Fact::new(Kind::Mending(Step::Evicted)).peer(m.fields.get("removed-member-id").and_then(id)))),
     (&["joining the cluster as a learner with a new id"], |_| just(Kind::Mending(Step::Joined))),
     (&["this learner has the data, and is a voter now"], |_| just(Kind::Mending(Step::Voter))),
-    (&["waiting for a majority of the cluster, or for all founders"], |_| just(Kind::Mending(Step::Waiting))),
-    (&["this member cannot mend itself"], |_| just(Kind::Mending(Step::GaveUp))),
+    (&["waiting for a majority of the cluster, or for all "], |_| just(Kind::Mending(Step::Waiting))),
+    (&["this member cannot mend itself", "self-healing cannot repair or replace this member"], |_| just(Kind::Mending(Step::GaveUp))),
     // Ends.
     (&["has already been bootstrapped"], |m| Some(ended(Ending::Bootstrapped)?.own(m.before.trim_end().rsplit(' ').next().and_then(id)))),
     (&["is out of range [lastIndex(", "is out of range [last_index "], |m| Some(ended(Ending::LogTooShort)?.value(number(m.after).map(u64::cast_signed)))),

@@ -42,6 +42,13 @@ impl Night {
             let (member, length) = (self.name(stall.proof.member), seconds(stall.until - stall.from));
             json!({"member": member, "from": self.stamp(stall.from), "seconds": length})
         });
+        let harms = self.harms.iter().map(|harm| {
+            let (trouble, member) = (&self.troubles[harm.trouble], harm.member.map(|member| self.name(member)));
+            let members = Vec::from_iter(trouble.members.iter().map(|&member| self.name(member)));
+            let cause = (!trouble.is_open()).then(|| json!({"kind": trouble.words().0, "members": members}));
+            let (from, until) = (self.stamp(harm.from), self.stamp(harm.until));
+            json!({"kind": self.harm_word(harm), "member": member, "from": from, "until": until, "elections": harm.elections, "cause": cause})
+        });
         let rows = |rows: Vec<Row>| array(rows.iter().map(|row| json!({"time": self.stamp(row.at), "text": row.text})));
         let files = self.files.iter().map(
             |file| json!({"name": file.name, "lines": file.lines, "unplaced": file.unplaced, "error": file.error}),
@@ -64,6 +71,7 @@ impl Night {
         let fields = [
             ("state", json!({"cluster": format!("{state:?}").to_lowercase(), "text": state_text}).to_string()),
             ("verdict", json!(self.verdict_word()).to_string()),
+            ("harm", array(harms)),
             ("cause", json!(self.verdict.cause.map(|finding| self.finding(finding))).to_string()),
             ("also", findings(&self.verdict.also)),
             ("not_to_blame", findings(&self.verdict.harmless)),

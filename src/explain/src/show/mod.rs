@@ -2,6 +2,7 @@
 
 mod anonymous;
 mod evidence;
+mod harm;
 mod json;
 mod page;
 mod state;
@@ -66,7 +67,7 @@ impl Night {
     fn sentence(&self, finding: Finding) -> String {
         let trouble = &self.troubles[finding.worst];
         let mut text = trouble.what.clone();
-        if trouble.waited > 0 && !matches!(trouble.cause, Cause::Overload | Cause::Unknown) {
+        if trouble.waited > 0 && !trouble.is_open() {
             text += &format!(" Requests waited for up to {}.", span(trouble.waited));
         }
         let is_it = |other: &Finding| other.worst == finding.worst;
@@ -84,11 +85,7 @@ impl Night {
         }
         if finding.elections > 0 && !matches!(trouble.cause, Cause::Unknown | Cause::LostMajority) {
             let elections = count(finding.elections, "election");
-            // Slowness may be an effect of whatever has caused them. And several findings may explain one election.
-            let may_be_shared =
-                incident.is_some_and(|incident| !is_it(&incident.cause) && incident.cause.elections > 0);
-            let verb = if trouble.cause == Cause::Overload || may_be_shared { "That time saw" } else { "That cost" };
-            text += &format!(" {verb} {elections}.");
+            text += &format!(" {} {elections}.", if trouble.is_open() { "That time saw" } else { "That cost" });
         }
         let is_open = self.verdict.not_judged.iter().any(|open| open.worst == finding.worst);
         if is_open { text + " " + doubt(self, trouble) } else { text }
@@ -110,7 +107,8 @@ impl Night {
         }
     }
 
-    fn headline(&self) -> String {
+    /// The verdict and the kind of the cause, in one line.
+    pub fn headline(&self) -> String {
         let is_warning = |proof: &Proof| self.event(*proof).fact.kind == Kind::Warning;
         match self.cause() {
             Some(trouble) if !trouble.is_symptom() => format!("Likely cause: {}", trouble.words().1),

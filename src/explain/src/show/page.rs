@@ -42,6 +42,13 @@ impl Night {
         let mut sections = Vec::new();
         let mut add = |heading: &str, body| sections.push(Section { heading: heading.to_owned(), body });
         let quoted = |proofs: &[Proof]| Body::Code(proofs.iter().map(|proof| self.quoted(*proof) + "\n").collect());
+        let harms = self.harm_rows(ROWS_MAX).0.into_iter().map(|(time, sentence)| vec![time, sentence]);
+        if !self.harms.is_empty() {
+            add(
+                "Measured harm",
+                Body::Table([vec!["time".to_owned(), "harm".to_owned()]].into_iter().chain(harms).collect()),
+            );
+        }
         if let Some(cause) = cause {
             add("The lines that show it", quoted(&self.evidence(cause, usize::MAX)));
         }

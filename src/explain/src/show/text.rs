@@ -18,6 +18,7 @@ const MEMBERS: usize = 7;
 const INCIDENTS: usize = 3;
 const WARNINGS: usize = 3;
 const ENDS: usize = 2;
+const HARMS: usize = 4;
 
 /// Text that is broken into lines.
 #[derive(Default)]
@@ -56,6 +57,13 @@ impl Night {
         let most = |usual: usize| if shows_all { usize::MAX } else { usual };
         let mut screen = Screen::default();
         screen.add((0, 2), &self.state().1);
+        let (harms, others) = self.harm_rows(most(HARMS));
+        for (time, sentence) in harms {
+            screen.add((2, 12), format!("{time}  {sentence}").trim_start());
+        }
+        if others > 0 {
+            screen.add((2, 2), &format!("({} of less harm; --all shows them)", count(others, "more interval")));
+        }
         screen.gap();
         screen.add((0, 2), &self.overview());
         let members: Vec<_> = self.distinct_members().filter(|member| member.standing != Standing::Mixed).collect();
@@ -65,6 +73,7 @@ impl Night {
             let id = if member.id == 0 { "id unknown".to_owned() } else { format!("{:x}", member.id) };
             let more = match member.standing {
                 Standing::Foreign => "of another cluster",
+                Standing::Clone => "no member",
                 _ if member.has_log() => member.program().unwrap_or_default(),
                 _ if member.left.is_some() => "no log, removed",
                 _ => "no log",

@@ -1,6 +1,6 @@
 //! A cause needs evidence that overlaps the harm in time and can produce it. Harm is measured, and never assumed.
 
-use super::stalls::{alive, late, transfer, waited};
+use super::stalls::{alive, late, waited};
 use super::verdicts::{alone, assert_says, night_with};
 use super::*;
 
@@ -177,19 +177,11 @@ fn a_short_fault_does_not_explain_a_long_stall() {
     ]);
     let stall =
         |times| blamed(&night_with([restart.clone(), every(104.0, 6.0, times, |at| waited(0, at, 6.1))].concat()));
-    assert_eq!((stall(1), stall(20)), ("out-of-memory cedar".to_owned(), "overload ash".to_owned()));
+    assert_eq!((stall(1), stall(20)), ("overload ash".to_owned(), "overload ash".to_owned()));
+    assert_eq!(blamed(&night_with(restart)), "out-of-memory cedar");
     let killed = lines(&[(0, 100.0, "etcd.service: Main process exited, code=killed, status=9/KILL")]);
     let waits = every(106.5, 6.0, 20, |at| waited(1, at, 6.1));
     assert_eq!(blamed(&night_with([killed, election(101.0, 3, 1, 2), waits].concat())), "overload birch");
-}
-
-#[test]
-fn slowness_that_ends_with_a_leadership_points_at_that_leader() {
-    let with = |more: Vec<Line>| night_with([slowness(2), transfer(220.0), more].concat());
-    let said = ["Cause unknown", "ended when ash ceased to lead", "the CPU and the disk of ash", "or the load ended"];
-    assert_says(&with(alive(300.0)), &said, &[]);
-    assert_says(&with([alive(300.0), vec![waited(1, 240.0, 0.9)]].concat()), &[], &["ceased to lead"]);
-    assert_says(&with(Vec::new()), &[], &["ceased to lead"]);
 }
 
 /// Each request for a vote arrives when the next one is sent, so it looks prompt unless its term is read.

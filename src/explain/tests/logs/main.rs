@@ -128,7 +128,7 @@ fn words(night: &Night) -> String {
 fn assert_slow_disk(night: &Night, form: &str) {
     let terms: Vec<_> = night.elections.iter().map(|election| (election.term, election.leader)).collect();
     let found = (blamed(night), night.members.len(), terms, night.cause().map(|cause| (cause.elections, cause.amount)));
-    let wanted = ("slow-disk ash".to_owned(), 3, vec![(2, 0), (3, 1)], Some((1, 3_250_000)));
+    let wanted = ("slow-disk ash".to_owned(), 3, vec![(2, 0), (3, 1)], Some((1, 2_375_000)));
     assert_eq!(found, wanted, "{form}\n{}", night.text(true));
     assert!((SECOND..2 * SECOND).contains(&night.leaderless()), "{form}\n{}", night.text(true));
 }

@@ -81,6 +81,8 @@ impl RaftLoop {
         let awaited = if raft.is_leader { self.node.last_index() } else { raft.committed };
         let waits =
             awaited > self.applied.0 || !self.held.is_empty() || self.context.metrics.proposals_pending.get() > 0;
+        // A member that starts waits for its first leader, as it should.
+        let waits = waits && self.led_term.0 > 0;
         let stall = self.delays.writes.look(now, pause, waits.then_some(self.applied.0.0), 2 * limit);
         tell(stall, None, "writes wait, and none is applied");
 
