@@ -1,5 +1,5 @@
-//! Takes the settings of a scenario from a member's real configuration: its YAML file, an environment file, a systemd unit or
-//! a pod's manifest.
+//! Takes the settings of a scenario from a member's real configuration: its YAML file, an environment file, a systemd unit, a
+//! pod's manifest or a Compose file. A line or a key that is not understood is refused.
 //!
 //! This file only finds the command line and the variables in a unit or a manifest. The server's own readers interpret them
 //! and the YAML file, so a scenario gets the values that a member would get, and the same errors.
@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use quorate_settings::flags::environment::{self, VariableError};
+use quorate_settings::flags::file::FileWarning;
 use quorate_settings::flags::value::FlagType;
 use quorate_settings::flags::yaml::{self, YamlNode};
 use quorate_settings::flags::{self, CommandLineError, ServerAction, Settings, file, table};
@@ -14,7 +15,8 @@ use quorate_sim::world::settings::Setting;
 use quorate_sim::world::units::Span;
 
 /// The flags that the simulator plays.
-const FLAGS: [&str; 21] = [
+const FLAGS: [&str; 22] = [
+    "auto-compaction-when-full",
     "heartbeat-interval",
     "election-timeout",
     "snapshot-count",
@@ -96,8 +98,13 @@ fn value(given: &Settings, flag: &str) -> String {
 fn read(text: &str) -> Result<Settings, String> {
     let documents = Vec::from_iter(text.split("\n---").filter_map(|document| yaml::read(document.as_bytes()).ok()));
     // The member's container is the one with the most flags and variables of a member.
-    let launches = documents.iter().flat_map(|(root, _)| containers(root)).map(Launch::of_container);
-    let mut launches = Vec::from_iter(launches);
+    let mut launches =
+        Vec::from_iter(documents.iter().flat_map(|(root, _)| containers(root)).map(Launch::of_container));
+    for (root, _) in &documents {
+        if let Some(YamlNode::Mapping(services)) = child(root, "services") {
+            launches.extend(services.values().map(Launch::of_service));
+        }
+    }
     launches.sort_by_key(Launch::known);
     if let Some(launch) = launches.pop() {
         let (own, played) = (launch.settings()?, |of: &Settings| FLAGS.map(|flag| value(of, flag)));
@@ -107,23 +114,26 @@ fn read(text: &str) -> Result<Settings, String> {
         }
         return Ok(own);
     }
-    let is_key = |line: &str| line.split_once(':').is_some_and(|(key, _)| table::find(key).is_some());
-    if text.lines().any(is_key) || text.trim_start().starts_with('{') {
-        return file::read(text.as_bytes()).map(|file| file.settings);
+    let has_keys = |(root, _): &(YamlNode, _)| matches!(root, YamlNode::Mapping(keys) if keys.keys().all(|key| !key.contains('=')));
+    if documents.iter().any(has_keys) {
+        let file = file::read(text.as_bytes())?;
+        // Other programs, such as k3s, share some keys with etcd, and have other defaults.
+        let unknown = file
+            .warnings
+            .iter()
+            .find_map(|it| if let FileWarning::Unknown { key, is_set: true, .. } = it { Some(key) } else { None });
+        return unknown.map_or(Ok(file.settings), |key| {
+            Err(format!("it is no configuration file of etcd, which has no key {key:?}"))
+        });
     }
-    let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with(['#', ';']));
     let text = Vec::from_iter(lines).join("\n").replace("\\\n", " ");
-    let mut launch = Launch::default();
-    for line in text.lines() {
-        match line.split_once('=') {
-            Some(("EnvironmentFile", file)) => launch.elsewhere = Some(file.to_owned()),
-            Some(("Environment" | "ExecStart", rest)) => launch.add_words(rest),
-            // The other commands of a unit are not the member.
-            Some((key, _)) if key.starts_with("Exec") => {}
-            _ => launch.add_words(line),
-        }
-    }
-    launch.settings()
+    let is_unit = text.lines().any(|line| line.starts_with('[') || line.starts_with("ExecStart"));
+    if is_unit { Launch::of_unit(&text) } else { Launch::of_variables(&text) }?.settings()
+}
+
+fn words(line: &str) -> Result<Vec<String>, String> {
+    shell_words::split(line).map_err(|error| format!("{line:?} cannot be read: {error}"))
 }
 
 fn containers(node: &YamlNode) -> Vec<&YamlNode> {
@@ -179,6 +189,80 @@ impl Launch {
         launch
     }
 
+    fn of_service(service: &YamlNode) -> Self {
+        let elsewhere = ["env_file", "extends", "<<"].into_iter().find(|key| child(service, key).is_some());
+        let mut launch = Self { elsewhere: elsewhere.map(str::to_owned), ..Self::default() };
+        // Without a value, a variable comes from the shell that runs Compose.
+        let mut set = |name: &str, value: Option<&str>| {
+            launch.variables.insert(name.to_owned(), value.filter(|it| !it.is_empty()).unwrap_or("$(shell)").to_owned())
+        };
+        if let Some(YamlNode::Mapping(variables)) = child(service, "environment") {
+            variables.iter().for_each(|(name, value)| _ = set(name, scalar(value)));
+        }
+        for pair in list(service, "environment").iter().filter_map(scalar) {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            set(name, Some(value));
+        }
+        let words = ["entrypoint", "command"]
+            .into_iter()
+            .flat_map(|key| child(service, key).into_iter().chain(list(service, key)));
+        words.filter_map(scalar).flat_map(str::lines).for_each(|line| launch.add_words(line));
+        launch
+    }
+
+    /// Reads an environment file.
+    fn of_variables(text: &str) -> Result<Self, String> {
+        let mut launch = Self::default();
+        for line in text.lines() {
+            let words = words(line.strip_prefix("export ").unwrap_or(line))?;
+            let Some((name, first)) = words
+                .first()
+                .and_then(|word| word.split_once('='))
+                .filter(|(_, first)| !first.is_empty() || words.len() == 1)
+            else {
+                return Err(format!("{line:?} cannot be read: write each variable as NAME=value, without spaces"));
+            };
+            launch.variables.insert(name.to_owned(), [&[first.to_owned()], &words[1..]].concat().join(" "));
+        }
+        // As in `DAEMON_ARGS=--name=m1`.
+        let flags = launch.variables.extract_if(.., |_, value| {
+            value.starts_with('-')
+                && table::find(value.trim_start_matches('-').split(['=', ' ']).next().unwrap_or_default()).is_some()
+        });
+        Vec::from_iter(flags).iter().for_each(|(_, flags)| launch.add_words(flags));
+        Ok(launch)
+    }
+
+    /// Reads a systemd unit, which may be followed by its drop-ins. An empty value undoes the earlier ones.
+    fn of_unit(text: &str) -> Result<Self, String> {
+        let (mut launch, mut command) = (Self::default(), None);
+        for line in text.lines().filter(|line| !line.starts_with('[')) {
+            let (key, value) = line.split_once('=').ok_or_else(|| format!("{line:?} is no line of a unit"))?;
+            match (key.trim(), value.trim()) {
+                ("ExecStart", "") if command.is_none() => {
+                    return Err("it is a drop-in, and its unit may set variables: name the output of `systemctl cat`"
+                        .to_owned());
+                }
+                ("ExecStart", line) => command = Some(words(line)?),
+                ("Environment", "") => launch.variables.clear(),
+                ("Environment", line) => {
+                    let pairs = words(line)?.into_iter();
+                    launch
+                        .variables
+                        .extend(pairs.filter_map(|pair| pair.split_once('=').map(|(a, b)| (a.into(), b.into()))));
+                }
+                ("EnvironmentFile", file) => launch.elsewhere = Some(file.to_owned()).filter(|file| !file.is_empty()),
+                ("UnsetEnvironment" | "PassEnvironment", _) => return Err(format!("{key} cannot be simulated")),
+                _ => {}
+            }
+        }
+        for word in command.into_iter().flatten() {
+            let value = word.strip_prefix('$').and_then(|name| launch.variables.get(name.trim_matches(['{', '}'])));
+            launch.add_words(&value.cloned().unwrap_or(word));
+        }
+        Ok(launch)
+    }
+
     /// Adds a line of a shell. No value that the simulator plays has a space, so quotes do not matter.
     fn add_words(&mut self, line: &str) {
         let line = line.replace(['"', '\'', '\\'], "");
@@ -226,8 +310,7 @@ impl Launch {
             let variable = word.strip_prefix('$').map(|name| name.trim_matches(['{', '}', '(', ')']));
             let hides =
                 variable.is_some_and(|name| name != "@" && self.variables.get(name).is_none_or(|it| !it.is_empty()));
-            (is_among_flags && (hides || ["true", "false"].contains(&word.as_str())))
-                || word.strip_suffix(':').is_some_and(|name| name.starts_with("ETCD_") && is_needed(&flag_of(name)))
+            is_among_flags && (hides || ["true", "false"].contains(&word.as_str()))
         };
         self.words.iter().enumerate().skip(1).find(is_unread).map(|(_, word)| word)
     }
@@ -284,6 +367,10 @@ mod tests {
             "kind: Pod\nspec:\n  containers:\n  - command: [etcd, \"--backend-batch-interval=90s\", --quota-backend-bytes=0]\n    \
              args:\n    - --election-timeout\n    - '2500'\n    - --listen-peer-urls=$(URL)\n    env:\n    \
              - {name: ETCD_PRE_VOTE, value: \"false\"}\n  - command: [sidecar, --election-timeout=1]\n",
+            "name: shop\nservices:\n  a:\n    command: etcd --backend-batch-interval=90s\n    environment:\n      \
+             ETCD_ELECTION_TIMEOUT: 2500\n      ETCD_PRE_VOTE: 'false'\n  web:\n    environment: [A=1]\n",
+            "[Service]\nEnvironment=OLD=--snapshot-count=5\nExecStart=/bin/etcd --heartbeat-interval=7 $OLD\n[Service]\nExecStart=\n\
+             Environment = ETCD_PRE_VOTE=false\nExecStart=/bin/etcd --election-timeout=2500 --backend-batch-interval=90s",
         ] {
             let wanted = "election-timeout 2500, pre-vote false, flush-interval 90s";
             assert_eq!(read(text).as_deref(), Ok(wanted), "{text}");
@@ -294,7 +381,7 @@ mod tests {
 
     #[test]
     fn what_stops_a_member_or_hides_a_setting_is_refused() {
-        assert_eq!(read("etcd --unsafe-no-fsync --data-dir d").as_deref(), Ok("unsafe-no-fsync true"));
+        assert_eq!(read("ARGS=--unsafe-no-fsync --data-dir d").as_deref(), Ok("unsafe-no-fsync true"));
         let unit = "Environment=ARGS=--pre-vote=false\nExecStart=/bin/etcd --name $NAME $ARGS";
         assert_eq!(read(unit).as_deref(), Ok("pre-vote false"));
         let compose = "services:\n  a:\n    command: etcd --pre-vote=false\n    environment:\n      ETCD_NAME: a";
@@ -302,15 +389,20 @@ mod tests {
         for (text, why) in [
             ("containers: [{args: [sh, -c, etcd --name a $EXTRA], env: [{name: EXTRA, value: x}]}]", "$EXTRA"),
             ("containers: [{command: [etcd, --pre-vote, 'false']}]", "cannot be read"),
-            ("services:\n  a:\n    command: etcd --name a\n    environment:\n      ETCD_PRE_VOTE: 0", "ETCD_PRE_VOTE:"),
+            ("services:\n  a:\n    command: etcd --name a\n    environment:\n      ETCD_PRE_VOTE:", "invalid value"),
+            ("services:\n  a:\n    command: etcd --name a\n    env_file: a.env", "env_file"),
+            ("data-dir: /k3s\netcd-arg:\n  - election-timeout=5000\n", "etcd-arg"),
+            ("ETCD_NAME=a\nETCD_ELECTION_TIMEOUT = 5000", "without spaces"),
+            ("ETCD_NAME=a\nETCD_ELECTION_TIMEOUT= 5000", "without spaces"),
+            ("[Service]\nExecStart=\nExecStart=/bin/etcd --name a", "drop-in"),
             ("containers: [{args: [--name=a]}]\n---\ncontainers: [{args: [--name=b, --pre-vote=false]}]", "different"),
             ("", "no flag"),
-            ("kind: Service\n", "no flag"),
+            ("kind: Service\n", "no configuration file"),
             ("ETCD_CONFIG_FILE=/etc/etcd.yml\nETCD_PRE_VOTE=true", "name that file"),
             ("election-timeout: 5s\n", "election-timeout"),
             ("ETCD_PRE_VOTE=yes", "invalid value"),
-            ("etcd --election-timout=5000", "not defined"),
-            ("ETCD_PRE_VOTE=true etcd --pre-vote=false", "shadowed"),
+            ("ExecStart=etcd --election-timout=5000", "not defined"),
+            ("Environment=ETCD_PRE_VOTE=true\nExecStart=etcd --pre-vote=false", "shadowed"),
             ("EnvironmentFile=/etc/default/etcd\nExecStart=etcd --name a", "/etc/default/etcd"),
             ("containers: [{args: [--name=a], envFrom: []}]", "envFrom"),
             ("containers: [{args: [--election-timeout=$(TIMEOUT)]}]", "invalid value"),

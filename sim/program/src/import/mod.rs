@@ -228,8 +228,8 @@ fn write(draft: &Draft<'_>, remarks: &[String]) -> (String, Vec<Option<usize>>) 
     let spares = if cast.spares == 0 { String::new() } else { format!(" and {}", count(cast.spares, "spare machine")) };
     lines.push(format!("cluster: {}{spares}", count(cast.founders, "member")));
     lines.extend(acts::settings(night).into_iter().map(|setting| format!("option:  {setting}")));
-    let padding = if night.troubles.iter().any(Trouble::is_of_large_packets) { 8000 } else { 100 };
-    lines.push(format!("load:    2 register at 20 calls a second padding {padding}"));
+    let values = if night.troubles.iter().any(Trouble::is_of_large_packets) { "pods" } else { "padding 100" };
+    lines.push(format!("load:    2 register at 20 calls a second {values}"));
     lines.extend(budget.iter().map(|limit| format!("budget:  at most {limit}")));
     lines.extend(remarks.iter().cloned().chain([String::new()]));
 

@@ -73,7 +73,7 @@ pub static FAULTS: [Fault; 19] = [
         it.for_a_while(cut, "heal");
     }),
     passing("MTU black hole", &["partition", "one-way-link", STALL], Whose::Links, [5, 5], |it| {
-        it.padding = 8000;
+        it.values = "pods";
         it.choose_one();
         it.for_a_while("cut large packets $F -> all but $F\ncut large packets all but $F -> $F", "heal");
     }),
@@ -138,7 +138,8 @@ pub struct Drawn {
 struct Script {
     dice: Dice,
     members: u64,
-    padding: u64,
+    /// The size of the clients' values.
+    values: &'static str,
     options: Vec<String>,
     lines: String,
     /// The index of the present fault, and whether the logs end before it does.
@@ -225,13 +226,14 @@ impl Script {
 /// The incident of `seed`. With `is_real` it has only faults that real processes can play.
 pub fn draw(seed: u64, is_real: bool) -> Drawn {
     let mut dice = Dice::new(seed, "incident");
-    let (members, padding) = (if dice.percent(20) { 5 } else { 3 }, *dice.pick(&[10, 100, 1000]));
+    let (members, values) =
+        (if dice.percent(20) { 5 } else { 3 }, *dice.pick(&["padding 10", "padding 100", "padding 1000"]));
     let (heartbeat, election) =
         *dice.pick(&[(100, 1000), (100, 1000), (100, 1000), (50, 500), (100, 2500), (250, 2500)]);
     let mut options = vec![format!("heartbeat-interval {heartbeat}"), format!("election-timeout {election}")];
     options.push(format!("pre-vote {}", dice.percent(80)));
     options.extend((!is_real && dice.percent(15)).then(|| "fast-failover false".to_owned()));
-    let mut script = Script { dice, members, padding, options, lines: String::new(), number: 0, stays: false };
+    let mut script = Script { dice, members, values, options, lines: String::new(), number: 0, stays: false };
     let mut faults = Vec::new();
     script.add("expect all serves within 60s");
     if !is_real && script.dice.percent(8) {
@@ -261,7 +263,7 @@ pub fn draw(seed: u64, is_real: bool) -> Drawn {
     let mut text =
         format!("title: Incident {seed}\nsource: drawn\nthen: See the timeline.\ncluster: {members} members\n");
     script.options.iter().for_each(|option| text += &format!("option: {option}\n"));
-    text += &format!("load: 2 register at {rate} calls a second padding {}\n", script.padding);
+    text += &format!("load: 2 register at {rate} calls a second {}\n", script.values);
     // Only a run with a budget is measured.
     Drawn { text: text + "budget: at most 1000 elections\n\n" + &script.lines, faults }
 }

@@ -44,14 +44,18 @@ fn fault(struck: &Struck) -> &'static Fault {
 }
 
 /// True if `cause` names the members of `struck`, and one of `kinds`.
-fn fits(cause: &Value, struck: &Struck, kinds: &[&str]) -> bool {
+fn fits(record: &Record, cause: &Value, struck: &Struck, kinds: &[&str]) -> bool {
     // Two members with one name have their ids after a slash.
     let names = cause["members"].as_array().into_iter().flatten().filter_map(|name| name.as_str()?.split('/').next());
     let guilty = Vec::from_iter(names.map(|name| struck.culprits.iter().any(|culprit| culprit == name)));
     kinds.iter().any(|kind| cause["kind"] == *kind)
         && match fault(struck).whose {
             Whose::Culprits => !guilty.is_empty() && !guilty.contains(&false),
-            Whose::Links => guilty.contains(&true),
+            // Either side of a partition names it.
+            Whose::Links => {
+                guilty.contains(&true)
+                    || (struck.culprits.len() > 1 && guilty.len() + struck.culprits.len() == record.logs.len())
+            }
             Whose::Any => true,
         }
 }
@@ -72,7 +76,8 @@ pub fn mark(record: &Record, night: &Night) -> Mark {
             until.is_none_or(|until| struck.from - BEFORE <= until)
                 && struck.until.zip(from).is_none_or(|(end, from)| from <= end + AFTER)
         };
-        let is_named = |it: &Struck| fits(cause, it, fault(it).right) || fits(cause, it, fault(it).partly);
+        let is_named =
+            |it: &Struck| fits(record, cause, it, fault(it).right) || fits(record, cause, it, fault(it).partly);
         cause.is_null()
             || OPEN.iter().any(|kind| cause["kind"] == *kind)
             || record.faults.iter().filter(is_near).any(is_named)
@@ -95,7 +100,7 @@ pub fn mark(record: &Record, night: &Night) -> Mark {
     let counts = |struck: &&Struck| {
         (struck.until.is_none() && struck.name != SKEW.name) || 2 * harm(record, struck) + 2 * SECOND >= worst
     };
-    let named = Vec::from_iter(record.faults.iter().filter(|struck| fits(main, struck, fault(struck).right)));
+    let named = Vec::from_iter(record.faults.iter().filter(|struck| fits(record, main, struck, fault(struck).right)));
     let is_only_skew = |struck: &&Struck| struck.name == SKEW.name && record.faults.len() > 1;
     match named.iter().copied().find(counts) {
         Some(struck) if !is_only_skew(&struck) => Mark::Right,

@@ -128,17 +128,14 @@ pub fn network(night: &Night, known: &[Trouble]) -> Vec<Trouble> {
     }));
     let is_of_member = |it: &Span| it.peer.is_none_or(|peer| 2 * it.within(&out[peer]) > it.length());
     let all = of_all(night, Delay::Silence);
-    // A leader that steps down sends no more heartbeats, and gets no more answers.
-    let follows_a_fall = |it: &Span| {
-        let fell = |at: usize| {
-            [Kind::QuorumLost, Kind::Became(Role::Follower)].into_iter().any(|kind| {
-                night.leader_at(it.from - SECOND / 2) == Some(at)
-                    && night.members[at].logged(kind, it.from - SECOND / 2, it.from + SECOND / 2)
-            })
-        };
-        it.length() < LINK_HEARTBEAT && (fell(it.link().0) || fell(it.link().1))
+    // A short silence is one of heartbeats. They also end when a role changes, and wait for either member.
+    let is_of_raft = |it: &Span| {
+        let (from, until, (peer, own)) = (it.from - SECOND / 2, it.from + SECOND / 2, it.link());
+        let changes = |at: usize| night.members[at].logged(Kind::Became(Role::Follower), from, until);
+        it.length() < LINK_HEARTBEAT
+            && (changes(peer) || changes(own) || it.within(&out[own]) + it.within(&out[peer]) > 0)
     };
-    let mut silences = Vec::from_iter(all.iter().copied().filter(|it| !is_of_member(it) && !follows_a_fall(it)));
+    let mut silences = Vec::from_iter(all.iter().copied().filter(|it| !is_of_member(it) && !is_of_raft(it)));
     let mut quiet = BTreeMap::<_, Vec<_>>::new();
     all.iter().for_each(|it| quiet.entry(it.link()).or_default().push(it.times()));
     let quiet_in = |it: &Span, link| quiet.get(&link).map_or(0, |times| it.within(times));

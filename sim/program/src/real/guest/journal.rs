@@ -23,6 +23,9 @@ const CALLS_MAX: usize = 500_000;
 /// The error of a call for a compacted revision contains this.
 pub const COMPACTED: &str = "required revision has been compacted";
 
+/// The error of the calls on a connection that breaks.
+pub const BROKE: &str = "the connection broke";
+
 /// A key, or a range of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Keys {
@@ -124,6 +127,8 @@ pub struct Call {
     pub ended_at: Duration,
     /// When the program itself would have ended it.
     pub deadline: Option<Duration>,
+    /// See [`Step::Opened`].
+    pub resumes: bool,
     /// The hash of the request.
     pub request: u64,
     /// For a transaction: the branch that was taken, or else the first one.
@@ -170,6 +175,7 @@ struct Stream {
     method: String,
     requires_leader: bool,
     deadline: Option<Duration>,
+    resumes: bool,
     /// The requests without an answer, in order.
     waiting: VecDeque<usize>,
     /// The watches that were created, by their ids.
@@ -219,11 +225,12 @@ impl Journal {
         }
         let member = streams.member;
         match (step, streams.open.get_mut(&number)) {
-            (Step::Opened { method, requires_leader, timeout }, _) => {
+            (Step::Opened { method, requires_leader, timeout, resumes }, _) => {
                 let ((waiting, watches, has_request), deadline) = (Default::default(), timeout.map(|time| now + time));
-                streams
-                    .open
-                    .insert(number, Stream { method, requires_leader, deadline, waiting, watches, has_request });
+                streams.open.insert(
+                    number,
+                    Stream { method, requires_leader, deadline, resumes, waiting, watches, has_request },
+                );
             }
             (_, None) => {}
             (Step::Request(bytes), Some(stream)) => self.request(stream, member, bytes, now),
@@ -264,7 +271,16 @@ impl Journal {
 
     fn request(&mut self, stream: &mut Stream, member: MachineId, bytes: Bytes, at: Duration) {
         let (method, requires_leader, deadline) = (stream.method.clone(), stream.requires_leader, stream.deadline);
-        let mut call = Call { method, member, at, requires_leader, deadline, request: hash(&bytes), ..Call::default() };
+        let mut call = Call {
+            method,
+            member,
+            at,
+            requires_leader,
+            deadline,
+            resumes: stream.resumes,
+            request: hash(&bytes),
+            ..Call::default()
+        };
         let queued = |name: &[u8], lease| Put { key: Keys::of(name, b""), value: 0, lease };
         stream.has_request = true;
         match &*stream.method {
@@ -376,7 +392,7 @@ mod tests {
             let timeout = Some(Duration::from_secs(5));
             let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(Default::default())) };
             for (step, at) in [
-                (Step::Opened { method: "Watch".to_owned(), requires_leader: false, timeout }, 0),
+                (Step::Opened { method: "Watch".to_owned(), requires_leader: false, timeout, resumes: false }, 0),
                 (Step::Request(create.encode_to_vec().into()), 0),
                 (Step::Ended(Some("over".to_owned())), secs),
             ] {

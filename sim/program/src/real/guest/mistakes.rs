@@ -176,6 +176,8 @@ fn never_watched_again(journal: &Journal) -> Option<(Duration, String)> {
         let goes_on = journal.successors(watch, keys).next().is_some()
             || journal.reads_since(watch.ended_at, keys).count() >= reads_min;
         let was_to_last = watch.deadline.is_none_or(|deadline| deadline > journal.ended_at);
+        // This client tells no deadline of a watch. If it does not resume one, the program has ended it meanwhile.
+        let was_to_last = was_to_last && !(watch.resumes && watch.has_failed_with(super::journal::BROKE));
         // A program that is still refused has tried, and `compacted_revision` says so.
         (!goes_on && was_to_last && journal.had_time_after(watch.ended_at)).then(|| {
             let (why, time) = (why(watch), seconds(journal.ended_at - watch.ended_at));

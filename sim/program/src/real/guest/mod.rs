@@ -152,7 +152,7 @@ impl Guest {
             _ = futures_util::future::try_join(there, back) => {}
         }
         let Tapped { streams, closed_by, .. } = &mut *lock(&tapped);
-        let broken = End::Failed("the connection broke".to_owned());
+        let broken = End::Failed(journal::BROKE.to_owned());
         let end = if *closed_by == Some(Side::Program) { End::Abandoned } else { broken };
         self.journal().close_all(streams, &end, self.now());
         Ok(())

@@ -315,5 +315,8 @@ mod tests {
         let cut = Call { watched: Some(Keys::of(b"a", b"")), ..call("Watch", (1, 11), broke()) };
         let mistakes = |deadline| super::super::mistakes::find(&of(vec![Call { deadline, ..cut.clone() }])).len();
         assert_eq!([mistakes(None), mistakes(Some(2 * BEGAN))], [1, 0]);
+        let resumable =
+            Call { resumes: true, end: End::Failed(super::super::journal::BROKE.to_owned()), ..cut.clone() };
+        assert_eq!(super::super::mistakes::find(&of(vec![resumable])).len(), 0);
     }
 }

@@ -50,6 +50,8 @@ pub enum Step {
         requires_leader: bool,
         /// The time that the program gives the call.
         timeout: Option<Duration>,
+        /// True for etcd's Go client, which opens a broken watch again for as long as the program wants it.
+        resumes: bool,
     },
     /// A message of the program, encoded as in gRPC.
     Request(Bytes),
@@ -188,7 +190,12 @@ impl Half {
         // The health service has a method `Watch`, too.
         let method = if path.starts_with("/grpc.") { &path } else { path.rsplit('/').next().unwrap_or_default() };
         let timeout = field("grpc-timeout").and_then(|text| grpc_timeout(&text));
-        Ok(Some(Step::Opened { method: method.to_owned(), requires_leader: field("hasleader").is_some(), timeout }))
+        Ok(Some(Step::Opened {
+            method: method.to_owned(),
+            requires_leader: field("hasleader").is_some(),
+            timeout,
+            resumes: field("client-api-version").is_some(),
+        }))
     }
 
     /// Reads the next part of an HTTP/1 message. False if it has not arrived.
@@ -275,7 +282,7 @@ impl Half {
             let method = name.unwrap_or(if path.starts_with("/v2/") { "v2 API" } else { path }).to_owned();
             let requires_leader = field("grpc-metadata-hasleader").is_some();
             let timeout = field("grpc-timeout").and_then(|field| grpc_timeout(str::from_utf8(field.value).ok()?));
-            steps.push((self.call, Step::Opened { method, requires_leader, timeout }));
+            steps.push((self.call, Step::Opened { method, requires_leader, timeout, resumes: false }));
         }
         self.unread.advance(length);
         Ok(true)
@@ -347,7 +354,8 @@ mod tests {
     fn a_call_of_the_gateway_is_read_in_any_pieces() {
         let mut wire = Wire::default();
         let request = b"POST /v3beta/lease/keepalive HTTP/1.1\r\nContent-Length: 10\r\n\r\n{\"ID\":\"7\"}";
-        let opened = Step::Opened { method: "LeaseKeepAlive".to_owned(), requires_leader: false, timeout: None };
+        let opened =
+            Step::Opened { method: "LeaseKeepAlive".to_owned(), requires_leader: false, timeout: None, resumes: false };
         let renewal = pb::LeaseKeepAliveRequest { id: 7 }.encode_to_vec().into();
         assert_eq!(bytewise(&mut wire, Side::Program, request), [opened, Step::Request(renewal)]);
         let response = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n\
