@@ -41,7 +41,7 @@ fn runs_on(members: &[Member], own: usize, lines: &[&Event], start: Micros) -> b
     // Its peers would have lost their connections to it.
     let is_witness = |peer: &Member| {
         let is_doubt = |it: &Event| {
-            changes(it.fact.kind)
+            (changes(it.fact.kind) && it.at >= last.at)
                 || it.fact.kind == Kind::Hole
                 || (it.fact.kind.failure().is_some() && it.fact.peer == members[own].id)
         };

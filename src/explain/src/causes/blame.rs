@@ -99,7 +99,9 @@ fn chain(night: &Night, troubles: &[Trouble], near: &[usize], harm: &Harm) -> Ve
         let is_apart = newest.is_some_and(|newest| {
             it.from < newest.from - LAG / 2 && !newest.members.iter().any(|member| it.involves(*member))
         });
-        (is_apart, it.is_symptom(), it.from, at)
+        // What has only an aftermath yields to what is under way.
+        let has_ended = it.end(night) + SECOND < harm.from;
+        (is_apart, has_ended, it.is_symptom(), it.from, at)
     });
     chain
 }
@@ -187,7 +189,7 @@ fn trouble_of(
                     |&of: &usize| night.members[of].logged(Kind::LateHeartbeat, harm.from, harm.until + STALL);
                 let is_slow = stalls::is_slowness(night, it)
                     && (2 * harm.leaderless < harm.length() || it.members.iter().any(is_late));
-                let is_open = it.cause == Cause::Unknown && it.gravity == Gravity::Fault && it.harmed == [0; 3];
+                let is_open = it.cause == Cause::Unknown && it.gravity == Gravity::Fault;
                 (is_slow || is_open) && it.from <= harm.until + STALL && harm.from <= it.until
             };
             let is_its = |&at: &usize| {

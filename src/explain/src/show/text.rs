@@ -11,7 +11,7 @@ use crate::words::count;
 const COLUMNS: usize = 80;
 
 /// Without `--all`: the rows of the story, the lines of proof, and the entries of each list.
-const ROWS: usize = 8;
+const ROWS: usize = 6;
 const PROOFS: usize = 4;
 const FINDINGS: usize = 2;
 const MEMBERS: usize = 7;

@@ -1,7 +1,9 @@
 //! Explains logs that are written here: one incident in every form, and inputs that are wrong in some way.
 
+mod clones;
 mod evidence;
 mod exports;
+mod measured;
 mod mending;
 mod pauses;
 mod stalls;
