@@ -22,6 +22,15 @@ pub fn joined(mut times: Vec<(Micros, Micros)>, gap: Micros) -> Vec<(Micros, Mic
     times
 }
 
+/// Groups `items`, which are in the order of their beginning, where their `times` follow each other within `gap`.
+pub fn runs<T>(items: &[T], gap: Micros, times: impl Fn(&T) -> (Micros, Micros)) -> impl Iterator<Item = &[T]> {
+    let mut until = Micros::MIN;
+    items.chunk_by(move |before, next| {
+        until = until.max(times(before).1);
+        times(next).0 <= until + gap
+    })
+}
+
 /// How much the logs say about the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Calendar {
@@ -37,9 +46,10 @@ pub enum Calendar {
 pub type Id = u64;
 
 /// The kinds of lines. The comments say what [`Fact::peer`] and [`Fact::value`] mean for them.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Any other line of a member. It shows that the process ran.
+    #[default]
     Alive,
     /// A warning or an error that no phrase explains.
     Warning,
@@ -61,8 +71,6 @@ pub enum Kind {
     Campaign,
     /// It learns that the peer leads. The value is the id of the leader before, if the line has it.
     Leader,
-    /// A Quorate has won an election, and tells as the value how long the cluster was without service.
-    Won,
     /// It no longer knows the peer as its leader.
     LostLeader,
     /// It has no leader, and drops a request.
@@ -101,8 +109,6 @@ pub enum Kind {
     Locked,
     /// A request has timed out, after the value if the line has it.
     TimedOut,
-    /// Messages for the peer are dropped, because their queue is full.
-    Congested,
     /// This member's clock is ahead of the peer's by the value.
     ClockAhead,
     /// The peer is in another cluster.
@@ -131,8 +137,6 @@ pub enum Kind {
     RemovedCalls,
     /// The member receives a snapshot.
     SnapshotReceived,
-    /// The member sends a snapshot to the peer.
-    SnapshotSent,
     /// An operator's act that is neither a start, a stop nor a change of the voters. The value is how long it took.
     Act(Act),
     /// A Quorate mends itself. The value is 1 if the line says that its log has gone back.
@@ -275,7 +279,7 @@ pub enum Note {
 }
 
 /// What one line says.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fact {
     pub kind: Kind,
     /// The member that wrote the line, if the line says so.
@@ -333,7 +337,6 @@ impl Kind {
                 | LateHeartbeat
                 | SlowRequest
                 | TimedOut
-                | Congested
                 | ClockAhead
                 | Mismatch
                 | TlsRefused
@@ -386,18 +389,7 @@ impl Fact {
     }
 
     pub fn new(kind: Kind) -> Self {
-        Self {
-            kind,
-            own: 0,
-            peer: 0,
-            term: 0,
-            value: 0,
-            size: 0,
-            is_fatal: false,
-            is_ongoing: false,
-            topic: 0,
-            notes: Vec::new(),
-        }
+        Self { kind, ..Self::default() }
     }
 
     /// True if the line shows that the process has `--force-new-cluster`.

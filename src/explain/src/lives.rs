@@ -142,15 +142,8 @@ fn downs(members: &[Member], own: usize) -> Vec<Down> {
                 has_run = kind != Kind::Boot;
             }
             Kind::Hole => {
-                // The member may have come back in the gap, unless only the last words of this end follow.
-                let ends_log = |down: &Down| {
-                    let is_last_word = |later: &Event| {
-                        matches!(later.fact.kind, Kind::Alive | Kind::Stopping | Kind::Hole)
-                            && later.until - down.from < 2 * SECOND
-                    };
-                    events[index..].iter().all(is_last_word)
-                };
-                downs.extend(current.take_if(|down| !ends_log(down)).map(over));
+                // The member may have come back in the gap.
+                downs.extend(current.take().map(over));
                 has_run = false;
             }
             Kind::Leader

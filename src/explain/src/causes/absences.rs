@@ -6,8 +6,8 @@ use super::pauses::{self, Silence};
 use super::processes::RESTART;
 use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble, details, names};
-use crate::event::{Failure, Kind, Micros, SECOND};
-use crate::member::{Proof, Standing};
+use crate::event::{Failure, Kind, Micros, SECOND, runs};
+use crate::member::Proof;
 use crate::night::Night;
 use crate::words::span;
 
@@ -114,20 +114,14 @@ pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
     let mut paused = pauses::find(night);
     for about in 0..night.members.len() {
         let mut frozen = Vec::from_iter(paused.extract_if(.., |trouble| trouble.members == [about]));
-        let mut until = Micros::MIN;
         let own: Vec<&Complaint> = all.iter().filter(|complaint| complaint.about == about).collect();
-        for group in own.chunk_by(|before, next| {
-            until = until.max(before.until);
-            next.from <= until + LAG / 2
-        }) {
+        for group in runs(&own, LAG / 2, |complaint| (complaint.from, complaint.until)) {
             let (member, from) = (&night.members[about], group[0].from);
             let was_back_unlogged = member.log_end().is_some_and(|end| end < from)
                 && group.iter().any(|complaint| complaint.failures.contains_key(&Failure::Refused));
             if !member.runs_at(from) || was_back_unlogged {
                 troubles.push(unlogged(night, group));
-            } else if let Some(trouble) =
-                frozen_while_missed(night, group, &all).filter(|_| !saw_its_fall(night, about, from, &frozen))
-            {
+            } else if let Some(trouble) = frozen_while_missed(night, group) {
                 frozen.push(trouble);
             } else {
                 rest.extend(group.iter().copied().cloned());
@@ -147,15 +141,6 @@ pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
         troubles.extend(frozen);
     }
     (troubles, rest)
-}
-
-/// True if `member` lost the leadership shortly before `at`, and was awake to see it.
-fn saw_its_fall(night: &Night, member: usize, at: Micros, frozen: &[Trouble]) -> bool {
-    let earlier = night.elections[..night.elections.partition_point(|election| election.at <= at)].iter().rev();
-    let mut falls = earlier
-        .take_while(|election| at - election.at < 2 * LAG)
-        .filter(|election| !election.is_planned && election.previous == Some(member));
-    falls.next().is_some_and(|fall| !frozen.iter().any(|trouble| trouble.from <= fall.at && fall.at <= trouble.until))
 }
 
 /// A member that is missed at a time that its log does not cover.
@@ -215,8 +200,8 @@ fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
     Trouble { is_over, ..trouble.shown_by(kinds.into_iter().filter_map(proof)).doubting(doubt) }
 }
 
-/// A member that all others miss, while it logs nothing.
-fn frozen_while_missed(night: &Night, group: &[&Complaint], all: &[Complaint]) -> Option<Trouble> {
+/// A member that others miss, while it logs nothing.
+fn frozen_while_missed(night: &Night, group: &[&Complaint]) -> Option<Trouble> {
     let (about, from) = (group[0].about, group[0].from);
     let has = |failure| group.iter().any(|complaint| complaint.failures.contains_key(&failure));
     let last = group.iter().map(|complaint| complaint.until).max()?;
@@ -237,21 +222,8 @@ fn frozen_while_missed(night: &Night, group: &[&Complaint], all: &[Complaint]) -
         && (silence.until < last || silence.until - silence.from < LAG);
     // etcd 3.6 does not log that a peer responds again, and an idle member may log nothing for hours.
     let back = back.or((!has(Failure::Silent) && silence.until > last + 2 * LAG).then_some(last));
-    let is_content = |(at, other): (usize, &crate::member::Member)| {
-        let could_notice =
-            at != about && other.standing == Standing::Member && other.runs_at(began) && other.runs_at(last);
-        // A member that is missed at the same time may be frozen too.
-        let near = all[all.partition_point(|next| next.from < from - LAG / 2)..].iter();
-        could_notice
-            && near.take_while(|next| next.from < from + LAG / 2).all(|next| next.about != at)
-            && other.log_end().is_some_and(|end| end > from)
-            && group.iter().all(|complaint| complaint.by != at)
-    };
-    let is_one_link =
-        has(Failure::Silent) && last - from > 2 * SECOND && night.members.iter().enumerate().any(is_content);
     let proofs = group.iter().filter_map(|complaint| {
         [Failure::Silent, Failure::NoAnswer, Failure::Unserved].iter().find_map(|how| complaint.failures.get(how))
     });
-    (is_silent && !is_one_link && !is_blocked)
-        .then(|| silence.judge(night, began, back).shown_by(proofs.copied().take(2)))
+    (is_silent && !is_blocked).then(|| silence.judge(night, began, back).shown_by(proofs.copied().take(2)))
 }

@@ -13,6 +13,10 @@ pub struct Detail {
     pub advice: String,
 }
 
+fn detail(cause: Cause, what: impl Into<String>, advice: impl Into<String>) -> Option<Detail> {
+    Some(Detail { cause, what: what.into(), advice: advice.into() })
+}
+
 /// The word that follows `words` in `text`.
 fn word_after<'a>(text: &'a str, words: &str) -> Option<&'a str> {
     let word = text.split_once(words)?.1.split([' ', ',', ')', ';', '"']).find(|word| !word.is_empty())?;
@@ -21,37 +25,22 @@ fn word_after<'a>(text: &'a str, words: &str) -> Option<&'a str> {
 
 /// The cause that the text of an error states, whichever message has it.
 pub fn stated(text: &str) -> Option<Detail> {
-    flag(text)
-        .or_else(|| value(text))
-        .or_else(|| past(text))
-        .or_else(|| certificate(text))
-        .or_else(|| name(text))
-        .or_else(|| files(text))
-        .or_else(|| lock(text))
-        .or_else(|| machine(text))
+    [flag, past, certificate, name, resource, machine].into_iter().find_map(|read| read(text))
 }
 
+/// The errors of Go's parser of flags.
 fn flag(text: &str) -> Option<Detail> {
-    let flag = word_after(text, "flag provided but not defined: ")?.trim_start_matches('-');
-    Some(Detail {
-        cause: Cause::BadConfiguration,
-        what: format!("This release has no flag --{flag}."),
-        advice: format!(
+    if let Some(flag) = word_after(text, "flag provided but not defined: ").map(|flag| flag.trim_start_matches('-')) {
+        let advice = format!(
             "Take --{flag} out of its command line, or give it the name that --help has now, and start the member. \
              Or go back to the release before. Leave the data as they are."
-        ),
-    })
-}
-
-/// The other errors of Go's parser of flags.
-fn value(text: &str) -> Option<Detail> {
+        );
+        return detail(Cause::BadConfiguration, format!("This release has no flag --{flag}."), advice);
+    }
     let boolean = || word_after(text.strip_prefix("invalid boolean value ")?, " for -");
     let flag = word_after(text, " for flag -").or_else(boolean).or_else(|| word_after(text, "needs an argument: -"))?;
-    Some(Detail {
-        cause: Cause::BadConfiguration,
-        what: format!("--{flag} has no valid value."),
-        advice: format!("Correct the value of --{flag}, and start the member. Leave the data as they are."),
-    })
+    let advice = format!("Correct the value of --{flag}, and start the member. Leave the data as they are.");
+    detail(Cause::BadConfiguration, format!("--{flag} has no valid value."), advice)
 }
 
 /// A start that does not fit what the data directory remembers.
@@ -68,7 +57,7 @@ fn past(text: &str) -> Option<Detail> {
     } else {
         return None;
     };
-    Some(Detail { cause: Cause::BadConfiguration, what: what.to_owned(), advice: advice.to_owned() })
+    detail(Cause::BadConfiguration, what, advice)
 }
 
 pub fn name(text: &str) -> Option<Detail> {
@@ -96,7 +85,7 @@ pub fn name(text: &str) -> Option<Detail> {
             ),
         )
     };
-    Some(Detail { cause: Cause::UnresolvedName, what, advice })
+    detail(Cause::UnresolvedName, what, advice)
 }
 
 pub fn certificate(text: &str) -> Option<Detail> {
@@ -137,12 +126,8 @@ pub fn certificate(text: &str) -> Option<Detail> {
             "Install the key that belongs to the certificate.",
         )
     } else if has(&["failed to parse private key"]) {
-        let advice = "Install the key in the PEM format, and without a passphrase.".to_owned();
-        return Some(Detail {
-            cause: Cause::BadConfiguration,
-            what: "A private key cannot be parsed.".to_owned(),
-            advice,
-        });
+        let advice = "Install the key in the PEM format, and without a passphrase.";
+        return detail(Cause::BadConfiguration, "A private key cannot be parsed.", advice);
     } else if has(&["unsupported versions", "protocol version not supported"]) {
         let advice = "Compare --tls-min-version and --tls-max-version with the versions that the other side has.";
         ("The two sides have no version of TLS in common.".to_owned(), advice)
@@ -159,24 +144,19 @@ pub fn certificate(text: &str) -> Option<Detail> {
     } else {
         return None;
     };
-    Some(Detail { cause: Cause::TlsFailure, what, advice: advice.to_owned() })
+    detail(Cause::TlsFailure, what, advice)
 }
 
-fn files(text: &str) -> Option<Detail> {
-    let (cause, what) = (Cause::FileLimit, "It has too many open files.".to_owned());
-    text.contains("too many open files").then(|| Detail { cause, what, advice: cause.advice().to_owned() })
-}
-
-fn lock(text: &str) -> Option<Detail> {
-    let (cause, what) = (Cause::BlockedStart, "Another process holds the lock of its data.".to_owned());
-    let is_locked = ["file already locked", "cannot lock data directory", "another process"]
-        .iter()
-        .any(|words| text.contains(words));
-    is_locked.then(|| Detail { cause, what, advice: cause.advice().to_owned() })
+fn resource(text: &str) -> Option<Detail> {
+    if text.contains("too many open files") {
+        return detail(Cause::FileLimit, "It has too many open files.", Cause::FileLimit.advice());
+    }
+    ["file already locked", "cannot lock data directory", "another process"].iter().find(|it| text.contains(**it))?;
+    detail(Cause::BlockedStart, "Another process holds the lock of its data.", Cause::BlockedStart.advice())
 }
 
 /// An address or a path that the machine refuses.
-pub fn machine(text: &str) -> Option<Detail> {
+fn machine(text: &str) -> Option<Detail> {
     let (error, advice) = [
         (
             ": bind: permission denied",
@@ -200,5 +180,5 @@ pub fn machine(text: &str) -> Option<Detail> {
     .find(|(error, _)| text.contains(error))?;
     let place = text.split_once(error)?.0.rsplit(' ').next()?;
     let what = format!("It cannot use {place}: {}.", error.rsplit(": ").next()?);
-    Some(Detail { cause: Cause::BadConfiguration, what, advice: advice.to_owned() })
+    detail(Cause::BadConfiguration, what, advice)
 }

@@ -1,7 +1,7 @@
 //! The kinds of causes, with their names and what to do about them.
 
 /// A kind of trouble. Of two that did equal harm, the earlier one in this list is named.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[expect(missing_docs, reason = "`Cause::words` says what each is")]
 pub enum Cause {
     TwoLeaders,
@@ -33,6 +33,7 @@ pub enum Cause {
     ClockDrift,
     SlowNetwork,
     Overload,
+    #[default]
     Unknown,
     BlockedStart,
     UnequalSettings,
@@ -47,10 +48,8 @@ pub(crate) enum Reason {
     MembershipChange,
     Restore,
     RefusedMemory,
-    Unusable,
     OtherDirectory,
     UnreadableWal,
-    MissingFile,
     RefusedConnections,
     OtherCluster,
     SnapshotTransfer,
@@ -65,17 +64,13 @@ impl Reason {
         match self {
             Self::Authentication => ("auth-failure", "failed authentication or authorization",
                 "Give the clients a valid user and password or certificate, and check their permissions with `user get` and `role get`. After a change of users or roles, clients must log in again. With JWT, all members need the same key."),
-            // Programs know the next seven under the names of their causes.
+            // Programs know the next ones under the names of their causes.
             Self::Restore => (Cause::ForcedNewCluster.name(), "a restore from a snapshot",
                 "Writes after the snapshot are gone. All members must be restored from the same file: compare `endpoint hashkv --cluster`. Restart the programs that watch keys, unless the restore has raised the revision."),
             Self::RefusedMemory => (Cause::OutOfMemory.name(), "a refused request for memory",
                 "Check its limits of address space and of locked memory (`ulimit -v` and `-l`; LimitAS, LimitMEMLOCK), vm.overcommit_memory and the free memory."),
-            Self::Unusable => (Cause::BadConfiguration.name(), "an address or a file that cannot be used", Cause::BadConfiguration.advice()),
             Self::OtherDirectory => (Cause::WipedMember.name(), "a start with another data directory",
                 "Stop it, and start it with the directory that it had before, or move its files to the new one. With --config-file, etcd ignores all flags and variables."),
-            Self::MissingFile => (Cause::CorruptData.name(), "a missing snapshot file or WAL segment",
-                "Keep a copy of its data directory. Look for a job that deletes files in member/snap or member/wal, and put them back. \
-                 Do not change the files of healthy members. Without such members, restore a backup."),
             Self::UnreadableWal => (Cause::CorruptData.name(), "a WAL that fails its checks",
                 "Keep a copy of its data directory. List member/wal: the numbers of the segments must have no gap, and no file may come from elsewhere. \
                  If they are in order, one is probably damaged. Do not change the files of healthy members. Without such members, restore a backup."),

@@ -6,11 +6,11 @@ use super::absences::{Away, Complaint};
 use super::stalls::is_late;
 use super::trouble::{LAG, STALL};
 use super::{Cause, Gravity, Reason, Trouble, details, names};
-use crate::event::{Failure, Kind, Micros, Role, SECOND};
+use crate::event::{Failure, Kind, Micros, Role, SECOND, runs};
 use crate::leaders::Election;
 use crate::member::Proof;
 use crate::night::Night;
-use crate::words::{count, span};
+use crate::words::span;
 
 /// So many campaigns in a row without an effect show that messages are lost.
 const CAMPAIGNS: usize = 3;
@@ -55,24 +55,14 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
         // The name of a pod appears some seconds after its start.
         let name = proof(Failure::Name).filter(|_| !is_over || until - from > LAG);
         // A member that is cut off does not reach its DNS server either.
-        let is_cut = |other: &Complaint| {
-            let is_near = from <= other.until + LAG;
-            is_near && [other.by, other.about].contains(&by) && other.failures.contains_key(&Failure::Silent)
-        };
-        let begun = complaints[..complaints.partition_point(|other| other.from <= until + LAG)].iter().rev();
-        let name = name.filter(|proof| text(*proof).contains("no such host") || !begun.take(256).any(is_cut));
+        let name = name.filter(|named| text(*named).contains("no such host") || proof(Failure::Silent).is_none());
         let name = name.map(|proof| (Cause::UnresolvedName, proof, details::name(text(proof))));
         if let Some((cause, proof, detail)) = tls.or(name) {
             let is_own = cause == Cause::TlsFailure && partners(by) > partners(about) && partners(about) == 1;
             let about = if is_own && night.members[about].has_log() { by } else { about };
             let what = match cause {
                 Cause::TlsFailure => format!("The TLS handshake with {} failed.", night.name(about)),
-                _ => format!(
-                    "{} could not connect to {}{}.",
-                    night.name(by),
-                    night.name(about),
-                    ran(night, &[about], from)
-                ),
+                _ => format!("{} could not connect to {}.", night.name(by), night.name(about)),
             };
             let trouble = Trouble::new(cause, vec![about], (from, until), Gravity::Fault, what).detailed(detail);
             troubles.push(Trouble { is_over, ..trouble.shown_by([proof]) });
@@ -84,15 +74,6 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
             signs.push(sign(Strength::Either, proof, from));
         }
     }
-    // Votes and heartbeats are late behind a slow disk, and seem late to a member with too short a timeout.
-    let delays = |cause| matches!(cause, Cause::SlowDisk | Cause::UnequalSettings | Cause::Defragmentation);
-    let mut delays = Vec::from_iter(warnings.iter().filter(|trouble| delays(trouble.cause)));
-    delays.sort_by_key(|trouble| trouble.from);
-    let is_delayed = |sign: &Sign| {
-        let begun = &delays[..delays.partition_point(|delay| delay.from <= sign.until)];
-        let is_its = |delay: &&Trouble| [sign.sender, sign.receiver].contains(&delay.members[0]);
-        begun.iter().rev().take(8).any(|delay| delay.until >= sign.from && is_its(delay))
-    };
     let of_campaigns = (0..night.members.len())
         .filter(|&member| !night.members[member].measures)
         .flat_map(|member| campaigns_in_vain(night, member, away));
@@ -108,21 +89,15 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
             is_near && [sign.sender, sign.receiver].iter().any(|member| trouble.members.contains(member))
         })
     };
-    let is_unserved = |sign: &Sign| night.event(sign.proof).fact.kind.failure() == Some(Failure::Unserved);
-    signs.retain(|sign| !(is_unserved(sign) && is_delayed(sign)));
-    signs.extend(of_campaigns.filter(|sign| !is_delayed(sign)));
+    signs.extend(of_campaigns);
     signs.retain(|sign| !is_told(sign));
-    let slow = slow_network(night, away, &is_delayed);
+    let slow = slow_network(night, away);
     signs.retain(|sign| !slow.iter().any(|slow| sign.from <= slow.until + LAG && slow.from - LAG <= sign.until));
     troubles.extend(slow);
     signs.sort_by_key(|sign| sign.from);
     signs.extend(missed_leaders(night, away, &signs));
     signs.sort_by_key(|sign| sign.from);
-    let mut until = Micros::MIN;
-    let episodes = signs.chunk_by(|before, next| {
-        until = until.max(before.until);
-        next.from <= until + LAG / 2
-    });
+    let episodes = runs(&signs, LAG / 2, |sign| (sign.from, sign.until));
     troubles.extend(episodes.filter_map(|signs| judge(night, signs)));
     troubles.extend(stalled(night, &troubles));
     troubles
@@ -150,12 +125,6 @@ fn stalled(night: &Night, known: &[Trouble]) -> Vec<Trouble> {
         (!is_known && !is_busy).then(|| brief(night, &links, (from, until)).shown_by([campaign, fall]))
     };
     night.elections.iter().filter(|election| !election.is_planned).filter_map(judge).collect()
-}
-
-/// A clause that says that `members` ran, if each has logged something since `from`.
-fn ran(night: &Night, members: &[usize], from: Micros) -> &'static str {
-    let has_logged = |member: &usize| night.members[*member].log_end().is_some_and(|end| end >= from);
-    if members.iter().all(has_logged) { ", which ran" } else { "" }
 }
 
 /// A silent connection is noticed many seconds after a silent leader. So where `signs` follow the fall of a leader, the
@@ -201,7 +170,7 @@ fn missed_leaders(night: &Night, away: &Away, signs: &[Sign]) -> Vec<Sign> {
 }
 
 /// The times in which the requests of several candidates arrive, but late.
-fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) -> Vec<Trouble> {
+fn slow_network(night: &Night, away: &Away) -> Vec<Trouble> {
     let (mut late, mut prompt) = (Vec::new(), BTreeSet::new());
     for (sender, own) in night.members.iter().enumerate() {
         for (receiver, peer) in night
@@ -211,13 +180,11 @@ fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) 
             .filter(|(receiver, peer)| *receiver != sender && peer.has_log() && !peer.measures)
         {
             let step = if own.is_coarse || peer.is_coarse { SECOND } else { 1 };
-            let (mut was_lost, mut last) = (false, None);
+            let mut last = None;
             for (campaign, event) in night.campaigns(sender) {
                 let (from, timeout) = (event.at - event.at.rem_euclid(step), night.election_timeout);
                 let lines = night.lines_between(receiver, from - timeout / 10, from + 3 * timeout);
-                let mut heard =
-                    lines.filter(|(_, it)| it.fact.kind.is_from_peer() && it.fact.peer == own.id).peekable();
-                was_lost |= heard.peek().is_none();
+                let mut heard = lines.filter(|(_, it)| it.fact.kind.is_from_peer() && it.fact.peer == own.id);
                 // A response, or the request before this one, may arrive at this moment by chance. The term tells them
                 // from a request for a vote, but not from a pre-vote.
                 let term =
@@ -231,13 +198,9 @@ fn slow_network(night: &Night, away: &Away, is_delayed: &dyn Fn(&Sign) -> bool) 
                 if is_its && until - from <= timeout / 10 {
                     prompt.insert((sender.min(receiver), sender.max(receiver), from));
                 }
-                // What waited behind a cut link arrives late too.
-                was_lost &= until - from > timeout / 3;
                 if until - from > timeout / 3
-                    && !was_lost
                     && peer.runs_at(from)
                     && !away.has(receiver, from, 0)
-                    && !is_delayed(&sign)
                     && !(0..night.members.len()).any(|member| is_late(night, member, from - STALL, until + STALL))
                 {
                     late.push((sign, campaign));
@@ -385,31 +348,11 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     let proofs = || links.values().map(|sign| sign.proof).take(3);
     let all = names(night, &Vec::from_iter(involved.iter().copied()));
     let is_of_network = blames_network(night, signs);
-    if !is_of_network {
-        let members = named(&pairs);
-        let lines = involved.iter().flat_map(|&member| night.lines_between(member, from - LAG / 2, until));
-        let refusals =
-            lines.filter(|(_, event)| event.fact.kind == Kind::TlsRefused && !event.text.contains("client endpoint"));
-        let refusals = Vec::from_iter(refusals);
-        let refused: u64 = refusals.iter().map(|(_, event)| u64::from(event.count)).sum();
-        // A member dials again several times a second, which a probe or a scanner does not.
-        let trouble = if refused as Micros >= (until - from) / SECOND
-            && let Some((proof, event)) = refusals.first()
-        {
-            let what = format!("For about {time}, {all} refused {} with each other.", count(refused, "TLS handshake"));
-            let trouble = Trouble::new(Cause::TlsFailure, members, (from, until), Gravity::Fault, what);
-            Some(trouble.detailed(details::certificate(&event.text)).shown_by([*proof]))
-        } else {
-            let has_looked_up = |&at: &usize| night.members[at].logged(Kind::Unresolved, from, until);
-            let more = if involved.iter().any(has_looked_up) { "" } else { ", for an unknown reason" };
-            let what = format!("For about {time}, messages between {all} had no effect{more}.");
-            let trouble = Trouble::new(Cause::Unknown, members, (from, until), Gravity::Fault, what);
-            (strongest == Strength::Certain)
-                .then(|| trouble.doubting("Whether the network lost them, or a member did not handle them."))
-        };
-        if let Some(trouble) = trouble {
-            return Some(Trouble { is_over, ..trouble.shown_by(proofs()) });
-        }
+    if !is_of_network && strongest == Strength::Certain {
+        let what = format!("For about {time}, messages between {all} had no effect, for an unknown reason.");
+        let trouble = Trouble::new(Cause::Unknown, named(&pairs), (from, until), Gravity::Fault, what);
+        let trouble = trouble.doubting("Whether the network lost them, or a member did not handle them.");
+        return Some(Trouble { is_over, ..trouble.shown_by(proofs()) });
     }
     let is_cut = links.keys().any(is_mutual) || (strongest == Strength::Certain && !links.keys().any(is_one_way));
     // The sender gives up a connection that takes its data too slowly. If that news arrives, the link is not cut.
@@ -424,8 +367,7 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
         // A failed connection does not show which direction was at fault.
         Strength::Either if !(is_of_network && is_cut) => {
             let (senders, receivers) = (side(&pairs, |link| link.0), names(night, &side(&pairs, |link| link.1)));
-            let (name, ran) = (names(night, &senders), ran(night, &senders, from));
-            let what = format!("For about {time}, {receivers} could not reach {name}{ran}.");
+            let what = format!("For about {time}, {receivers} could not reach {}.", names(night, &senders));
             Trouble::new(Cause::MemberUnreachable, senders, (from, until), Gravity::Fault, what).doubting(WHERE)
         }
         _ => cut(night, &pairs, (from, until), !is_cut),

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::trouble::{Harm, LAG, Reach};
 use super::{Cause, Gravity, Trouble, changes, names};
 use crate::event::{Kind, SECOND};
-use crate::member::{Exit, Proof};
+use crate::member::Proof;
 use crate::night::Night;
 use crate::words::span;
 
@@ -53,16 +53,12 @@ fn lacks<'a>(night: &'a Night, harm: &'a Harm) -> impl Iterator<Item = Proof> {
 fn advice(night: &Night, missing: &[usize], is_over: bool) -> String {
     let gone = names(night, missing);
     let has_ended = |member: &usize| night.members[*member].downs.last().is_some_and(|down| down.until.is_none());
-    let has_failed = |at: &usize| night.members[*at].downs.iter().any(|down| matches!(down.exit, Exit::Failed(_)));
     let is_last = missing.len() + 1 == night.voters_and_quorum(night.end).0 && missing.iter().all(has_ended);
     let mut left =
         night.members.iter().enumerate().filter(|(at, own)| own.id != 0 && own.votes_at(night.end) && !has_ended(at));
     match left.next().filter(|_| is_last) {
-        _ if is_over && (missing.len() == 1 || missing.iter().all(has_failed)) => {
-            format!("Find out why {gone} took no part: begin with the last lines before each exit.")
-        }
         _ if is_over => {
-            format!("Find out what {gone} have in common: a host, a rack, a zone, or a job that restarts them.")
+            format!("Find out why {gone} took no part: read the last lines, and look for a shared host or job.")
         }
         None => format!("Bring {gone} back, with their data."),
         Some((_, own)) => format!(

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::trouble::{LAG, STALL};
 use super::{Cause, Gravity, Trouble, links, names, pauses};
-use crate::event::{Delay, Failure, Kind, Micros, Role, SECOND, joined, shared};
+use crate::event::{Delay, Failure, Kind, Micros, Role, SECOND, joined, runs, shared};
 use crate::member::Proof;
 use crate::night::Night;
 use crate::words::{count, span};
@@ -72,11 +72,7 @@ fn of_all(night: &Night, kind: Delay) -> Vec<Span> {
 
 /// Groups `spans` where they follow each other within `gap`. Each group comes with its time.
 fn groups(spans: &[Span], gap: Micros) -> impl Iterator<Item = (&[Span], (Micros, Micros))> {
-    let mut until = Micros::MIN;
-    let groups = spans.chunk_by(move |before, next| {
-        until = until.max(before.until);
-        next.from <= until + gap
-    });
+    let groups = runs(spans, gap, Span::times);
     groups.map(|all| (all, (all[0].from, all.iter().map(|span| span.until).max().unwrap_or(0))))
 }
 
@@ -146,10 +142,11 @@ pub fn network(night: &Night, known: &[Trouble]) -> Vec<Trouble> {
         let (peer, own) = it.link();
         let waited =
             [quiet_in(it, (peer, own)), quiet_in(it, (own, peer)), it.within(&out[own]), it.within(&out[peer])];
-        night.members[own].measures && waited.into_iter().all(|time| 3 * time < 2 * it.length())
+        waited.into_iter().all(|time| 3 * time < 2 * it.length())
     });
-    let mut troubles =
-        Vec::from_iter(groups(&trips, LAG / 2).map(|(all, times)| slow(night, all, times, &mut silences)));
+    // Releases before 0.5.0 log their round trips seldom.
+    let gap = if night.members.iter().any(|own| own.measures) { LAG / 2 } else { 4 * LAG };
+    let mut troubles = Vec::from_iter(groups(&trips, gap).map(|(all, times)| slow(night, all, times, &mut silences)));
 
     let (heard, unheard): (Vec<_>, Vec<_>) = silences.into_iter().partition(|it| has_run(night, it));
     troubles.extend(groups(&heard, SECOND).map(|(all, times)| cut(night, all, times)));

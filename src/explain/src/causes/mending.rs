@@ -26,10 +26,7 @@ pub fn find(night: &Night, troubles: &mut Vec<Trouble>) {
     for (name, mut lines) in by_name {
         lines.sort_by_key(|(_, event)| event.at);
         for lines in lines.split_inclusive(|(_, event)| ends_it(event.fact.kind)) {
-            let Some(mut mending) = judge(night, name, lines) else { continue };
-            if mending.cause == Cause::WipedMember && !mending.is_over {
-                super::changes::of_directory(night, &mut mending);
-            }
+            let Some(mending) = judge(night, name, lines) else { continue };
             troubles.retain(|other| {
                 use Cause::*;
                 let is_its = matches!(other.members[..], [member] if given_name(night, member) == name);

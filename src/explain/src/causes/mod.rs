@@ -27,7 +27,6 @@ mod warnings;
 
 pub use kinds::Cause;
 pub(crate) use kinds::Reason;
-pub(crate) use stalls::doubt;
 pub use trouble::{Finding, Harm, Incident, Reach, Trouble, Verdict};
 pub(crate) use trouble::{Gravity, Stall};
 
@@ -41,26 +40,7 @@ use crate::words::list;
 
 impl Trouble {
     fn new(cause: Cause, members: Vec<usize>, (from, until): (Micros, Micros), gravity: Gravity, what: String) -> Self {
-        let (links, proofs, until) = (Vec::new(), Vec::new(), until.max(from));
-        Self {
-            cause,
-            reason: None,
-            members,
-            from,
-            until,
-            is_over: true,
-            amount: 0,
-            links,
-            proofs,
-            elections: 0,
-            what,
-            doubt: None,
-            advice: None,
-            is_alarm: false,
-            gravity,
-            harmed: [0; 3],
-            waited: 0,
-        }
+        Self { cause, members, from, until: until.max(from), is_over: true, what, gravity, ..Self::default() }
     }
 
     fn shown_by(mut self, proofs: impl IntoIterator<Item = Proof>) -> Self {
@@ -70,6 +50,10 @@ impl Trouble {
             }
         }
         self
+    }
+
+    fn because(self, reason: Reason) -> Self {
+        Self { reason: Some(reason), ..self }
     }
 
     fn doubting(self, doubt: impl Into<String>) -> Self {

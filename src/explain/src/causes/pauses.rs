@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use super::trouble::{LAG, STALL};
 use super::{Cause, Gravity, Trouble, measured, names};
-use crate::event::{Event, Failure, Kind, Micros, Role, SECOND};
+use crate::event::{Event, Kind, Micros, Role, SECOND};
 use crate::member::Proof;
 use crate::night::Night;
 use crate::words::span;
@@ -186,8 +186,6 @@ fn all_at_once(night: &Night) -> Vec<Trouble> {
         let still = running.map(silence).collect::<Option<Vec<_>>>().filter(|_| until - from >= STALL.max(3 * slack));
         let Some(still) = still else { continue };
         let logs = |it: &Silence, kind| night.members[it.member].logged(kind, until - slack, until + STALL);
-        // Streams carry heartbeats of their own, which wait neither for the disk nor for a lock.
-        let has_timed_out = still.iter().any(|it| logs(it, Kind::Unreachable(Failure::Silent)));
         // Followers that run, and do not wait for their disks, would have replaced so late a leader.
         let is_late =
             |(_, event): (usize, &Event)| event.fact.kind == Kind::LateHeartbeat && event.fact.value > 2 * timeout;
@@ -195,7 +193,7 @@ fn all_at_once(night: &Night) -> Vec<Trouble> {
             && night.leader_at(from) == night.leader_at(until + 2 * timeout)
             && still.iter().any(|it| night.members[it.member].between(until - slack, until + slack).any(is_late))
             && still.iter().any(|it| it.wake.is_some() && !logs(it, Kind::SlowSync));
-        if (has_timed_out && until - from >= 2 * STALL) || is_spared {
+        if is_spared {
             troubles.extend(still.iter().map(|it| paused(night, vec![it.member], (from, until))));
         }
     }

@@ -1,7 +1,7 @@
 //! Troubles of a member's process: it ends, does not start, or starts without its data.
 
 use super::trouble::LAG;
-use super::{Cause, Gravity, Reason, Trouble, details, names, warnings};
+use super::{Cause, Gravity, Reason, Trouble, details, names};
 use crate::event::{Ending, Kind, Micros, Note, SECOND, Start, Step};
 use crate::member::{Down, Exit, Member, Proof, Standing};
 use crate::night::Night;
@@ -20,17 +20,13 @@ const LOOP: usize = 3;
 const NO_DATA: &str = "Whether its data were deleted, or are not where it looked for them.";
 
 pub fn find(night: &Night) -> Vec<Trouble> {
-    let (together, mut troubles) = (ended_together(night), Vec::new());
+    let mut troubles = Vec::new();
     for (at, member) in night.members.iter().enumerate() {
         if member.standing == Standing::Clone {
             troubles.push(cloned(night, at));
             continue;
         }
-        let is_told = |down: &Down| {
-            let last = together[..together.partition_point(|all| all.from <= down.from)].last();
-            last.is_some_and(|all| down.exit == Exit::Vanished && down.from <= all.until && all.members.contains(&at))
-        };
-        troubles.extend(member.downs.iter().filter(|down| !is_told(down)).filter_map(|down| of_down(night, at, down)));
+        troubles.extend(member.downs.iter().filter_map(|down| of_down(night, at, down)));
         troubles.extend(stopped_again_and_again(night, at));
         let mut earlier = None;
         for (proof, event) in night.lines_of(at) {
@@ -60,7 +56,7 @@ pub fn find(night: &Night) -> Vec<Trouble> {
             }
         }
     }
-    troubles.extend(together.into_iter().chain(went_to_another_cluster(night)));
+    troubles.extend(went_to_another_cluster(night));
     troubles
 }
 
@@ -89,34 +85,6 @@ fn went_to_another_cluster(night: &Night) -> Option<Trouble> {
     let trouble = Trouble::new(Cause::ForeignCluster, members, (from, night.end), Gravity::Fault, what);
     let trouble = trouble.shown_by(downs.iter().map(|down| down.proof)).doubting("Whether that was intended.");
     Some(Trouble { reason: Some(Reason::OtherCluster), is_over: false, ..trouble })
-}
-
-/// Members that ended unseen, and perhaps at one moment, as in a power cut.
-fn ended_together(night: &Night) -> Vec<Trouble> {
-    let of = |&(from, until): &(Micros, Micros)| {
-        let earliest = night.earliest(from)?;
-        let down_of = |member: usize| {
-            let own = &night.members[member];
-            let (_, gone) = own
-                .blind
-                .get(own.blind.partition_point(|(_, gone)| *gone < earliest))
-                .filter(|(last, _)| *last <= earliest)?;
-            own.down_near(*gone, 0, 0)
-        };
-        let members: Vec<usize> = (0..night.members.len()).filter(|&member| down_of(member).is_some()).collect();
-        let what = format!(
-            "{} exited without a log line, and none saw the others exit. They logged nothing for {}.",
-            names(night, &members),
-            span(from - earliest)
-        );
-        let proofs: Vec<Proof> = members.iter().filter_map(|&member| down_of(member)?.back).collect();
-        let trouble = Trouble::new(Cause::MemberCrashed, members, (earliest, until), Gravity::Fault, what)
-            .shown_by(proofs)
-            .doubting("When in that time they exited, and why: a process that is killed or loses power logs nothing.")
-            .advising("Look for what they have in common: the power, a host, or a job that kills them. `last -x` shows reboots.");
-        (trouble.members.len() > 1).then_some(trouble)
-    };
-    crate::leaders::outages(night, &[]).iter().filter_map(of).collect()
 }
 
 /// The times in which `member` is told to stop soon after each start.
@@ -167,10 +135,6 @@ fn forced(night: &Night, proof: Proof) -> Trouble {
     Trouble::new(Cause::ForcedNewCluster, vec![proof.member], (at, at), gravity, what).shown_by([proof])
 }
 
-fn is_of_database(frame: &str) -> bool {
-    frame.contains("bolt.") || frame.starts_with("bbolt/")
-}
-
 fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
     let (member, until) = (&night.members[at], down.until.unwrap_or(night.end));
     let name = &member.name;
@@ -192,27 +156,15 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             .map(|(_, event)| event)
     };
     let has_panicked = ends().any(|event| matches!(event.fact.kind, Kind::Ended(_)) && is_panic(&event.text));
-    let opens_database = || {
-        let is_opening = start.is_some_and(|(_, start)| start.fact.kind == Kind::Boot);
-        is_opening
-            && ends()
-                .flat_map(|event| &event.fact.notes)
-                .any(|note| matches!(note, Note::Frame(frame) if is_of_database(frame)))
-    };
-    let was_full =
-        || member.logged(Kind::DiskFull, start.map_or(down.from - 30 * SECOND, |(_, start)| start.at), down.from);
+    let notes = || ends().flat_map(|event| &event.fact.notes);
+    let frames = || notes().filter_map(|note| if let Note::Frame(frame) = note { Some(frame) } else { None });
+    let is_of_database = |frame: &String| frame.contains("bolt.") || frame.starts_with("bbolt/");
+    let opens_database = || start.is_some_and(|(_, it)| it.fact.kind == Kind::Boot) && frames().any(is_of_database);
     let is_vague = matches!(down.exit, Exit::Failed(Ending::Other | Ending::Configuration));
     let mut detail = details::stated(text).filter(|_| is_vague);
-    // A start that fails may have logged its reason just before.
-    let reason = night
-        .lines_between(at, down.from - LAG, down.from)
-        .rfind(|(_, event)| matches!(event.fact.kind, Kind::Unresolved | Kind::TlsRefused | Kind::FileLimit));
-    let reason = reason.filter(|_| text.contains("cannot fetch cluster info"));
     // etcd compares URLs by their addresses. If it cannot resolve one, it complains that its flags differ.
-    let reason = reason.or_else(|| {
-        let mut before = night.lines_between(at, down.from - LAG, down.from);
-        before.rfind(|(_, event)| text.contains("--initial-cluster ") && event.text.contains(details::GAVE_UP_NAME))
-    });
+    let mut before = night.lines_between(at, down.from - LAG, down.from);
+    let reason = before.rfind(|(_, it)| text.contains("--initial-cluster ") && it.text.contains(details::GAVE_UP_NAME));
     detail = detail.or_else(|| details::stated(&reason?.1.text));
     // An error of the file system shows a wrong configuration only at a start.
     let had_served = [": permission denied", ": no such file or directory"].iter().any(|error| text.contains(error))
@@ -222,20 +174,15 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
     let is_alone = night.members.iter().filter(|member| member.has_log()).count() == 1;
     let is_of_wal =
         ["wal: ", "walpb: ", "wal error", " WAL"].iter().any(|word| text.contains(word)) && !text.contains("snapshot");
-    let (cause, gravity, what, doubt) = match down.exit {
+    let new = |cause, gravity, what| Trouble::new(cause, vec![at], (down.from, until), gravity, what);
+    let fault = |cause, what| new(cause, Gravity::Fault, what);
+    let grave = |cause, what| new(cause, Gravity::Grave, what);
+    let trouble = match down.exit {
         Exit::Stopped if is_own_restart(night, down) => return None,
         Exit::Stopped if is_alone && down.until.is_none() && member.left.is_none() => {
-            let start = night
-                .lines_between(at, down.from - SHORT_LIFE, down.from)
-                .rfind(|(_, event)| event.fact.kind.is_start());
-            let when =
-                start.map_or(String::new(), |(_, start)| format!(" {} after its start", span(down.from - start.at)));
-            (
-                Cause::MemberDown,
-                Gravity::Fault,
-                format!("{name} got a signal to stop{when}. It did not fail by itself."),
-                "Who stopped it.",
-            )
+            fault(Cause::MemberDown, format!("{name} got a signal to stop. It did not fail by itself."))
+                .doubting("Who stopped it.")
+                .advising(format!("Start it again. {}", Cause::RestartLoop.advice()))
         }
         Exit::Stopped => {
             let is_missed = |other: usize| {
@@ -247,97 +194,60 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
             let stays = down.until.is_none() && member.left.is_none() && (0..night.members.len()).any(is_missed);
             let (gravity, more) =
                 if stays { (Gravity::Fault, " It was not started again.") } else { (Gravity::Normal, &*how_long) };
-            (Cause::MemberDown, gravity, format!("{name} was stopped.{more}"), "Who stopped it.")
+            new(Cause::MemberDown, gravity, format!("{name} was stopped.{more}")).doubting("Who stopped it.")
         }
         Exit::Vanished if member.left.is_some_and(|left| left <= down.from + SECOND) => return None,
         Exit::Vanished => {
             let doubt = "Why it exited: a process that is killed or loses power logs nothing, and an excerpt may lack its stop.";
-            (Cause::MemberCrashed, Gravity::Fault, format!("{name} exited without a log line.{how_long}"), doubt)
+            fault(Cause::MemberCrashed, format!("{name} exited without a log line.{how_long}")).doubting(doubt)
         }
-        Exit::Failed(Ending::Killed) if text.contains("code=exited") => (
-            Cause::MemberCrashed,
-            Gravity::Fault,
-            format!("{name} exited with an error status.{how_long}"),
-            "Why: no line of its own has a reason that is known here.",
-        ),
-        Exit::Failed(Ending::Other) if has_panicked && detail.is_none() && was_full() => (
-            Cause::DiskFull,
-            Gravity::Grave,
-            format!("{name} panicked after its disk had run out of space.{how_long}"),
-            "Whether the panic had another reason: its text names none.",
-        ),
-        Exit::Failed(Ending::Other) if has_panicked && detail.is_none() && opens_database() => (
-            Cause::CorruptData,
-            Gravity::Grave,
-            format!("{name} panicked while it opened its database, so that file is damaged or truncated."),
-            "What damaged it.",
-        ),
+        Exit::Failed(Ending::Killed) if text.contains("code=exited") => {
+            fault(Cause::MemberCrashed, format!("{name} exited with an error status.{how_long}"))
+                .advising("Read its own last lines before this one (`journalctl -u` with its unit), and give them too.")
+        }
+        Exit::Failed(Ending::Other) if has_panicked && detail.is_none() && opens_database() => {
+            let what = format!("{name} panicked while it opened its database, so that file is damaged or truncated.");
+            grave(Cause::CorruptData, what).doubting("What damaged it.")
+        }
         Exit::Failed(Ending::Other) if has_panicked && detail.is_none() => {
-            let frame = ends().flat_map(|event| &event.fact.notes).find_map(|note| match note {
-                Note::Frame(frame) if is_of_database(frame) => Some(format!(" in {frame}, which reads its database")),
-                Note::Frame(frame) => Some(format!(" in {frame}")),
-                _ => None,
-            });
-            let doubt = "Whether the error in its text, a bug or damaged data made it panic.";
-            (Cause::Panic, Gravity::Fault, format!("{name} panicked{}.{how_long}", frame.unwrap_or_default()), doubt)
+            let frame = frames().next().map_or(String::new(), |frame| format!(" in {frame}"));
+            fault(Cause::Panic, format!("{name} panicked{frame}.{how_long}"))
+                .doubting("Whether the error in its text, a bug or damaged data made it panic.")
         }
         Exit::Failed(Ending::Killed) => {
-            (Cause::MemberCrashed, Gravity::Fault, format!("{name} was killed.{how_long}"), "Who killed it.")
-        }
-        Exit::Failed(Ending::Other)
-            if start.is_some() && !member.logged(Kind::Leader, down.from - 30 * SECOND, down.from) =>
-        {
-            (Cause::MemberCrashed, Gravity::Fault, format!("{name} exited with an error while it started."), "")
+            fault(Cause::MemberCrashed, format!("{name} was killed.{how_long}")).doubting("Who killed it.")
         }
         Exit::Failed(Ending::Configuration) if !had_served => {
-            (Cause::BadConfiguration, Gravity::Fault, format!("{name} refused to start."), "")
+            fault(Cause::BadConfiguration, format!("{name} refused to start."))
         }
         Exit::Failed(Ending::Other | Ending::Configuration) => {
-            (Cause::MemberCrashed, Gravity::Fault, format!("{name} exited with an error.{how_long}"), "")
+            fault(Cause::MemberCrashed, format!("{name} exited with an error.{how_long}"))
+                .advising("Its last line gives its reason, which is not one that is known here. Begin with that text.")
         }
-        Exit::Failed(Ending::OutOfMemory) => (
-            Cause::OutOfMemory,
-            Gravity::Fault,
-            format!("{name} ran out of memory.{how_long}{}", warnings::reads_before(night, at, down.from)),
-            "",
-        ),
-        Exit::Failed(Ending::DiskFull) if text.contains("disk quota exceeded") => (
-            Cause::DiskFull,
-            Gravity::Grave,
-            format!("{name} exited because it had used up its file system quota."),
-            "",
-        ),
-        Exit::Failed(Ending::DiskFull) => (
-            Cause::DiskFull,
-            Gravity::Grave,
-            format!("{name} exited because its disk was out of space or of inodes."),
-            "",
-        ),
-        Exit::Failed(Ending::DiskError) => {
-            (Cause::DiskError, Gravity::Grave, format!("{name} exited because its disk failed."), "")
+        Exit::Failed(Ending::OutOfMemory) if text.contains("cannot allocate memory") => {
+            let what = format!("{name} exited because the system refused it memory.{how_long}");
+            fault(Cause::OutOfMemory, what).because(Reason::RefusedMemory)
         }
+        Exit::Failed(Ending::OutOfMemory) => fault(Cause::OutOfMemory, format!("{name} ran out of memory.{how_long}")),
+        Exit::Failed(Ending::DiskFull) => {
+            grave(Cause::DiskFull, format!("{name} exited because its disk was out of space, inodes or quota."))
+        }
+        Exit::Failed(Ending::DiskError) => grave(Cause::DiskError, format!("{name} exited because its disk failed.")),
         // Entries that have passed their checksum may come from a peer, or from another version.
-        Exit::Failed(Ending::Damaged) if has_panicked && text.contains("proto: ") => (
-            Cause::Panic,
-            Gravity::Fault,
-            format!("{name} panicked on data that it could not decode.{how_long}"),
-            "Whether those data are damaged, or were written by another version.",
-        ),
-        Exit::Failed(Ending::Damaged) if is_of_wal => (
-            Cause::CorruptData,
-            Gravity::Grave,
-            format!("{name} cannot read its WAL."),
-            "Whether a file is damaged, is missing, or does not belong there.",
-        ),
-        Exit::Failed(Ending::Damaged) => (
-            Cause::CorruptData,
-            Gravity::Grave,
-            format!("The files of {name} are damaged or incomplete."),
-            "What damaged them.",
-        ),
+        Exit::Failed(Ending::Damaged) if has_panicked && text.contains("proto: ") => {
+            fault(Cause::Panic, format!("{name} panicked on data that it could not decode.{how_long}"))
+                .doubting("Whether those data are damaged, or were written by another version.")
+        }
+        Exit::Failed(Ending::Damaged) if is_of_wal => grave(Cause::CorruptData, format!("{name} cannot read its WAL."))
+            .because(Reason::UnreadableWal)
+            .doubting("Whether a file is damaged, is missing, or does not belong there."),
+        Exit::Failed(Ending::Damaged) => {
+            let what = format!("The files of {name} are damaged or incomplete.");
+            grave(Cause::CorruptData, what).doubting("What damaged them.")
+        }
         Exit::Failed(Ending::Bootstrapped) => {
             let what = format!("{name} found no WAL at its start, but the cluster knows that it has run before.");
-            (Cause::WipedMember, Gravity::Grave, what, NO_DATA)
+            grave(Cause::WipedMember, what).doubting(NO_DATA)
         }
         Exit::Failed(Ending::LogTooShort) => {
             // A new log has one entry for each founder.
@@ -346,70 +256,36 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
                 let what = format!(
                     "{name} came back with an empty WAL, but the leader knows that it had acknowledged entries."
                 );
-                (Cause::WipedMember, Gravity::Grave, what, NO_DATA)
+                grave(Cause::WipedMember, what).doubting(NO_DATA)
             } else {
                 let what = format!("The WAL of {name} lacks entries that it had acknowledged to the leader.");
-                (
-                    Cause::LostWrites,
-                    Gravity::Violation,
-                    what,
-                    "Whether the disk lost them, or older files were put back.",
-                )
+                new(Cause::LostWrites, Gravity::Violation, what)
+                    .doubting("Whether the disk lost them, or older files were put back.")
             }
         }
-        Exit::Failed(Ending::Removed) if most_believe_a_removal(night) => (
-            Cause::MemberCrashed,
-            Gravity::Fault,
-            format!("{name} exited as if it had been removed. Most members did so, but no log shows a removal."),
-            "Who answered at the peer URLs.",
-        ),
+        Exit::Failed(Ending::Removed) if most_believe_a_removal(night) => {
+            let what =
+                format!("{name} exited as if it had been removed. Most members did so, but no log shows a removal.");
+            fault(Cause::MemberCrashed, what).doubting("Who answered at the peer URLs.")
+        }
         Exit::Failed(Ending::Removed) => {
             let began = start.map_or(down.from - RESTART, |(_, event)| event.at);
             if member.left.is_some_and(|left| left > began) {
                 return None;
             }
-            let doubt = "Who removed it, and why.";
-            (
-                Cause::RemovedMember,
-                Gravity::Fault,
-                format!("{name} exited because it has been removed from the cluster."),
-                doubt,
-            )
+            fault(Cause::RemovedMember, format!("{name} exited because it has been removed from the cluster."))
+                .doubting("Who removed it, and why.")
         }
     };
-    let mut trouble = Trouble::new(cause, vec![at], (down.from, until), gravity, what).shown_by([down.proof]);
-    if down.exit == Exit::Vanished {
-        trouble = trouble.shown_by(down.back);
-    }
-    trouble = match down.exit {
-        Exit::Stopped if is_alone => trouble.advising(format!("Start it again. {}", Cause::RestartLoop.advice())),
-        Exit::Failed(Ending::Removed) if member.left.is_none() => trouble.advising(
+    let mut trouble = trouble.shown_by([down.proof]).shown_by(down.back.filter(|_| down.exit == Exit::Vanished));
+    if down.exit == Exit::Failed(Ending::Removed) && member.left.is_none() {
+        trouble = trouble.advising(
             "Keep its data. etcd takes each HTTP status 403 at a peer URL for its removal, also that of a proxy (HTTP_PROXY). \
              If `member list` lacks it, it can come back only as a new member, by `member add`.",
-        ),
-        Exit::Failed(Ending::OutOfMemory) if text.contains("cannot allocate memory") => {
-            let what = format!("{name} exited because the system refused it memory.{how_long}");
-            Trouble { reason: Some(Reason::RefusedMemory), what, ..trouble }
-        }
-        Exit::Failed(Ending::Damaged) if text.contains("wal: file not found") => {
-            let what = format!("{name} found no WAL segment that follows its newest snapshot file.");
-            Trouble { reason: Some(Reason::MissingFile), what, ..trouble }
-        }
-        Exit::Failed(Ending::Damaged) if is_of_wal && cause == Cause::CorruptData => {
-            Trouble { reason: Some(Reason::UnreadableWal), ..trouble }
-        }
-        Exit::Failed(Ending::Killed) if text.contains("code=exited") => trouble
-            .advising("Read its own last lines before this one (`journalctl -u` with its unit), and give them too."),
-        Exit::Failed(Ending::Other | Ending::Configuration) if cause == Cause::MemberCrashed => trouble
-            .advising("Its last line gives its reason, which is not one that is known here. Begin with that text."),
-        _ => trouble,
-    };
-    let mut trouble = trouble.detailed(detail).shown_by(reason.map(|(proof, _)| proof));
-    // The flags may be right, and the machine may have changed.
-    if trouble.cause == Cause::BadConfiguration && details::machine(text).is_some() {
-        trouble.reason = Some(Reason::Unusable);
+        );
     }
-    Some(Trouble { is_over: down.until.is_some(), doubt: (!doubt.is_empty()).then(|| doubt.to_owned()), ..trouble })
+    let trouble = trouble.detailed(detail).shown_by(reason.map(|(proof, _)| proof));
+    Some(Trouble { is_over: down.until.is_some(), ..trouble })
 }
 
 /// True if several members, and most, exit as removed although no log shows their removal.

@@ -15,9 +15,7 @@ pub fn find(night: &Night) -> Vec<Trouble> {
     let runs = lines.chunk_by(|(_, one), (_, next)| next.at - one.until <= LONG_PAUSE);
     let judge = |lines: &Lines<'_>| {
         let (from, until) = times(lines);
-        let mut members = Vec::from_iter(lines.iter().map(|(proof, _)| proof.member));
-        members.sort_unstable();
-        members.dedup();
+        let members = Vec::from_iter((0..night.members.len()).filter(|at| lines.iter().any(|it| it.0.member == *at)));
         // A member that starts applies old entries again.
         let change = members.iter().find_map(|&member| {
             let mut before = night.lines_between(member, from - 12 * LAG, from + SECOND);

@@ -79,15 +79,13 @@ fn forgotten(night: &Night, member: usize, counted: &BTreeSet<(Id, u64)>) -> Vec
     // Each is a term and its line: the newest one that was logged, the newest that is certain to be on disk, and that of a vote.
     let (mut logged, mut written, mut vote) = (None::<(u64, Proof)>, None::<(u64, Proof)>, None::<(u64, Proof)>);
     let (mut start, mut has_restarted) = (None, false);
-    // The newest term since its disk was last known to lag.
-    let mut newest = None::<(u64, Proof)>;
     for (proof, event) in night.lines_of(member) {
         let fact = &event.fact;
         match fact.kind {
-            Kind::Started(Start::Empty) => (logged, written, vote, newest) = (None, None, None, None),
+            Kind::Started(Start::Empty) => (logged, written, vote) = (None, None, None),
             Kind::Boot | Kind::Started(_) => (logged, start, has_restarted) = (None, Some(proof), true),
             // Its log may still be on the way to the disk.
-            Kind::SlowSync | Kind::Hole => (logged, newest) = (None, None),
+            Kind::SlowSync | Kind::Hole => logged = None,
             Kind::Became(Role::Follower) if fact.value == 1 => start = start.or(Some(proof)),
             // A member that is stopped writes what it has.
             Kind::Stopping => written = logged.or(written),
@@ -107,7 +105,6 @@ fn forgotten(night: &Night, member: usize, counted: &BTreeSet<(Id, u64)>) -> Vec
         };
         let doubt = "Whether the disk lost it, or older files were put back.";
         let lost = written.filter(|(term, _)| start.is_some() && fact.term < *term);
-        let was_told = lost.is_some();
         if let Some((term, earlier)) = lost {
             troubles.push(if fact.term == 1 {
                 let what =
@@ -124,19 +121,6 @@ fn forgotten(night: &Night, member: usize, counted: &BTreeSet<(Id, u64)>) -> Vec
         }
         // The first term after a start has come from the disk.
         written = start.filter(|_| fact.kind == Kind::Became(Role::Follower)).map(|_| (fact.term, proof)).or(written);
-        // The last term before a crash may not have reached the disk, but a member does not lose two.
-        let is_back = |(term, _): &(u64, Proof)| start.is_some() && fact.term.saturating_add(1) < *term && !was_told;
-        if let Some((term, earlier)) = newest.filter(is_back) {
-            let what = format!("The term of {} went back from {term} to {} over a restart.", own.name, fact.term);
-            let (cause, gravity) = if fact.term == 1 {
-                (Cause::ForcedNewCluster, Gravity::Warning)
-            } else {
-                (Cause::LostWrites, Gravity::Violation)
-            };
-            troubles.push(broken(earlier, cause, gravity, what).doubting(doubt));
-        }
-        newest = Some((fact.term, proof));
-        start = None;
         let is_ballot = matches!(fact.kind, Kind::Voted | Kind::Asked);
         if let Some((term, earlier)) = vote.take_if(|(term, line)| {
             has_restarted
@@ -146,12 +130,9 @@ fn forgotten(night: &Night, member: usize, counted: &BTreeSet<(Id, u64)>) -> Vec
         }) {
             let what =
                 format!("{} forgot its vote of term {term} over a restart, although it had been synced.", own.name);
-            troubles.push(
-                Trouble::new(Cause::LostWrites, vec![member], (event.at, event.at), Gravity::Violation, what)
-                    .shown_by([earlier, proof])
-                    .doubting(doubt),
-            );
+            troubles.push(broken(earlier, Cause::LostWrites, Gravity::Violation, what).doubting(doubt));
         }
+        start = None;
         if logged.is_none_or(|(term, _)| term != fact.term) {
             logged = Some((fact.term, proof));
         }

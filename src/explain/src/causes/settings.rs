@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble, names};
-use crate::event::{Kind, Micros};
+use crate::event::Micros;
 use crate::member::{Member, Proof};
 use crate::night::Night;
 use crate::words::count;
@@ -39,18 +39,7 @@ pub fn find(night: &Night) -> Vec<Trouble> {
             let leader = night.leader_at(event.at - 1).filter(|leader| night.members[*leader].runs_at(event.at))?;
             let timeout = own.setting("election-timeout", event.at)?;
             let heartbeat = night.members[leader].setting("heartbeat-interval", event.at)?;
-            // The others are still patient with the leader when this member hears it again.
-            let patience = night.timeout_of(leader, event.at);
-            let is_hasty = 2 * night.timeout_of(member, event.at) <= patience
-                && night.leader_at(event.at + patience) == Some(leader)
-                && own.logged(Kind::Leader, event.at, event.at + patience / 2);
-            (timeout.value / 2 < heartbeat.value || is_hasty).then_some((
-                event.at,
-                proof,
-                timeout,
-                leader,
-                heartbeat.value,
-            ))
+            (timeout.value / 2 < heartbeat.value).then_some((event.at, proof, timeout, leader, heartbeat.value))
         }));
         for run in early.chunk_by(|one, next| next.0 - one.0 < 6 * LAG) {
             let ((from, proof, timeout, leader, heartbeat), until) = (run[0], run[run.len() - 1].0);

@@ -1,6 +1,6 @@
 //! What can stall a member from within: its maintenance, and large reads.
 
-use super::trouble::{Harm, Reach, STALL, Stall};
+use super::trouble::{STALL, Stall};
 use super::{Cause, Gravity, Trouble};
 use crate::event::{Act, Event, Kind, Micros, SECOND};
 use crate::member::Proof;
@@ -83,16 +83,4 @@ pub fn is_slowness(night: &Night, trouble: &Trouble) -> bool {
     trouble.cause == Cause::Overload
         || (trouble.cause == Cause::Unknown
             && trouble.proofs.first().is_some_and(|proof| night.event(*proof).fact.kind == Kind::TimedOut))
-}
-
-/// Why the warning `trouble` may have done harm. No log proves that it did none.
-pub fn doubt(night: &Night, trouble: &Trouble) -> &'static str {
-    let is_then =
-        |harm: &Harm| harm.reach < Reach::Slowness && harm.from <= trouble.until && trouble.from <= harm.until;
-    match trouble.cause {
-        Cause::ClockDrift => "Certificates and tokens depend on the clocks.",
-        _ if night.harms.iter().any(is_then) => "The cluster stalled at that time.",
-        _ if night.leader_at(trouble.from).is_none() => "No line shows a leader at that time.",
-        _ => "Its effect on clients is not logged.",
-    }
 }

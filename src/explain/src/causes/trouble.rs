@@ -71,7 +71,7 @@ pub struct Incident {
 }
 
 /// One thing that went wrong, once.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Trouble {
     /// Its kind.
     pub cause: Cause,
@@ -109,9 +109,10 @@ pub struct Trouble {
 }
 
 /// What a trouble is by itself. One that explains an outage or a stall is at least a fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Gravity {
     /// It is a part of another trouble, or it happens in healthy clusters too.
+    #[default]
     Normal,
     /// A warning that is no incident.
     Slight,

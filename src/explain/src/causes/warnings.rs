@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::absences::Away;
 use super::trouble::LAG;
-use super::{Cause, Gravity, Trouble, details, measured, names, stalls};
-use crate::event::{Delay, Event, Id, Kind, Micros, SECOND};
+use super::{Cause, Gravity, Trouble, details, measured, names};
+use crate::event::{Event, Id, Kind, Micros, SECOND};
 use crate::member::{Proof, Standing};
 use crate::night::Night;
 use crate::words::{count, span};
@@ -43,12 +43,6 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
         add(own(&[Kind::LateHeartbeat, Kind::SlowRequest, Kind::TimedOut]), PAUSE, &|night, lines| {
             overload(night, away, lines)
         });
-        let mut congested = own(if measures { &[] } else { &[Kind::Congested, Kind::Delay(Delay::RoundTrip)] });
-        congested.retain(|(_, event)| {
-            is_calm(night, away, event.at)
-                && night.index_of(event.fact.peer).is_none_or(|peer| !away.has(peer, event.at, LAG))
-        });
-        add(congested, PAUSE, &congestion);
         add(own(&[Kind::SlowRequest]).into_iter().filter(is_large).collect(), 10 * PAUSE, &large_reads);
         add(own(&[Kind::DiskFull]), LONG_PAUSE, &disk_full);
         add(own(&[Kind::TlsRefused]), LONG_PAUSE, &refused_certificates);
@@ -66,7 +60,6 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
             .any(|member| night.members[member].has_log() && away.has(member, event.at, PAUSE));
         event.fact.value > 60 * SECOND || !stalled
     });
-    let has_drift_warnings = !drifts.is_empty();
     add(drifts, Micros::MAX, &clock_drift);
     add(of_all(&[Kind::Mismatch]), LONG_PAUSE, &foreign_cluster);
     add(of_all(&[Kind::Diverged]), Micros::MAX, &diverged);
@@ -81,7 +74,6 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
     });
     add(callers, Micros::MAX, &removed_calls);
     troubles.extend((0..night.members.len()).flat_map(|member| measured::disks(night, member)));
-    troubles.extend(shifted_clocks(night).filter(|_| !has_drift_warnings));
     troubles
 }
 
@@ -96,26 +88,17 @@ fn is_calm(night: &Night, away: &Away, at: Micros) -> bool {
 /// Many warnings that are not understood, at a time at which no trouble and no restart explains them.
 pub fn floods(night: &Night, away: &Away, troubles: &[Trouble]) -> Vec<Trouble> {
     let faults: Vec<_> = troubles.iter().filter(|trouble| trouble.gravity >= Gravity::Fault).collect();
-    let is_calm = |at: Micros, lag: Micros| {
-        let is_changing = |(member, own): (usize, &crate::member::Member)| {
-            let has_changed =
-                [own.left, own.joined].into_iter().flatten().any(|change| change.abs_diff(at) < lag as u64);
-            let is_restarting = own.down_near(at, SECOND, lag).is_some() || away.has(member, at, lag);
-            has_changed || is_restarting
-        };
-        !night.members.iter().enumerate().any(is_changing)
+    let is_changing = |at: Micros| {
+        night.members.iter().enumerate().any(|(member, own)| {
+            let has_changed = [own.left, own.joined].into_iter().flatten().any(|it| it.abs_diff(at) < LAG as u64);
+            has_changed || own.down_near(at, SECOND, LAG).is_some() || away.has(member, at, LAG)
+        })
     };
     let mut floods = Vec::new();
     for member in 0..night.members.len() {
         let mut topics = BTreeMap::<_, Vec<_>>::new();
-        for line in night.lines_of(member).filter(|(_, event)| event.fact.kind == Kind::Warning) {
+        for line in night.lines_of(member).filter(|(_, it)| it.fact.kind == Kind::Warning && !is_changing(it.at)) {
             topics.entry(line.1.fact.topic).or_default().push(line);
-        }
-        for lines in topics.values_mut() {
-            // A restart explains only the warnings that end after it.
-            let last = lines.chunk_by(|one, next| next.1.at - one.1.until <= LAG).next_back().map(times);
-            let open = last.filter(|(_, until)| night.end - until <= 2 * SECOND && is_calm(*until, LAG / 2));
-            lines.retain(|(_, event)| is_calm(event.at, LAG) || open.is_some_and(|(from, _)| event.at >= from));
         }
         let runs = topics.values().flat_map(|lines| lines.chunk_by(|one, next| next.1.at - one.1.until <= 10 * PAUSE));
         for lines in runs.filter(|lines| total(lines) >= FLOOD || fill_the_logs(night, lines)) {
@@ -163,14 +146,8 @@ fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
     let (member, (from, until)) = (lines[0].0.member, times(lines));
     let (proof, longest) = worst(lines, Kind::SlowSync).unwrap_or(lines[0]);
     let took = longest.fact.value;
-    let what = match total(lines) {
-        1 => format!("A WAL fsync of {} took {}.", night.name(member), span(took)),
-        many => format!(
-            "The disk of {} was slow: {many} WAL fsyncs took more than 1 s, up to {}.",
-            night.name(member),
-            span(took)
-        ),
-    };
+    let (name, syncs) = (night.name(member), count(total(lines), "WAL fsync"));
+    let what = format!("{syncs} of {name} took more than 1 s, up to {}.", span(took));
     if may_lack_cpu(night, lines) {
         let trouble = Trouble::new(Cause::Overload, vec![member], (from, until), Gravity::Normal, what);
         return trouble.shown_by([proof]);
@@ -190,28 +167,10 @@ fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
     }
 }
 
-/// True if these slow syncs of a member may be a lack of CPU time. Then it logs nothing during them. It is also as
-/// late between them, or handles at their ends the timers and messages that do not wait for a disk.
+/// True if these slow syncs of a member may be a lack of CPU time. Then it is as late between them, or
+/// handles at their ends the timers and messages that do not wait for a disk.
 fn may_lack_cpu(night: &Night, syncs: &Lines<'_>) -> bool {
     let (own, (from, until)) = (&night.members[syncs[0].0.member], times(syncs));
-    let ran_during = |(_, sync): &&(Proof, &Event)| {
-        let inside = sync.at - sync.fact.value + SECOND / 4..=sync.at - SECOND / 4;
-        let mut near = own.between(inside.start() - LAG, *inside.end());
-        near.any(|(_, event)| inside.contains(&event.at) || inside.contains(&event.until))
-    };
-    // One sync during which it kept logging, with no pause, proves that it had the CPU.
-    let ran_throughout = |(_, sync): &(Proof, &Event)| {
-        let began = sync.at - sync.fact.value;
-        own.between(began - LAG, sync.at).any(|(_, series)| {
-            let is_dense = series.until - series.at <= Micros::from(series.count.saturating_sub(1)) * 6 * SECOND / 10;
-            series.fact.kind == Kind::TimedOut
-                && is_dense
-                && series.until.min(sync.at) - series.at.max(began) >= 5 * SECOND / 4
-        })
-    };
-    if syncs.iter().any(ran_throughout) {
-        return false;
-    }
     let mut took = Vec::from_iter(syncs.iter().map(|(_, sync)| sync.fact.value));
     // A pause that is far longer than all these syncs together has another reason.
     let explained = 2 * took.iter().zip(syncs).map(|(took, (_, sync))| took * Micros::from(sync.count)).sum::<Micros>();
@@ -234,9 +193,8 @@ fn may_lack_cpu(night: &Night, syncs: &Lines<'_>) -> bool {
         let mut at_end = own.between(sync.at - SECOND / 10, sync.at + SECOND / 10);
         at_end.any(|(_, event)| matches!(event.fact.kind, Kind::Asked | Kind::Voted | Kind::TimedOut))
     };
-    let (ran, silent): (Vec<_>, Vec<_>) = syncs.iter().partition(ran_during);
-    let signs = silent.into_iter().filter(wakes).count() + if apart >= 2 { apart } else { 0 };
-    2 * ran.len() < syncs.len() && 4 * signs >= syncs.len()
+    let signs = syncs.iter().filter(wakes).count() + if apart >= 2 { apart } else { 0 };
+    4 * signs >= syncs.len()
 }
 
 fn overload(night: &Night, away: &Away, lines: &Lines<'_>) -> Trouble {
@@ -291,21 +249,12 @@ fn is_large((_, event): &(Proof, &Event)) -> bool {
     event.fact.size > 0
 }
 
-fn reads(lines: &Lines<'_>) -> String {
-    let largest = lines.iter().map(|(_, event)| event.fact.size).max().unwrap_or(0);
-    let prefix = heaviest(lines).map_or(String::new(), |(prefix, _)| format!(" The heaviest prefix is {prefix}"));
-    format!("{} about reads of up to {} MB.{prefix}", count(total(lines), "warning"), largest / 1_000_000)
-}
-
-/// A sentence about the large reads of `member` shortly before `at`, if there were any.
-pub fn reads_before(night: &Night, member: usize, at: Micros) -> String {
-    let lines = Vec::from_iter(night.lines_between(member, at - 10 * PAUSE, at).filter(is_large));
-    if lines.is_empty() { String::new() } else { format!(" Before that it logged {}", reads(&lines)) }
-}
-
 fn large_reads(night: &Night, lines: &Lines<'_>) -> Trouble {
     let ((slowest, _), (from, until)) = (worst(lines, Kind::SlowRequest).unwrap_or(lines[0]), times(lines));
-    let what = format!("{} logged {}", night.name(slowest.member), reads(lines));
+    let largest = lines.iter().map(|(_, event)| event.fact.size).max().unwrap_or(0) / 1_000_000;
+    let prefix = heaviest(lines).map_or(String::new(), |(prefix, _)| format!(" The heaviest prefix is {prefix}"));
+    let (name, warnings) = (night.name(slowest.member), count(total(lines), "warning"));
+    let what = format!("{name} logged {warnings} about reads of up to {largest} MB.{prefix}");
     let times = (from - lines[0].1.fact.value, until);
     // A large read is slow by its nature. It counts only once it has been given a stall, slowness or an election.
     let trouble = Trouble::new(Cause::LargeReads, vec![slowest.member], times, Gravity::Slight, what);
@@ -346,30 +295,6 @@ fn file_limit(night: &Night, lines: &Lines<'_>) -> Trouble {
     let what = format!("{} {how} its limit of open files.", night.name(proof.member));
     let trouble = Trouble::new(Cause::FileLimit, vec![proof.member], times(lines), gravity, what).shown_by([*proof]);
     Trouble { is_over: night.end - trouble.until > PAUSE, ..trouble }
-}
-
-fn congestion(night: &Night, lines: &Lines<'_>) -> Trouble {
-    let member = lines[0].0.member;
-    let what = format!(
-        "Messages of {} were slow or were dropped on their way ({}).",
-        night.name(member),
-        count(total(lines), "warning")
-    );
-    let gravity = if lines.len() >= 4 || fill_the_logs(night, lines) { Gravity::Warning } else { Gravity::Slight };
-    let (proof, slowest) =
-        worst(lines, Kind::Delay(Delay::RoundTrip)).or(worst(lines, Kind::Congested)).unwrap_or(lines[0]);
-    // A queue also fills for a peer that is slow or gone. Only a measured round trip is the network's.
-    let is_late = |member| stalls::is_late(night, member, slowest.at - LAG, slowest.until + LAG);
-    let cause = if slowest.fact.value > 0 && !(0..night.members.len()).any(is_late) {
-        Cause::SlowNetwork
-    } else {
-        Cause::Unknown
-    };
-    let trouble = Trouble::new(cause, vec![member], times(lines), gravity, what).shown_by([proof, lines[0].0]);
-    Trouble {
-        amount: slowest.fact.value / 2,
-        ..trouble.doubting("Whether the network was slow, or the member that should receive them.")
-    }
 }
 
 fn disk_full(night: &Night, lines: &Lines<'_>) -> Trouble {
@@ -421,21 +346,6 @@ fn clock_drift(night: &Night, lines: &Lines<'_>) -> Trouble {
     );
     let trouble = Trouble::new(Cause::ClockDrift, vec![odd], times(lines), Gravity::Warning, what).shown_by([proof]);
     Trouble { amount, is_over: false, ..trouble.doubting("Which clock has the true time.") }
-}
-
-/// Clocks that differ by the times of elections, in logs that have a zone.
-fn shifted_clocks(night: &Night) -> impl Iterator<Item = Trouble> {
-    let has_zones = night.members.iter().all(|member| !member.lacks_zone);
-    let is_off = move |member: &usize| has_zones && night.members[*member].clock_offset.abs() > SECOND;
-    (0..night.members.len()).filter(is_off).map(|member| {
-        let amount = night.members[member].clock_offset;
-        let relation = if amount > 0 { "ahead of" } else { "behind" };
-        let what = format!("By the times at which it logs elections, the clock of {} is {} {relation} the others. That causes no election.", night.name(member), span(amount));
-        let own = night.lines_of(member).rfind(|(_, event)| event.fact.kind == Kind::Leader);
-        let same = own.and_then(|(_, own)| night.lines().find(|(proof, event)| proof.member != member && (event.fact.kind, event.fact.term) == (Kind::Leader, own.fact.term)));
-        let trouble = Trouble::new(Cause::ClockDrift, vec![member], (night.begin, night.end), Gravity::Warning, what);
-        Trouble { amount, is_over: false, ..trouble.shown_by(own.into_iter().chain(same).map(|(proof, _)| proof)).doubting("Which clock has the true time.") }
-    })
 }
 
 fn foreign_cluster(night: &Night, lines: &Lines<'_>) -> Trouble {
@@ -518,9 +428,7 @@ fn diverged(night: &Night, lines: &Lines<'_>) -> Trouble {
 fn quota_full(night: &Night, lines: &Lines<'_>) -> Trouble {
     let over = worst(lines, Kind::OverQuota);
     let whose = over.map_or(String::new(), |(proof, _)| format!(" of {}", night.name(proof.member)));
-    let prefix = heaviest(lines).filter(|(prefix, _)| prefix.ends_with('/'));
-    let prefix = prefix.map_or(String::new(), |(prefix, _)| format!(" Most of those in the logs were under {prefix}"));
-    let what = format!("The database{whose} reached its quota. The alarm NOSPACE refused all writes.{prefix}");
+    let what = format!("The database{whose} reached its quota. The alarm NOSPACE refused all writes.");
     let trouble = Trouble::new(
         Cause::QuotaFull,
         Vec::from_iter(over.map(|(proof, _)| proof.member)),

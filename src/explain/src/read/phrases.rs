@@ -26,7 +26,6 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&[" is starting a new election"], |m| m.raft(Kind::Campaign)),
     (&[" elected leader "], |m| m.raft_with_peer(Kind::Leader)),
     (&[" changed leader from "], |m| Some(m.raft_with_peer(Kind::Leader)?.peer(m.id_past(" to ")).value(id(m.after).map(u64::cast_signed)))),
-    (&["won an election"], |m| Some(Fact::new(Kind::Won).value(Some(m.duration("without-service", "")?)))),
     (&[" lost leader "], |m| m.raft_with_peer(Kind::LostLeader)),
     (&[" no leader at term "], |m| m.raft(Kind::NoLeader)),
     (&[" stepped down to follower since quorum is not active"], |m| m.raft(Kind::QuorumLost)),
@@ -93,7 +92,7 @@ const SURE: &[(&[&str], Meaning)] = &[
         // The prober takes half of a slow answer for a difference of the clocks.
         let drift = m.duration("clock-drift", m.after)?;
         let round_trip = m.duration("rtt", m.fields.get("round-trip").unwrap_or_default()).unwrap_or(0);
-        Some(m.with_peer(if round_trip > drift / 16 && drift < 30 * SECOND { Kind::Congested } else { Kind::ClockAhead })?.value(Some(drift)))
+        Some(m.with_peer(if round_trip > drift / 16 && drift < 30 * SECOND { Kind::Warning } else { Kind::ClockAhead })?.value(Some(drift)))
     }),
     (&["cluster ID mismatch", "the peer is in another cluster"], |m| {
         let peer = m.fields.any(&["remote-peer-id", "remote-peer-server-name", "peer"]).or(past(m.after, "["));
@@ -103,7 +102,7 @@ const SURE: &[(&[&str], Meaning)] = &[
         Some(Fact::new(Kind::Mismatch).peer(peer.and_then(id)).value(value).notes(m.cluster()))
     }),
     (&["dropped internal Raft message", "dropped internal raft message", "dropped Raft message", "sending buffer is full"], |m| {
-        m.with_peer(if m.fields.get("remote-peer-active") == Some("false") { Kind::Alive } else { Kind::Congested })
+        m.with_peer(if m.fields.get("remote-peer-active") == Some("false") { Kind::Alive } else { Kind::Warning })
     }),
     (&["prober found high round-trip time"], |m| m.delay(Delay::RoundTrip, "rtt")),
     (&["rejected connection"], |m| {
@@ -115,7 +114,6 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["failed to get version", "cannot get the version of member ", "cannot read the peer's stream"], |_| just(Kind::Warning)),
     (&["failed resolving host ", "failed to resolve URL Host"], |_| just(Kind::Unresolved)),
     (&["file descriptor limit is used", "of file descriptors are used"], |_| just(Kind::FileLimit)),
-    (&["sending database snapshot", "start to send database snapshot"], |m| m.with_peer(Kind::SnapshotSent).filter(|fact| fact.peer != 0)),
     (&["applying snapshot"], |_| just(Kind::SnapshotReceived)),
     // What a Quorate measures.
     (&["this member did not run"], |m| m.delay(Delay::Pause, "took")),
@@ -176,7 +174,7 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["failed to apply request", "retrying of unary invoker failed"], |m| {
         let error = m.fields.get("error").or(m.after.rsplit_once("err is ").map(|parts| parts.1))?;
         let is_full = error.contains("etcdserver: no space") || error.contains("database space exceeded");
-        if is_full { Some(m.with_prefix(Kind::NoSpace)) } else { just(Kind::AuthRefused).filter(|_| is_auth_error(error)) }
+        if is_full { just(Kind::NoSpace) } else { just(Kind::AuthRefused).filter(|_| is_auth_error(error)) }
     }),
     (&["the disk is nearly full", "no room on the disk"], |_| just(Kind::DiskFull)),
     (&["found different hash values", "found hash mismatch", "mismatched hashes", "Detected compaction hash mismatch", "alarm CORRUPT raised by peer ",

@@ -1,6 +1,6 @@
 //! The timeline of measured harm, with which each answer begins.
 
-use crate::causes::{Harm, Reach};
+use crate::causes::{Harm, Reach, Trouble};
 use crate::event::{Micros, SECOND};
 use crate::night::Night;
 use crate::words::{count, list, span};
@@ -19,6 +19,12 @@ impl Night {
             Reach::Cluster if 2 * harm.leaderless >= harm.length() => "no-leader",
             Reach::Cluster | Reach::Member => "stall",
         }
+    }
+
+    /// The kind of a trouble, with its members.
+    pub(super) fn title(&self, trouble: &Trouble) -> String {
+        let names = list(trouble.members.iter().map(|&member| self.name(member)));
+        format!("{} ({names})", trouble.words().1).replace(" ()", "")
     }
 
     /// The time and the sentence of at most `most` rows, the worst ones, and the number of the others.
@@ -45,11 +51,7 @@ impl Night {
             let time = if row.until < self.end { span(length) } else { format!("at least {}", span(length)) };
             let elections =
                 if row.elections == 0 { String::new() } else { format!(", {}", count(row.elections, "election")) };
-            let cause = match &trouble.members[..] {
-                _ if trouble.is_open() => "unexplained".to_owned(),
-                [] => trouble.words().1.to_owned(),
-                members => format!("{} ({})", trouble.words().1, list(members.iter().map(|&member| self.name(member)))),
-            };
+            let cause = if trouble.is_open() { "unexplained".to_owned() } else { self.title(trouble) };
             (self.time(row.from.max(self.begin)), format!("{what}{place} for {time}{elections}: {cause}"))
         };
         (rows.into_iter().map(sentence).collect(), others)

@@ -11,7 +11,7 @@ mod text;
 
 use std::collections::BTreeSet;
 
-use crate::causes::{Cause, Finding, Incident, Trouble, doubt};
+use crate::causes::{Cause, Finding, Incident, Trouble};
 use crate::event::{Calendar, Kind, Micros};
 use crate::member::{Proof, Standing};
 use crate::night::Night;
@@ -70,25 +70,14 @@ impl Night {
         if trouble.waited > 0 && !trouble.is_open() {
             text += &format!(" Requests waited for up to {}.", span(trouble.waited));
         }
-        let is_it = |other: &Finding| other.worst == finding.worst;
-        let incident = self.incidents.iter().find(|it| is_it(&it.cause) || it.also.iter().any(is_it));
         if finding.times > 1 {
-            let is_alike = |other: &&Trouble| {
-                (other.cause, other.reason, &other.members) == (trouble.cause, trouble.reason, &trouble.members)
-                    && other.matters()
-                    && incident.is_some_and(|incident| other.from >= incident.from)
-            };
-            let first = self.troubles.iter().find(is_alike).map(|first| self.time(first.from));
-            let first = first.filter(|first| *first != self.time(trouble.from));
-            let first = first.map_or(String::new(), |first| format!(", first at {first}"));
-            text += &format!(" This happened {} times{first}.", finding.times);
+            text += &format!(" This happened {} times.", finding.times);
         }
         if finding.elections > 0 && !matches!(trouble.cause, Cause::Unknown | Cause::LostMajority) {
             let elections = count(finding.elections, "election");
             text += &format!(" {} {elections}.", if trouble.is_open() { "That time saw" } else { "That cost" });
         }
-        let is_open = self.verdict.not_judged.iter().any(|open| open.worst == finding.worst);
-        if is_open { text + " " + doubt(self, trouble) } else { text }
+        text
     }
 
     /// A sentence with the acts of operators that precede the likely cause.
@@ -131,9 +120,6 @@ impl Night {
         };
         let leader = match self.leader_at(self.end) {
             None => "No line shows that the cluster had a leader.".to_owned(),
-            Some(_) if let Some(wait) = self.wait_for_first_leader() => {
-                format!("The first leader was elected {} after the first start.", span(wait))
-            }
             Some(_) if self.outages.is_empty() => "No line shows a time without a leader.".to_owned(),
             Some(_) => format!("There was no leader for {}.", span(self.leaderless())),
         };
@@ -141,13 +127,6 @@ impl Night {
             "{leader} {slowest} That does not prove that clients were served: a member logs neither requests that do \
              not reach it, nor most requests that it refuses, nor a short pause of its process."
         )
-    }
-
-    /// The time from the start with which the logs begin to the first leader, if it is more than an election takes.
-    fn wait_for_first_leader(&self) -> Option<Micros> {
-        let starts = self.lines().filter(|(_, event)| event.fact.kind == Kind::Boot).map(|(_, event)| event.at);
-        let wait = self.elections.first()?.at - starts.filter(|at| *at >= self.begin).min()?;
-        (self.outages.is_empty() && wait > 5 * self.election_timeout).then_some(wait)
     }
 
     fn is_main(&self, incident: &Incident) -> bool {
@@ -195,30 +174,17 @@ impl Night {
         format!("{cluster}, {time}")
     }
 
-    /// The elections and the time without a leader.
+    /// The elections, and the time without a leader if the timeline of harm may lack a part of it.
     fn totals(&self) -> String {
         let unplanned = self.own_elections().iter().filter(|election| !election.is_planned).count();
-        let stall = self.stalls.iter().map(|stall| stall.until - stall.from).max();
-        let stall = stall.map_or(String::new(), |longest| format!(" The longest stall took {}.", span(longest)));
-        let elections = format!("{}, {unplanned} unplanned.{stall}", count(self.own_elections().len(), "election"));
-        let longest = self.outages.iter().map(|(from, until)| until - from).max();
-        let end = if self.open_outage().is_some() { "; none at the end" } else { "" };
+        let elections = format!("{}, {unplanned} unplanned.", count(self.own_elections().len(), "election"));
         let unseen: Micros = self.outages.iter().filter_map(|(from, _)| Some(from - self.earliest(*from)?)).sum();
-        let is_cut = self.open_outage().is_some() || self.outages.first().is_some_and(|(from, _)| *from <= self.begin);
-        match longest.filter(|_| self.calendar != Calendar::NoTimes) {
-            None => elections,
-            Some(_) if unseen > 0 => format!(
-                "{elections} No leader for something between {} and {}: no line shows when the members exited{end}.",
+        match unseen {
+            0 => elections,
+            _ => format!(
+                "{elections} No leader for something between {} and {}: no line shows when the members exited.",
                 span(self.leaderless()),
                 span(self.leaderless() + unseen)
-            ),
-            Some(0) => format!("{elections} No leader at the end."),
-            Some(_) if is_cut => format!("{elections} No leader for at least {}{end}.", span(self.leaderless())),
-            Some(longest) if self.outages.len() == 1 => format!("{elections} No leader for {}{end}.", span(longest)),
-            Some(longest) => format!(
-                "{elections} No leader for {}, at most {} at once{end}.",
-                span(self.leaderless()),
-                span(longest)
             ),
         }
     }

@@ -20,6 +20,10 @@ const ROWS_MAX: usize = 1000;
 /// A page has so many ends of processes, and so many kinds of warnings.
 const LISTED_MAX: usize = 20;
 
+fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; N]>) -> Body {
+    Body::Table([header.map(str::to_owned)].into_iter().chain(rows).map(Vec::from).collect())
+}
+
 impl Night {
     /// The explanation as a page, with a lane for each member.
     pub fn page(&self) -> Page {
@@ -42,12 +46,8 @@ impl Night {
         let mut sections = Vec::new();
         let mut add = |heading: &str, body| sections.push(Section { heading: heading.to_owned(), body });
         let quoted = |proofs: &[Proof]| Body::Code(proofs.iter().map(|proof| self.quoted(*proof) + "\n").collect());
-        let harms = self.harm_rows(ROWS_MAX).0.into_iter().map(|(time, sentence)| vec![time, sentence]);
         if !self.harms.is_empty() {
-            add(
-                "Measured harm",
-                Body::Table([vec!["time".to_owned(), "harm".to_owned()]].into_iter().chain(harms).collect()),
-            );
+            add("Measured harm", table(["time", "harm"], self.harm_rows(ROWS_MAX).0.into_iter().map(Into::into)));
         }
         if let Some(cause) = cause {
             add("The lines that show it", quoted(&self.evidence(cause, usize::MAX)));
@@ -55,10 +55,9 @@ impl Night {
         if self.incidents.len() > 1 {
             let rows = self.incidents.iter().take(ROWS_MAX).map(|incident| {
                 let advice = self.troubles[incident.cause.worst].advice(self);
-                vec![self.incident_heading(incident), self.sentence(incident.cause), advice]
+                [self.incident_heading(incident), self.sentence(incident.cause), advice]
             });
-            let header = ["incident", "what happened", "what to do"].map(str::to_owned).to_vec();
-            add("All incidents, the newest first", Body::Table([header].into_iter().chain(rows).collect()));
+            add("All incidents, the newest first", table(["incident", "what happened", "what to do"], rows));
         }
         for end in self.ends().iter().take(LISTED_MAX) {
             add(self.end_heading(end).trim_end_matches(':'), quoted(&end.lines));
@@ -85,11 +84,8 @@ impl Night {
         let story = self.story();
         let begin = cause.map_or(story.len(), |cause| story.partition_point(|row| row.at < cause.from));
         let first = begin.saturating_sub(ROWS_MAX / 4).min(story.len().saturating_sub(ROWS_MAX));
-        let rows = story.into_iter().skip(first).take(ROWS_MAX).map(|row| vec![self.time(row.at), row.text]);
-        add(
-            "What happened",
-            Body::Table([vec!["time".to_owned(), "event".to_owned()]].into_iter().chain(rows).collect()),
-        );
+        let rows = story.into_iter().skip(first).take(ROWS_MAX).map(|row| [self.time(row.at), row.text]);
+        add("What happened", table(["time", "event"], rows));
         Page {
             title: self.overview(),
             verdict: match cause {
@@ -135,10 +131,8 @@ impl Night {
                     | Kind::Promoted
                     | Kind::Removed
                     | Kind::Transfer => Mark::Action,
-                    Kind::Ended(_) | Kind::SlowSync | Kind::QuorumLost | Kind::LostLeader | Kind::Diverged => {
-                        Mark::Warning
-                    }
-                    kind if kind.is_noise() => Mark::Warning,
+                    Kind::QuorumLost | Kind::LostLeader => Mark::Warning,
+                    kind if kind.is_warning() => Mark::Warning,
                     _ => Mark::Info,
                 };
                 let more = if event.count > 1 { format!(" (and {} like it)", event.count - 1) } else { String::new() };

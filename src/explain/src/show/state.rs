@@ -119,12 +119,6 @@ impl Night {
             .troubles
             .iter()
             .any(|trouble| trouble.reason == Some(Reason::Authentication) && trouble.matters() && !trouble.is_over);
-        let lately = self.elections.iter().map(|election| election.at).fold(self.end - 2 * SECOND, Micros::max);
-        // A prober repeats its last error for a while.
-        let fails_handshakes = self.cause().is_some_and(|cause| cause.cause == Cause::TlsFailure)
-            && self.lines().any(|(_, event)| {
-                event.fact.kind == Kind::TlsRefused && event.until > lately && event.text.contains("rejected")
-            });
         let has_majority = count >= ended.len() + missed.len() + quorum;
         let runs = |at: &usize| self.members[*at].has_log() && !ended.contains(at);
         match self.leader_at(self.end).filter(|leader| !ended.contains(leader) && !missed.contains(leader)) {
@@ -132,10 +126,7 @@ impl Night {
             _ if refuses => (State::Unknown, ends + "It has lately refused the credentials of clients."),
             _ if stalls => (State::Unknown, ends + "Requests have lately waited."),
             _ if !has_majority || !voters().any(|at| runs(&at)) => (State::Unknown, ends.trim_end().to_owned()),
-            Some(leader) => {
-                let but = if fails_handshakes { " But TLS handshakes fail in the last lines." } else { "" };
-                (State::Up, format!("{ends}{} leads.{but}", self.name(leader)))
-            }
+            Some(leader) => (State::Up, format!("{ends}{} leads.", self.name(leader))),
             None => (State::Unknown, ends + "No line names its present leader."),
         }
     }

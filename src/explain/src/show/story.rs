@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::causes::{Cause, Reason};
+use crate::causes::Cause;
 use crate::event::{Act, Ending, Kind, Micros, Note, SECOND, Start, Step};
 use crate::member::{Exit, Standing};
 use crate::night::Night;
-use crate::words::{list, span};
+use crate::words::list;
 
 /// One row of the story.
 pub struct Row {
@@ -95,22 +95,9 @@ impl Night {
             in_order.push((event, Row { at, is_act: text.ends_with(" is stopped"), text }));
         };
         let mut add = |at: Micros, text: String| rows.push(Row { at, text, is_act: false });
-        let mut previous = Micros::MIN;
         for election in &self.elections {
-            let outage = self.outages[..self.outages.partition_point(|(from, _)| *from < election.at)].last();
-            // Outages that touch are joined, although a leader was elected between them.
-            let outage = outage.map(|&(from, until)| (from.max(previous), until));
-            previous = election.at;
-            let outage = outage.filter(|(from, until)| *until >= election.at && election.at - from >= SECOND / 10);
-            let after = outage.map_or(String::new(), |(from, _)| {
-                let least = if from <= self.begin || self.earliest(from).is_some() { "at least " } else { "" };
-                format!(", after {least}{} without a leader", span(election.at - from))
-            });
-            add_line(
-                election.at,
-                election.proof.event,
-                format!("{} leads in term {}{after}", self.name(election.leader), election.term),
-            );
+            let text = format!("{} leads in term {}", self.name(election.leader), election.term);
+            add_line(election.at, election.proof.event, text);
         }
         let mut starts = BTreeMap::<_, Vec<_>>::new();
         for (at, member) in self.members.iter().enumerate().filter(|(_, member)| member.standing == Standing::Member) {
@@ -121,19 +108,9 @@ impl Night {
                         "restarts to repair itself"
                     }
                     Exit::Stopped => "is stopped",
-                    Exit::Vanished if member.blind.binary_search_by_key(&down.from, |(_, gone)| *gone).is_ok() => {
-                        "has exited by now"
-                    }
-                    Exit::Vanished => "is gone",
+                    Exit::Vanished | Exit::Failed(Ending::Killed | Ending::OutOfMemory) => "is gone",
                     Exit::Failed(Ending::Removed) if member.left.is_none() => "exits as if it had been removed",
                     Exit::Failed(Ending::Removed) => "exits: it was removed",
-                    Exit::Failed(Ending::Killed) if self.event(down.proof).text.contains("code=exited") => {
-                        "exits with an error"
-                    }
-                    Exit::Failed(Ending::OutOfMemory) if self.event(down.proof).text.contains("cannot allocate") => {
-                        "exits with an error"
-                    }
-                    Exit::Failed(Ending::Killed | Ending::OutOfMemory) => "is killed",
                     Exit::Failed(_) => "exits with an error",
                 };
                 // A start that fails may log nothing but its error.
@@ -148,12 +125,6 @@ impl Night {
                 match event.fact.kind {
                     Kind::Started(start) => starts.entry(start).or_default().push((event.at, name, proof.event)),
                     Kind::SnapshotReceived => add(event.at, format!("{name} catches up by a snapshot")),
-                    Kind::SnapshotSent
-                        if let Some(peer) =
-                            self.index_of(event.fact.peer).filter(|&peer| !self.members[peer].has_log()) =>
-                    {
-                        add(event.at, format!("{name} sends a snapshot to {}", self.name(peer)));
-                    }
                     Kind::QuorumLost => add(event.at, format!("{name} steps down: it has lost its quorum")),
                     _ => {}
                 }
@@ -175,69 +146,18 @@ impl Night {
                 );
             }
         }
-        let told = self.troubles.iter().filter(|trouble| trouble.matters() || trouble.is_absence());
-        for trouble in told.clone() {
-            let names = list(trouble.members.iter().map(|&member| self.name(member)));
-            let (begin, end) = match trouble.cause {
-                _ if trouble.reason == Some(Reason::Authentication) => {
-                    ("credentials are refused".to_owned(), String::new())
+        // The rows above have the ends of processes, and the timeline of harm has what is unexplained.
+        for trouble in self.troubles.iter().filter(|trouble| trouble.matters() && !trouble.is_open()) {
+            if !trouble.members.iter().any(|&member| self.members[member].down_near(trouble.from, 0, 0).is_some()) {
+                add(trouble.from.max(self.begin), format!("first sign of {}", self.title(trouble)));
+                if trouble.is_over && trouble.from < trouble.until {
+                    add(trouble.until, format!("last sign of {}", self.title(trouble)));
                 }
-                Cause::FrozenMember if trouble.members.len() > 1 => {
-                    (format!("{names} are frozen"), format!("{names} run again"))
-                }
-                Cause::FrozenMember => (format!("{names} is frozen"), format!("{names} runs again")),
-                Cause::MemberDown | Cause::MemberUnreachable
-                    if !self.members[trouble.members[0]].has_log() || trouble.matters() =>
-                {
-                    (format!("{names} cannot be reached"), format!("{names} is back"))
-                }
-                Cause::Partition => {
-                    (format!("the network is partitioned at {names}"), "the links work again".to_owned())
-                }
-                Cause::OneWayLink => {
-                    let links =
-                        trouble.links.iter().map(|&(from, to)| format!("{} -> {}", self.name(from), self.name(to)));
-                    (format!("messages are lost: {}", list(links)), "the links work again".to_owned())
-                }
-                Cause::SlowDisk => (format!("the disk of {names} is slow"), format!("the last slow fsync of {names}")),
-                Cause::DiskFull if !trouble.is_alarm => (format!("the disk of {names} is full"), String::new()),
-                Cause::QuotaFull | Cause::DiskFull => {
-                    ("no space: writes are refused".to_owned(), "the alarm is disarmed".to_owned())
-                }
-                Cause::LostMajority => ("the quorum is lost".to_owned(), String::new()),
-                Cause::Defragmentation => (String::new(), format!("the defragmentation of {names} ends")),
-                Cause::Overload => (format!("requests are slow on {names}"), String::new()),
-                Cause::ForeignCluster
-                | Cause::ClockDrift
-                | Cause::TlsFailure
-                | Cause::UnresolvedName
-                | Cause::FileLimit
-                | Cause::BlockedStart
-                | Cause::LargeReads
-                | Cause::SlowNetwork
-                | Cause::UnequalSettings
-                | Cause::TwoLeaders
-                | Cause::LostWrites => {
-                    if told.clone().any(|other| other.cause == trouble.cause && other.from < trouble.from) {
-                        continue;
-                    }
-                    (format!("first sign of {}", trouble.cause.title()), String::new())
-                }
-                _ => continue,
-            };
-            if trouble.cause == Cause::DiskFull
-                && self.members[trouble.members[0]].down_near(trouble.from, 0, 0).is_some()
-            {
-                continue;
-            }
-            add(trouble.from.max(self.begin), begin);
-            if trouble.is_over && !end.is_empty() {
-                add(trouble.until, end);
             }
         }
         in_order.sort_by_key(|(event, _)| *event);
         rows.splice(..0, in_order.into_iter().map(|(_, row)| row));
-        rows.retain(|row| row.at >= self.begin && !row.text.is_empty());
+        rows.retain(|row| row.at >= self.begin);
         rows.sort_by_key(|row| row.at);
         rows.dedup_by(|next, earlier| next.text == earlier.text && next.at - earlier.at < SECOND);
         rows

@@ -171,14 +171,6 @@ impl Night {
         if ends.len() > most(ENDS) {
             screen.add((2, 2), &format!("And {}; --all shows them.", count(ends.len() - ENDS, "other exit")));
         }
-        // A line that is not understood may tell the cause, whatever its level is.
-        if self.cause().is_none() && self.elections.is_empty() && ends.is_empty() && commonest.is_empty() {
-            let last = self.lines().filter(|(_, event)| !event.text.is_empty()).max_by_key(|(_, event)| event.until);
-            if let Some((proof, _)) = last {
-                screen.add_at_most(most(4), (0, 2), &format!("The last line: {}", self.quoted(proof)));
-                screen.gap();
-            }
-        }
         if !commonest.is_empty() {
             screen.add((0, 2), "The most frequent warnings and errors:");
         }

@@ -50,7 +50,7 @@ fn slowness_outweighs_the_warnings_that_cannot_have_caused_it() {
     assert_eq!(blamed(&night_with([slowness(0), syncs, skew()].concat())), "slow-disk ash");
     let round_trips = every(100.0, 20.0, 6, |at| (0, at, format!("prober found high round-trip time {} 0.8s", IDS[1])));
     let form = |line: &Line| json(line).replace(" 0.8s\"", "\",\"rtt\":\"0.8s\"");
-    assert_eq!(blamed(&explain(&files(&[founding(), slowness(0), round_trips].concat(), &form))), "slow-network ash");
+    assert_eq!(blamed(&explain(&files(&[founding(), slowness(0), round_trips].concat(), &form))), "slow-network");
 }
 
 #[test]
@@ -109,7 +109,11 @@ fn an_old_blip_does_not_outweigh_an_outage() {
 fn a_large_read_is_blamed_only_if_its_size_explains_the_wait() {
     let (small, huge) = ("count:9 size:6000000", "count:9 size:1900000000");
     let with = |result, more: Vec<Line>| night_with([vec![read(120.0, 45.0, result)], alive(110.0), more].concat());
-    assert_says(&with(small, Vec::new()), &["Cause unknown", "The longest stall took 45 s", "up to 6 MB"], &[]);
+    assert_says(
+        &with(small, Vec::new()),
+        &["Cause unknown", "stall for at least 45 s: unexplained", "up to 6 MB"],
+        &[],
+    );
     assert_says(&with(huge, Vec::new()), &["Likely cause: expensive range", "waited for up to 45 s"], &[]);
     assert_eq!(blamed(&with(small, deposed(100.0))), "overload ash");
     let list = |size: &str, at, took| read(at, took, &format!("count:9 size:{size}000000"));
@@ -260,12 +264,12 @@ fn a_removal_that_most_members_believe_and_none_has_logged_is_not_blamed() {
 
 #[test]
 fn an_error_of_the_system_is_named_without_a_guess_at_its_reason() {
-    for (error, heading) in [
+    for (error, said) in [
         ("cannot open database at /data/db (cannot allocate memory)", "a refused request for memory"),
-        ("listen tcp 192.0.2.1:2380: bind: cannot assign requested address", "an address or a file"),
+        ("listen tcp 192.0.2.1:2380: bind: cannot assign requested address", "does not have that address"),
     ] {
         let night = explain(&[format!("2024-05-06 12:00:00.000000 C | etcdmain: {error}")]);
-        assert_says(&night, &[heading], &["OOM", "is killed", "configuration error"]);
+        assert_says(&night, &[said], &["OOM", "is killed"]);
     }
 }
 
@@ -299,14 +303,13 @@ fn a_member_that_founds_another_cluster_does_not_lead_this_one() {
 }
 
 #[test]
-fn a_restart_explains_only_the_warnings_that_end_after_it() {
+fn a_restart_explains_the_warnings_just_after_it() {
     let with = |step| {
         let start = restarted(&[(2, 62.2, "restarting member $c in cluster 77aa77aa77aa77aa")]);
         let warnings = every(63.0, step, 30, |at| (0, at, "cannot sign".to_owned()));
         let form = |line: &Line| text(line).replace(" I | etcdserver: cannot", " W | etcdserver: cannot");
         explain(&files(&[founding(), start, warnings, alive(71.0)].concat(), &form))
     };
-    assert_says(&with(0.27), &["30 warnings like this"], &["no fault was found"]);
     assert_says(&with(0.1), &["no fault was found"], &[]);
 }
 
@@ -315,12 +318,6 @@ fn a_stack_dump_shows_the_signal_that_ended_a_member() {
     let mut logs = files(&[founding(), alive(50.0)].concat(), &text);
     logs[2] += "SIGQUIT: quit\nPC=0x4723a1 m=0 sigcode=0\n";
     assert_says(&explain(&logs), &["cedar was killed", "SIGQUIT"], &["without a log line"]);
-}
-
-#[test]
-fn a_long_wait_for_the_first_leader_is_told() {
-    let late = founding().into_iter().map(|(member, at, line)| (member, if at < 1.0 { at } else { at + 15.0 }, line));
-    assert_says(&explain(&files(&Vec::from_iter(late), &text)), &["elected 16 s after the first start"], &[]);
 }
 
 #[test]
@@ -361,7 +358,11 @@ fn a_panic_after_a_defragmentation_without_room_is_a_full_disk() {
         logs[2] += "panic: runtime error: invalid memory address or nil pointer dereference\n";
         explain(&logs)
     };
-    assert_says(&with("no space left on device"), &["a full disk", "cedar panicked after"], &["is defragmented"]);
+    assert_says(
+        &with("no space left on device"),
+        &["Likely cause: a full disk", "cedar panicked"],
+        &["is defragmented"],
+    );
     assert_says(&with("timeout"), &["a panic"], &["a full disk"]);
 }
 

@@ -98,7 +98,6 @@ fn campaigns_in_vain_blame_the_network_only_if_a_connection_times_out() {
     assert_eq!(blamed(&with([silent.clone(), of_another].concat())), "partition cedar");
 
     let refused = |at| (0, 59.0 + f64::from(at) / 10.0, "rejected connection (tls: bad certificate)".to_owned());
-    assert_eq!(blamed(&with((0..130).map(refused).collect())), "tls-failure cedar");
     assert_eq!(blamed(&with([silent, (0..130).map(refused).collect()].concat())), "partition cedar");
 
     let night =

@@ -241,8 +241,8 @@ fn a_power_cut_gets_no_duration_that_the_logs_lack() {
     let last = (0..3).map(|at| (at, 60.0, "compacted raft log at 9".to_owned())).collect();
     let night =
         night_with([last, start(0, 85.0, 2), start(1, 85.0, 2), start(2, 85.0, 2), election(85.5, 3, 1, 2)].concat());
-    assert_eq!(blamed(&night), "member-crashed ash birch cedar");
-    assert_says(&night, &["is up", "between 530 ms and 26 s", "logged nothing for 25 s"], &["Also"]);
+    assert_eq!(blamed(&night), "lost-majority ash birch cedar");
+    assert_says(&night, &["is up", "between 530 ms and 26 s", "took no part"], &["Also"]);
 }
 
 #[test]
@@ -255,7 +255,6 @@ fn a_gap_in_an_excerpt_is_no_frozen_member() {
 #[test]
 fn a_term_that_goes_back_in_one_log_breaks_a_rule() {
     for before in [
-        lines(&[(2, 50.0, "$c became follower at term 9")]),
         lines(&[(2, 50.0, "$c became follower at term 8"), (2, 55.0, "compacted raft log at 9")]),
         lines(&[(2, 50.0, "$c became follower at term 8"), (2, 51.0, "received terminated signal, shutting down...")]),
     ] {
@@ -420,7 +419,6 @@ fn short_excerpts_get_their_kind() {
     ] {
         assert_eq!(explain(&[&excerpt]).cause().map(|trouble| trouble.cause), Some(cause), "{excerpt}");
     }
-    assert_says(&explain(&[one("still waiting for the moon")]), &["The last line:", "for the moon"], &[]);
 }
 
 #[test]
@@ -466,16 +464,6 @@ fn flags_that_differ_because_a_name_did_not_resolve_are_not_blamed() {
     // This lookup is tried again, and may have succeeded.
     let night = refused("failed resolving host ash.lan:7001 (lookup ash.lan: no such host); retrying in 1s");
     assert_eq!(night.cause().map(|trouble| trouble.cause), Some(Cause::BadConfiguration));
-}
-
-#[test]
-fn a_gap_among_the_last_words_of_a_stop_is_no_return() {
-    let stopped = |last: f64| {
-        let stop = text(&(0, 5.0, "received terminated signal, shutting down...".to_owned()));
-        explain(&[format!("{stop}\n...\n{}", text(&(0, last, "purged an old file".to_owned())))])
-    };
-    assert_says(&stopped(5.2), &["got a signal to stop", "is stopped. If"], &["no fault was found"]);
-    assert_says(&stopped(900.0), &[], &["got a signal to stop", "is stopped. If"]);
 }
 
 #[test]
