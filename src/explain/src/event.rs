@@ -71,6 +71,8 @@ pub enum Kind {
     Campaign,
     /// It learns that the peer leads. The value is the id of the leader before, if the line has it.
     Leader,
+    /// A Quorate has won an election, and tells as the value how long the cluster was without service.
+    Won,
     /// It no longer knows the peer as its leader.
     LostLeader,
     /// It has no leader, and drops a request.

@@ -99,7 +99,8 @@ pub fn elections(night: &Night) -> Vec<Election> {
                 .find(|(_, event)| event.fact.kind == Kind::LostLeader && event.fact.term <= fact.term)
                 .map(|(proof, _)| proof)
         });
-        let missed = loss.map_or(at, |loss| missed_since(night, loss)).max(since).min(at);
+        let told = told_by_winner(night, winner, at);
+        let missed = told.or(loss.map(|loss| missed_since(night, loss))).unwrap_or(at).max(since).min(at);
         let is_planned = previous.is_none_or(|previous| is_planned(night, previous, since, at, is_new));
         elections.push(Election { at, term: fact.term, leader: winner, previous, is_planned, missed, proof, loss });
         (term, leader) = (fact.term, Some(winner));
@@ -114,6 +115,13 @@ fn has_left_for_another(night: &Night, clusters: &[Option<Id>], member: usize, a
     };
     clusters[member].is_some_and(|cluster| Some(cluster) != night.cluster)
         && night.members.iter().zip(clusters).filter(stays).count() >= night.voters_and_quorum(at).1
+}
+
+/// Since when the leader was missed, if the member that won at `at` has logged that.
+fn told_by_winner(night: &Night, winner: usize, at: Micros) -> Option<Micros> {
+    let mut later = night.members[winner].between(at - SECOND / 10, at + night.election_timeout);
+    let (_, won) = later.find(|(_, event)| event.fact.kind == Kind::Won)?;
+    Some(won.at - won.fact.value)
 }
 
 /// A member that gives up its leader by a campaign has not heard from it for an election timeout.

@@ -148,9 +148,7 @@ fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
     let (about, from) = (group[0].about, group[0].from);
     let until = group.iter().map(|complaint| complaint.until).max().unwrap_or(from);
     let proof = |failure| group.iter().find_map(|complaint| complaint.failures.get(&failure).copied());
-    let mut by: Vec<usize> = group.iter().map(|complaint| complaint.by).collect();
-    by.sort();
-    by.dedup();
+    let by = Vec::from_iter(BTreeSet::from_iter(group.iter().map(|complaint| complaint.by)));
     let (name, by) = (night.name(about), names(night, &by));
     let time = if until - from >= SECOND { format!(" for {}", span(until - from)) } else { String::new() };
     let kinds = {

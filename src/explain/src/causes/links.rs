@@ -341,12 +341,11 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     links.retain(|_, sign| sign.strength == strongest);
     let is_mutual = |&(sender, receiver): &(usize, usize)| links.contains_key(&(receiver, sender));
     let is_one_way = |&(sender, receiver): &(usize, usize)| hears(night, sender, receiver, (from, until));
-    let involved: BTreeSet<usize> = links.keys().flat_map(|&(sender, receiver)| [sender, receiver]).collect();
     let pairs = BTreeSet::from_iter(links.keys().copied());
     let time = span(until - from);
     let is_over = signs.iter().any(|sign| sign.is_over && sign.until > until - LAG);
     let proofs = || links.values().map(|sign| sign.proof).take(3);
-    let all = names(night, &Vec::from_iter(involved.iter().copied()));
+    let all = names(night, &ends(&pairs));
     let is_of_network = blames_network(night, signs);
     if !is_of_network && strongest == Strength::Certain {
         let what = format!("For about {time}, messages between {all} had no effect, for an unknown reason.");

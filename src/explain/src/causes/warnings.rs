@@ -320,10 +320,7 @@ fn refused_certificates(night: &Night, lines: &Lines<'_>) -> Trouble {
         Trouble::new(Cause::TlsFailure, vec![member], (from, if is_much { until } else { from }), gravity, what)
             .shown_by([stated.as_ref().map_or(lines[0].0, |(proof, _)| *proof)])
             .detailed(stated.map(|(_, detail)| detail));
-    trouble.doubting(match lines.iter().all(|(_, event)| event.text.contains("client endpoint")) {
-        true => "Which clients those were: look up their addresses.",
-        false => "Whether those were members or clients: compare their addresses.",
-    })
+    trouble.doubting("Which clients or members those were: look up their addresses.")
 }
 
 fn clock_drift(night: &Night, lines: &Lines<'_>) -> Trouble {

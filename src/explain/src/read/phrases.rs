@@ -26,6 +26,7 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&[" is starting a new election"], |m| m.raft(Kind::Campaign)),
     (&[" elected leader "], |m| m.raft_with_peer(Kind::Leader)),
     (&[" changed leader from "], |m| Some(m.raft_with_peer(Kind::Leader)?.peer(m.id_past(" to ")).value(id(m.after).map(u64::cast_signed)))),
+    (&["won an election"], |m| Some(Fact::new(Kind::Won).value(Some(m.duration("without-service", "")?)))),
     (&[" lost leader "], |m| m.raft_with_peer(Kind::LostLeader)),
     (&[" no leader at term "], |m| m.raft(Kind::NoLeader)),
     (&[" stepped down to follower since quorum is not active"], |m| m.raft(Kind::QuorumLost)),

@@ -37,13 +37,9 @@ impl Night {
         let (count, quorum) = self.voters_and_quorum(self.end);
         let ended: Vec<usize> = voters().filter(|&member| self.has_ended(member)).collect();
         let downs = || ended.iter().filter_map(|&member| self.members[member].downs.last());
-        let ends = match (ended.len(), downs().all(|down| down.exit == Exit::Stopped)) {
-            (0, _) => String::new(),
-            (1, true) => format!("{} is stopped. ", names(&ended)),
-            (_, true) => format!("{} are stopped. ", names(&ended)),
-            (1, false) => format!("{} is down. ", names(&ended)),
-            (_, false) => format!("{} are down. ", names(&ended)),
-        };
+        let how = if downs().all(|down| down.exit == Exit::Stopped) { "stopped" } else { "down" };
+        let are = if ended.len() == 1 { "is" } else { "are" };
+        let ends = if ended.is_empty() { String::new() } else { format!("{} {are} {how}. ", names(&ended)) };
         if ended.iter().filter(|&&member| self.members[member].next_cluster.is_some()).count() >= quorum {
             return (State::Unknown, "Under its old ID it has no quorum.".to_owned());
         }
