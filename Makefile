@@ -41,7 +41,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 SHORT := mixed utl http watch compare packages maintenance tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls judge-rules
 CLUSTERS := browser sim-manual soak-job top traces v2 v2-guides v2-clients patroni own-tests ctl2 logins discovery proxy bootstrap cluster procfile migration player real incidents cures programs doctor bystanders mending moves recovery take-over chaos flaws
 
-.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit hunts sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-catch-up growth instructions profiled soak soak-plain soak-membership profiled-scenarios profiled-bugs same-trace nightly clean
+.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit hunts sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-catch-up growth instructions profiled soak soak-plain soak-membership incidents incidents-first incidents-second incidents-etcd profiled-scenarios profiled-bugs same-trace nightly clean
 
 help: ## print this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
@@ -267,14 +267,23 @@ soak: soak-plain soak-membership ## simulate 10,000 new seeds, then as many with
 soak-plain soak-membership: profiled
 	$(TARGET)/profiled/quorate-sim soak --first $(or $(FIRST),$(shell date +%s)0000) --seeds $(or $(SEEDS),10000) $(if $(filter %-membership,$@),--membership)
 
+incidents: incidents-first incidents-second incidents-etcd ## judge explain and import on 2,000 new simulated incidents, and on 60 of etcd (FIRST=n)
+
+DRAWN = $(TARGET)/profiled/quorate-sim incidents --from $$(($(or $(FIRST),$(shell date +%s)0000) + $(1)))
+incidents-first incidents-second: profiled
+	$(call DRAWN,$(if $(filter %-first,$@),0,1000)) --seeds 1000
+
+incidents-etcd: profiled
+	$(call DRAWN,0) --seeds 60 --no-import --jobs 4 --real "$(call interop-path,etcd37)"
+
 profiled-scenarios profiled-bugs: profiled
 	$(MAKE) $(@:profiled-%=%) SIMULATOR=$(TARGET)/profiled/quorate-sim
 
 # The builds are parts of their own, so that they do not count for the first test.
 PARTS = check features unit hunts sim-binary server release measured measured-before profiled $(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts)) \
-    bench-nodes bench-nodes-tls $(BENCH_PARTS) fuzz soak-plain soak-membership same-trace profiled-scenarios profiled-bugs
+    fuzz soak-plain soak-membership same-trace profiled-scenarios profiled-bugs incidents-first incidents-second incidents-etcd
 
-nightly: ## everything that takes too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz bench-calls")
+nightly: ## the tests that take too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz hunts")
 	@scripts/nightly.sh $(TARGET)/nightly $(PARTS)
 
 same-trace: sim-binary profiled ## check that the debug build and the build of `make soak` run each seed identically

@@ -9,6 +9,7 @@ set -uo pipefail
 folder=${1:?the first argument is the folder for the results}
 shift
 minutes_max=30
+hours_max=6
 
 commit=$(git rev-parse --short=12 HEAD 2>/dev/null) || commit="no commit"
 # Uncommitted changes have no name, so a result with them is never used again.
@@ -45,8 +46,12 @@ done
 
 echo "== the parts, with their output in $folder"
 status=0
+seconds=0
 for part; do
+    [[ $(head -n 1 "$folder/$part.txt") =~ " in "([0-9]+)" s " ]] && seconds=$((seconds + BASH_REMATCH[1]))
     printf '%-22s %s\n' "$part" "$(head -n 1 "$folder/$part.txt")"
     has_passed "$part" || status=1
 done
+echo "== $((seconds / 60)) minutes in all"
+[ "$seconds" -le $((hours_max * 3600)) ] || echo "That is more than $hours_max hours. Shorten the slowest parts."
 exit $status

@@ -83,7 +83,7 @@ async fn empty(scene: &Scene) -> Result<(), Status> {
         kv.compact(pb::CompactionRequest { revision, physical: true }).await.map(drop)
     };
     quorate_runtime::join!(operator, snapshot_ends).0?;
-    // The space comes back by itself, except for the sixteenth of `dbSize` that docs/format.md allows.
+    // The space comes back by itself, once a sixteenth of `dbSize` is free.
     let allowed = |at: usize| FREE_BYTES_MIN + machines[at].member().map_or(0, |it| it.view().db_size_bytes() / 16);
     let occupied = |at: usize| machines[at].disk.occupied_bytes(&machines[at].database_path()).unwrap_or(u64::MAX);
     while (0..machines.len()).any(|at| occupied(at) > allowed(at) && machines[at].starts() == starts[at]) {

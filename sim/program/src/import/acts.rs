@@ -152,7 +152,14 @@ pub fn steps(night: &Night, cast: &Cast) -> (Vec<Step>, Vec<String>) {
         acts.extend(changes(night, at, &machine));
     }
     acts.sort_by_key(Act::from);
-    let cause = night.cause().map_or(night.end, |cause| cause.from);
+    // A member that crashes again and again has done its harm with the first crash.
+    let cause = night.cause().map_or(night.end, |cause| {
+        let own = night.harms.iter().filter(|harm| night.troubles[harm.trouble].cause == cause.cause);
+        own.map(|harm| harm.from)
+            .find(|from| cause.from - from < pause_max(night))
+            .unwrap_or(cause.from)
+            .min(cause.from)
+    });
     let first =
         acts.partition_point(|act| act.from() < cause).saturating_sub(3).min(acts.len().saturating_sub(ACTS_MAX));
     if acts.len() > ACTS_MAX {
@@ -324,6 +331,12 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
             let act = act.at(before_start, format!("stop {m}"), proof).then(format!("flip a bit in the log of {m}"));
             return Some(act.expecting(format!("start {m} fails"), format!("{m} refused its files")).losing(&m));
         }
+        Cause::LostWrites => {
+            let (act, m) = one()?;
+            let act = act.at(before_start, format!("take an image of {m}"), proof).then(format!("start {m}"));
+            let act = act.then(format!("expect {m} serves within {SERVES_WITHIN_SECS}s")).then("put 20 keys");
+            return Some(act.then(format!("put back the image of {m}")).then(format!("try start {m}")).losing(&m));
+        }
         Cause::ForeignCluster if member.is_some_and(|at| night.members[at].standing == Standing::Clone) => return None,
         Cause::ForeignCluster => {
             // A stranger has the URLs of this cluster only if it takes the place of a member.
@@ -348,7 +361,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
                     .expecting(format!("start {m} fails with \"removed\""), format!("{m} was refused")),
             );
         }
-        Cause::TwoLeaders | Cause::LostWrites | Cause::ForcedNewCluster => return None,
+        Cause::TwoLeaders | Cause::ForcedNewCluster => return None,
         Cause::SlowNetwork | Cause::Overload | Cause::Unknown => return None,
         Cause::FileLimit | Cause::LargeReads | Cause::BlockedStart => return None,
         Cause::UnequalSettings | Cause::Defragmentation | Cause::Compaction => return None,

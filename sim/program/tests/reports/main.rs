@@ -1,6 +1,8 @@
 //! The page of a run, the comparison of settings, and the files that `quorate-sim` leaves for a CI system.
 #![expect(clippy::disallowed_methods, reason = "outside the simulated world")]
 
+mod imports;
+
 use std::path::Path;
 use std::process::Command;
 use std::sync::Arc;
@@ -134,55 +136,6 @@ fn a_longer_election_timeout_sits_out_a_frozen_leader() {
 
     let (code, said) = program(directory.path(), "scenario a.scenario --option election-time=5");
     assert!(code == 2 && said.contains("no such setting"), "{said}");
-}
-
-#[test]
-fn an_import_fails_until_it_has_its_cure() {
-    let directory = tempfile::tempdir().unwrap();
-    let logs = format!("{}/../../src/explain/tests/staged/quota-full_etcd-3.4.log.gz", env!("CARGO_MANIFEST_DIR"));
-    std::fs::copy(logs, directory.path().join("a.log.gz")).unwrap();
-    let (code, said) = program(directory.path(), "import a.log.gz --seeds 1 --save a.scenario");
-    assert!(code == 0 && said.contains("keeps the budget: quota-backend-bytes="), "{said}");
-    assert!(said.contains("This is the incident: the logs have 0 unplanned elections"), "{said}");
-    let (code, said) = program(directory.path(), "scenario a.scenario");
-    assert!(code == 1 && said.contains("with these settings it costs"), "{said}");
-    let cured = read(directory.path(), "a.scenario").replace("#option:", "option:");
-    std::fs::write(directory.path().join("a.scenario"), cured).unwrap();
-    let (code, said) = program(directory.path(), "scenario a.scenario");
-    assert_eq!(code, 0, "{said}");
-}
-
-/// Imports a file of the staged logs. Returns what `import` says, and the lines of the scenario without its comments.
-fn import(directory: &Path, staged: &str) -> (String, String) {
-    let logs = format!("{}/../../src/explain/tests/staged/{staged}.log.gz", env!("CARGO_MANIFEST_DIR"));
-    std::fs::copy(logs, directory.join("a.log.gz")).unwrap();
-    let (code, said) = program(directory, "import a.log.gz --seeds 1 --save a.scenario");
-    assert_eq!(code, 0, "{said}");
-    (said, read(directory, "a.scenario").lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>().join("\n"))
-}
-
-#[test]
-fn an_import_kills_both_members_of_a_majority_that_stays_lost() {
-    let directory = tempfile::tempdir().unwrap();
-    let (said, file) = import(directory.path(), "lost-majority_etcd-3.6-for-good_m1_m2");
-    assert!(file.contains("kill m1") && file.contains("kill m2") && !file.contains("isolate"), "{file}");
-    assert!(said.contains("not played: that the majority stays lost") && said.contains("no setting to"), "{said}");
-}
-
-#[test]
-fn an_import_without_an_outage_to_compare_is_not_judged() {
-    let directory = tempfile::tempdir().unwrap();
-    let (said, _) = import(directory.path(), "tls-failure_etcd-3.7_m3");
-    assert!(said.contains("Not judged: ") && !said.contains("This is the incident"), "{said}");
-    assert!(read(directory.path(), "a.scenario").contains("# Not judged: "));
-}
-
-#[test]
-fn an_import_wipes_a_member_before_it_starts_it() {
-    let directory = tempfile::tempdir().unwrap();
-    let (said, file) = import(directory.path(), "wiped-member_etcd-3.4_m3");
-    assert!(file.find("wipe m3").unwrap() < file.find("start m3").unwrap(), "{file}");
-    assert!(said.contains("came up again: m3 could not take part"), "{said}");
 }
 
 #[test]
