@@ -108,27 +108,33 @@ fn read(text: &str) -> Result<Settings, String> {
     launches.sort_by_key(Launch::known);
     if let Some(launch) = launches.pop() {
         let (own, played) = (launch.settings()?, |of: &Settings| FLAGS.map(|flag| value(of, flag)));
-        let mut others = launches.into_iter().filter_map(|other| other.settings().ok());
-        if others.any(|other| other.is_given("name") && played(&other) != played(&own)) {
-            return Err("it has members with different settings: name a file that has only one".to_owned());
+        for other in launches {
+            // A sidecar has flags of its own, which no member would take.
+            let is_member = other.words.iter().any(|it| is_program(it)) || other.variables.contains_key("ETCD_NAME");
+            let other = if is_member { Some(other.settings()?) } else { other.settings().ok() };
+            if other.is_some_and(|other| other.is_given("name") && played(&other) != played(&own)) {
+                return Err("it has members with different settings: name a file that has only one".to_owned());
+            }
         }
         return Ok(own);
     }
     let has_keys = |(root, _): &(YamlNode, _)| matches!(root, YamlNode::Mapping(keys) if keys.keys().all(|key| !key.contains('=')));
-    if documents.iter().any(has_keys) {
+    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with(['#', ';']));
+    let is_yaml = lines.clone().next().is_some_and(|line| line.contains(": ") && !line.contains('='));
+    if is_yaml || documents.iter().any(has_keys) {
         let file = file::read(text.as_bytes())?;
         // Other programs, such as k3s, share some keys with etcd, and have other defaults.
-        let unknown = file
-            .warnings
-            .iter()
-            .find_map(|it| if let FileWarning::Unknown { key, is_set: true, .. } = it { Some(key) } else { None });
+        let unknown = file.warnings.iter().find_map(|warning| match warning {
+            // etcd's sample file has a flag that no file can set.
+            FileWarning::Unknown { key, is_set: true, .. } if key != "discovery-fallback" => Some(key),
+            _ => None,
+        });
         return unknown.map_or(Ok(file.settings), |key| {
             Err(format!("it is no configuration file of etcd, which has no key {key:?}"))
         });
     }
-    let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with(['#', ';']));
     let text = Vec::from_iter(lines).join("\n").replace("\\\n", " ");
-    let is_unit = text.lines().any(|line| line.starts_with('[') || line.starts_with("ExecStart"));
+    let is_unit = text.lines().any(|line| line == "[Service]" || line.starts_with("ExecStart"));
     if is_unit { Launch::of_unit(&text) } else { Launch::of_variables(&text) }?.settings()
 }
 
@@ -160,6 +166,10 @@ fn scalar(node: &YamlNode) -> Option<&str> {
 /// True if the simulator must know the value of this flag.
 fn is_needed(flag: &str) -> bool {
     flag == "config-file" || FLAGS.contains(&flag.trim_start_matches("experimental-"))
+}
+
+fn is_program(word: &str) -> bool {
+    word.ends_with("etcd") || word.ends_with("quorate")
 }
 
 fn flag_of(variable: &str) -> String {
@@ -194,14 +204,14 @@ impl Launch {
         let mut launch = Self { elsewhere: elsewhere.map(str::to_owned), ..Self::default() };
         // Without a value, a variable comes from the shell that runs Compose.
         let mut set = |name: &str, value: Option<&str>| {
-            launch.variables.insert(name.to_owned(), value.filter(|it| !it.is_empty()).unwrap_or("$(shell)").to_owned())
+            launch.variables.insert(name.to_owned(), value.unwrap_or("$(from the shell)").to_owned())
         };
         if let Some(YamlNode::Mapping(variables)) = child(service, "environment") {
-            variables.iter().for_each(|(name, value)| _ = set(name, scalar(value)));
+            variables.iter().for_each(|(name, value)| _ = set(name, scalar(value).filter(|it| !it.is_empty())));
         }
         for pair in list(service, "environment").iter().filter_map(scalar) {
-            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            set(name, Some(value));
+            let (name, value) = pair.split_once('=').unzip();
+            set(name.unwrap_or(pair), value);
         }
         let words = ["entrypoint", "command"]
             .into_iter()
@@ -212,8 +222,8 @@ impl Launch {
 
     /// Reads an environment file.
     fn of_variables(text: &str) -> Result<Self, String> {
-        let mut launch = Self::default();
-        for line in text.lines() {
+        let mut launch = Self { words: vec!["etcd".to_owned()], ..Self::default() };
+        for line in text.lines().filter(|line| !line.starts_with('[')) {
             let words = words(line.strip_prefix("export ").unwrap_or(line))?;
             let Some((name, first)) = words
                 .first()
@@ -222,13 +232,21 @@ impl Launch {
             else {
                 return Err(format!("{line:?} cannot be read: write each variable as NAME=value, without spaces"));
             };
-            launch.variables.insert(name.to_owned(), [&[first.to_owned()], &words[1..]].concat().join(" "));
+            if words[1..].iter().any(|word| word.contains('=') && !word.starts_with('-')) {
+                return Err(format!("{line:?} cannot be read: write each variable on a line of its own"));
+            }
+            let value = [&[first.to_owned()], &words[1..]].concat().join(" ");
+            let earlier = launch.variables.get(name).map_or("", String::as_str);
+            let value =
+                value.replace(&format!("${{{name}}}"), earlier).replace(&format!("${name} "), &format!("{earlier} "));
+            launch.variables.insert(name.to_owned(), value);
         }
         // As in `DAEMON_ARGS=--name=m1`.
-        let flags = launch.variables.extract_if(.., |_, value| {
-            value.starts_with('-')
-                && table::find(value.trim_start_matches('-').split(['=', ' ']).next().unwrap_or_default()).is_some()
-        });
+        let is_flag = |word: &str| {
+            let name = word.strip_prefix('-').and_then(|flag| flag.split('=').next());
+            name.is_some_and(|name| name.starts_with('-') || table::find(name).is_some())
+        };
+        let flags = launch.variables.extract_if(.., |_, value| value.split_whitespace().any(is_flag));
         Vec::from_iter(flags).iter().for_each(|(_, flags)| launch.add_words(flags));
         Ok(launch)
     }
@@ -237,7 +255,9 @@ impl Launch {
     fn of_unit(text: &str) -> Result<Self, String> {
         let (mut launch, mut command) = (Self::default(), None);
         for line in text.lines().filter(|line| !line.starts_with('[')) {
-            let (key, value) = line.split_once('=').ok_or_else(|| format!("{line:?} is no line of a unit"))?;
+            let pair = line.split_once('=').filter(|_| !line.starts_with('-'));
+            let (key, value) =
+                pair.ok_or_else(|| format!("{line:?} is no line of a unit: is a \\ missing before it?"))?;
             match (key.trim(), value.trim()) {
                 ("ExecStart", "") if command.is_none() => {
                     return Err("it is a drop-in, and its unit may set variables: name the output of `systemctl cat`"
@@ -246,10 +266,12 @@ impl Launch {
                 ("ExecStart", line) => command = Some(words(line)?),
                 ("Environment", "") => launch.variables.clear(),
                 ("Environment", line) => {
-                    let pairs = words(line)?.into_iter();
-                    launch
-                        .variables
-                        .extend(pairs.filter_map(|pair| pair.split_once('=').map(|(a, b)| (a.into(), b.into()))));
+                    for pair in words(line)? {
+                        let why =
+                            || format!("{line:?} cannot be read: write each variable as NAME=value, without spaces");
+                        let (name, value) = pair.split_once('=').ok_or_else(why)?;
+                        launch.variables.insert(name.to_owned(), value.to_owned());
+                    }
                 }
                 ("EnvironmentFile", file) => launch.elsewhere = Some(file.to_owned()).filter(|file| !file.is_empty()),
                 ("UnsetEnvironment" | "PassEnvironment", _) => return Err(format!("{key} cannot be simulated")),
@@ -304,9 +326,8 @@ impl Launch {
         };
         let is_unread = |(at, word): &(usize, &String)| {
             let (before, earlier) = (&self.words[at - 1], &self.words[at.saturating_sub(2)]);
-            let is_program = before.ends_with("etcd") || before.ends_with("quorate");
             let is_among_flags =
-                (is_program || before.starts_with("--") || takes_value(earlier)) && !takes_value(before);
+                (is_program(before) || before.starts_with("--") || takes_value(earlier)) && !takes_value(before);
             let variable = word.strip_prefix('$').map(|name| name.trim_matches(['{', '}', '(', ')']));
             let hides =
                 variable.is_some_and(|name| name != "@" && self.variables.get(name).is_none_or(|it| !it.is_empty()));
@@ -371,6 +392,8 @@ mod tests {
              ETCD_ELECTION_TIMEOUT: 2500\n      ETCD_PRE_VOTE: 'false'\n  web:\n    environment: [A=1]\n",
             "[Service]\nEnvironment=OLD=--snapshot-count=5\nExecStart=/bin/etcd --heartbeat-interval=7 $OLD\n[Service]\nExecStart=\n\
              Environment = ETCD_PRE_VOTE=false\nExecStart=/bin/etcd --election-timeout=2500 --backend-batch-interval=90s",
+            "[member]\nA=\"\\\n --election-timeout=2500\"\nA=\"$A --pre-vote=false\"\nB=' --backend-batch-interval=90s'",
+            "discovery-fallback: proxy\nelection-timeout: 2500\npre-vote: false\nbackend-batch-interval: 90000000000",
         ] {
             let wanted = "election-timeout 2500, pre-vote false, flush-interval 90s";
             assert_eq!(read(text).as_deref(), Ok(wanted), "{text}");
@@ -396,6 +419,15 @@ mod tests {
             ("ETCD_NAME=a\nETCD_ELECTION_TIMEOUT= 5000", "without spaces"),
             ("[Service]\nExecStart=\nExecStart=/bin/etcd --name a", "drop-in"),
             ("containers: [{args: [--name=a]}]\n---\ncontainers: [{args: [--name=b, --pre-vote=false]}]", "different"),
+            ("export ETCD_NAME=a ETCD_ELECTION_TIMEOUT=5000", "line of its own"),
+            ("ETCD_NAME=a\nARGS='--election-timout=5000 --pre-vote=false'", "not defined"),
+            ("ETCD_NAME=a\nARGS='$MORE --pre-vote=false'", "$MORE"),
+            ("ExecStart=/bin/etcd --name=a\n --election-timeout=5000", "missing before it"),
+            ("Environment=ETCD_PRE_VOTE = false\nExecStart=/bin/etcd --name=a", "without spaces"),
+            (
+                "services:\n  a:\n    command: etcd --name a --pre-vote\n  b:\n    command: etcd\n    env_file: b",
+                "env_file",
+            ),
             ("", "no flag"),
             ("kind: Service\n", "no configuration file"),
             ("ETCD_CONFIG_FILE=/etc/etcd.yml\nETCD_PRE_VOTE=true", "name that file"),

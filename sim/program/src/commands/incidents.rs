@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
+use clap::parser::ValueSource;
 use clap::{ArgMatches, Command};
 use indicatif::ProgressBar;
 use quorate_sim::run::{Options, OtherWorld, run};
@@ -116,7 +117,22 @@ impl Judge {
 
 /// Judges the incidents, and prints a table.
 pub fn execute(matches: &ArgMatches) -> Ending {
-    let (seeds, wanted) = (Mutex::new(seeds_from(matches, "from")), number_of(matches, "seeds"));
+    let seeds = match matches.get_one::<PathBuf>("logs").filter(|_| matches.get_flag("again")) {
+        Some(folder) => {
+            let mut kept =
+                Record::seeds_in(folder).map_err(|error| format!("cannot read {}: {error}", folder.display()))?;
+            let is_given = |name| matches.value_source(name) == Some(ValueSource::CommandLine);
+            if is_given("from") || is_given("seeds") {
+                kept.retain(|seed| seeds_from(matches, "from").contains(seed));
+            }
+            kept
+        }
+        None => Vec::from_iter(seeds_from(matches, "from")),
+    };
+    if seeds.is_empty() {
+        return Err("--logs has none of these incidents: play them first, without --again".to_owned());
+    }
+    let (wanted, seeds) = (seeds.len() as u64, Mutex::new(seeds.into_iter()));
     let (example, worlds) = Worlds::of(matches, vec![scenario(&draw(0, true))], false)?;
     let judge = Judge {
         world: worlds.for_scenario(&example[0]),
@@ -154,8 +170,8 @@ pub fn execute(matches: &ArgMatches) -> Ending {
     let is_simulated = judge.world.is_none();
     let misses = [
         (all.incidents < wanted, "not all incidents were judged"),
-        (all.wrong > wanted.div_ceil(100), "more than 1 % of the answers are wrong"),
-        (is_simulated && 5 * all.right < 4 * wanted, "less than 80 % of the answers are right"),
+        (all.wrong > all.incidents.div_ceil(100), "more than 1 % of the answers are wrong"),
+        (is_simulated && 5 * all.right < 4 * all.incidents, "less than 80 % of the answers are right"),
         (is_simulated && 4 * all.reproduced < 3 * all.harmful, "less than 75 % of the imports reproduce the harm"),
     ];
     misses.iter().filter(|(is_so, _)| *is_so).for_each(|(_, what)| println!("FAIL: {what}"));

@@ -63,6 +63,15 @@ impl Record {
         fs::write(folder.join(TRUTH), serde_json::to_string_pretty(self)?)
     }
 
+    /// The seeds of the incidents that are kept in `logs`.
+    pub fn seeds_in(logs: &Path) -> io::Result<Vec<u64>> {
+        let entries = fs::read_dir(logs)?.collect::<io::Result<Vec<_>>>()?;
+        let seed = |entry: &fs::DirEntry| entry.file_name().to_str()?.strip_prefix("incident-")?.parse().ok();
+        let mut seeds = Vec::from_iter(entries.iter().filter_map(seed));
+        seeds.sort_unstable();
+        Ok(seeds)
+    }
+
     pub fn load(folder: &Path) -> io::Result<Self> {
         let mut record: Self = serde_json::from_slice(&fs::read(folder.join(TRUTH))?)?;
         for entry in fs::read_dir(folder)? {
