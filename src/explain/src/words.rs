@@ -7,19 +7,13 @@ pub fn harmless(text: &str, letters_max: usize) -> String {
     if text.len() <= letters_max && text.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
         return text.to_owned();
     }
-    let mut clean = String::with_capacity(text.len().min(letters_max));
+    let turns =
+        |it| matches!(it, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    let mut clean = String::new();
     for letter in text.chars().take(letters_max) {
         match letter {
             '\t' => clean.push(' '),
-            '\0'..='\x1f'
-            | '\x7f'..='\u{9f}'
-            | '\u{61c}'
-            | '\u{200e}'
-            | '\u{200f}'
-            | '\u{2028}'..='\u{202e}'
-            | '\u{2066}'..='\u{2069}' => {
-                clean.extend(letter.escape_default());
-            }
+            _ if letter.is_control() || turns(letter) => clean.extend(letter.escape_default()),
             _ => clean.push(letter),
         }
     }

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use super::trouble::{Harm, LAG, Reach, STALL};
 use super::{Cause, Gravity, Trouble, harm, majority, stalls};
-use crate::event::{Kind, Micros, SECOND};
+use crate::event::{Delay, Kind, Micros, SECOND};
+use crate::member::Proof;
 use crate::night::Night;
 
 /// An interval is looked at in so many moments.
@@ -83,7 +84,12 @@ fn chain(night: &Night, troubles: &[Trouble], near: &[usize], harm: &Harm) -> Ve
         Vec::from_iter(moments[0].1.iter().copied().filter(|&it| 2 * share(it) > MOMENTS))
     };
     let of_member = |it: usize, _, _: &[usize]| harm.member.is_some_and(|member| troubles[it].involves(member));
-    let of_cluster = |it, at, active: &[usize]| stops_cluster(night, troubles, it, at, active);
+    // A member that is back no longer lacks in the quorum.
+    let has_ended = |it: usize| troubles[it].end(night) + SECOND < harm.from;
+    let of_cluster = |it, at, active: &[usize]| {
+        let active = Vec::from_iter(active.iter().copied().filter(|&of| !has_ended(of)));
+        !has_ended(it) && stops_cluster(night, troubles, it, at, &active)
+    };
     // A member that has missed its leader can depose it.
     let disturbs = |it: usize, _, _: &[usize]| {
         let (from, until) = (harm.from - 3 * night.election_timeout, harm.from + 2 * night.election_timeout);
@@ -99,9 +105,7 @@ fn chain(night: &Night, troubles: &[Trouble], near: &[usize], harm: &Harm) -> Ve
         let is_apart = newest.is_some_and(|newest| {
             it.from < newest.from - LAG / 2 && !newest.members.iter().any(|member| it.involves(*member))
         });
-        // What has only an aftermath yields to what is under way.
-        let has_ended = it.end(night) + SECOND < harm.from;
-        (is_apart, has_ended, it.is_symptom(), it.from, at)
+        (is_apart, has_ended(at), it.is_symptom(), it.from, at)
     });
     chain
 }
@@ -219,7 +223,8 @@ fn charge(night: &Night, trouble: &mut Trouble, harm: &Harm) {
         *trouble = trouble.clone().shown_by(election.loss.into_iter().chain([election.proof]));
     }
     trouble.elections += harm.elections;
-    if let Some(wait) = harm.wait.filter(|_| 2 * harm.leaderless < harm.length()) {
+    let is_request = |wait: &Proof| night.event(*wait).fact.kind != Kind::Delay(Delay::Pause);
+    if let Some(wait) = harm.wait.filter(is_request).filter(|_| 2 * harm.leaderless < harm.length()) {
         *trouble = trouble.clone().shown_by((trouble.waited == 0).then_some(wait));
         trouble.waited = trouble.waited.max(night.event(wait).fact.value);
     }

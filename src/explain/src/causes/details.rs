@@ -69,23 +69,20 @@ pub fn name(text: &str) -> Option<Detail> {
     let server = host.and_then(|host| word_after(text, &format!("{host} on ")));
     let (name, server) = (host.unwrap_or("in the peer URL"), server.map_or(String::new(), |at| format!(" {at}")));
     let is_silent = ["timeout", "unreachable", "refused", "misbehaving"].iter().any(|word| text.contains(word));
-    let (what, advice) = if is_silent && !text.contains("no such host") {
-        (
-            format!("The name {name} does not resolve: the DNS server{server} gives no answer."),
-            format!(
-                "Check the DNS server{server}, and the way to it. Entries in /etc/hosts make the members independent of it."
-            ),
-        )
-    } else {
-        (
-            format!("The name {name} does not resolve."),
-            format!(
-                "Look up the name {name} where the member runs, and correct the DNS or the URL. In Kubernetes, check that \
-                 the pod runs, and that its headless service has publishNotReadyAddresses: true."
-            ),
-        )
-    };
-    detail(Cause::UnresolvedName, what, advice)
+    if is_silent && !text.contains("no such host") {
+        let what = format!("The name {name} does not resolve: the DNS server{server} gives no answer.");
+        let hosts = "Entries in /etc/hosts make the members independent of it.";
+        return detail(
+            Cause::UnresolvedName,
+            what,
+            format!("Check the DNS server{server}, and the way to it. {hosts}"),
+        );
+    }
+    let advice = format!(
+        "Look up the name {name} where the member runs, and correct the DNS or the URL. In Kubernetes, check that \
+         the pod runs, and that its headless service has publishNotReadyAddresses: true."
+    );
+    detail(Cause::UnresolvedName, format!("The name {name} does not resolve."), advice)
 }
 
 pub fn certificate(text: &str) -> Option<Detail> {

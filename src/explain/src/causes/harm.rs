@@ -1,5 +1,7 @@
 //! Measures the harm, before any cause is looked for: the times without a leader, and those in which requests waited.
 
+use std::collections::BTreeSet;
+
 use super::trouble::{Harm, LAG, Reach, STALL, Stall};
 use super::{measured, stalls};
 use crate::event::{Delay, Kind, Micros, SECOND, joined, shared};
@@ -45,12 +47,16 @@ pub fn stalls(night: &Night) -> Vec<Stall> {
 /// The harm of the whole cluster, and then that of single members at other times. No interval has a cause yet.
 pub fn measure(night: &Night) -> Vec<Harm> {
     let mut times = night.outages.clone();
-    let mut open = Vec::<Stall>::new();
+    let (mut open, writes) = (Vec::<Stall>::new(), measured::of_all(night, Delay::Wal));
     for stall in &night.stalls {
         let leaders = [(stall.from, night.leader_at(stall.from))].into_iter();
         let later = night.elections_between(stall.from, stall.until).iter().map(|it| (it.at, Some(it.leader)));
         let terms = Vec::from_iter(leaders.chain(later).chain([(stall.until, None)]));
-        let led = terms.windows(2).filter(|pair| pair[0].1 == Some(stall.proof.member));
+        // A Quorate leader commits without its own disk, as long as those of the others keep up.
+        let slow = writes.iter().filter(|it| it.from < stall.until && stall.from < it.until);
+        let is_own = BTreeSet::from_iter(slow.map(|it| it.proof.member)) == BTreeSet::from([stall.proof.member])
+            && night.event(stall.proof).fact.kind != Kind::Delay(Delay::Pause);
+        let led = terms.windows(2).filter(|pair| pair[0].1 == Some(stall.proof.member) && !is_own);
         times.extend(led.map(|pair| (pair[0].0, pair[1].0)));
         open.retain(|other| other.until > stall.from);
         open.push(*stall);

@@ -27,6 +27,8 @@ pub struct Damage {
     of_cluster: i64,
     has_lost_data: bool,
     of_members: i64,
+    /// The same, with the time for which members were only away.
+    away: i64,
     is_fault: bool,
     /// A clock that is off by minutes breaks tokens and certificates. A smaller skew yields to any other warning.
     is_large_skew: bool,
@@ -142,9 +144,11 @@ fn damage(night: &Night, group: &[usize]) -> Damage {
         let near = night.troubles[at.saturating_sub(16)..].iter().take(32);
         for it in near.filter(|_| trouble.cause.keeps_away() && trouble.strikes()).filter(is_absence).chain([trouble]) {
             let is_out = it.gravity >= Gravity::Fault && it.strikes() && !it.cause.is_slowness();
-            let out = if is_out { it.end(night) - it.from } else { 0 };
+            let own = it.harmed[Reach::Member as usize].max(it.harmed[Reach::Cluster as usize]);
+            sum.away += own.max(if is_out { it.end(night) - it.from } else { 0 }) / SECOND;
             sum.of_cluster += it.harmed[Reach::Cluster as usize];
-            sum.of_members += it.harmed[Reach::Member as usize].max(out);
+            // A busy machine has short stalls without a cause.
+            sum.of_members += if it.is_open() && own < LAG { 0 } else { own };
             sum.is_slow |= it.harmed[Reach::Slowness as usize] > 0;
             let is_last =
                 |harm: &super::Harm| std::ptr::eq(&night.troubles[harm.trouble], it) && harm.until == night.end;
@@ -160,7 +164,7 @@ fn damage(night: &Night, group: &[usize]) -> Damage {
         sum.is_large_skew |= !sum.is_no_skew && trouble.amount.abs() > 60 * SECOND;
     }
     let of_cluster = if sum.of_cluster < STALL { 0 } else { sum.of_cluster / SECOND };
-    Damage { of_cluster, of_members: sum.of_members.max(sum.of_cluster) / SECOND, ..sum }
+    Damage { of_cluster, of_members: sum.of_members / SECOND, ..sum }
 }
 
 /// The troubles with these indexes by their kinds and members, with the damage of each finding. The worst is first.

@@ -64,7 +64,7 @@ pub fn spans(night: &Night, member: usize, kind: Delay) -> Vec<Span> {
     all
 }
 
-fn of_all(night: &Night, kind: Delay) -> Vec<Span> {
+pub fn of_all(night: &Night, kind: Delay) -> Vec<Span> {
     let mut all = Vec::from_iter((0..night.members.len()).flat_map(|member| spans(night, member, kind)));
     all.sort_by_key(|span| span.from);
     all
@@ -146,7 +146,9 @@ pub fn network(night: &Night, known: &[Trouble]) -> Vec<Trouble> {
     });
     // Releases before 0.5.0 log their round trips seldom.
     let gap = if night.members.iter().any(|own| own.measures) { LAG / 2 } else { 4 * LAG };
-    let mut troubles = Vec::from_iter(groups(&trips, gap).map(|(all, times)| slow(night, all, times, &mut silences)));
+    // Probes that were under way at the same time may only have waited for the end of a short cut.
+    let lasting = groups(&trips, gap).filter(|(all, _)| all.iter().any(|it| it.from >= all[0].until));
+    let mut troubles = Vec::from_iter(lasting.map(|(all, times)| slow(night, all, times, &mut silences)));
 
     let (heard, unheard): (Vec<_>, Vec<_>) = silences.into_iter().partition(|it| has_run(night, it));
     troubles.extend(groups(&heard, SECOND).map(|(all, times)| cut(night, all, times)));

@@ -149,12 +149,8 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
     let start =
         night.lines_between(at, down.from - 30 * SECOND, down.from).rfind(|(_, event)| event.fact.kind.is_start());
     let text = &*night.event(down.proof).text;
-    let ends = || {
-        night
-            .lines_between(at, night.event(down.proof).at, night.event(down.proof).at + SECOND)
-            .take(64)
-            .map(|(_, event)| event)
-    };
+    let ended = night.event(down.proof).at;
+    let ends = || night.lines_between(at, ended, ended + SECOND).take(64).map(|(_, event)| event);
     let has_panicked = ends().any(|event| matches!(event.fact.kind, Kind::Ended(_)) && is_panic(&event.text));
     let notes = || ends().flat_map(|event| &event.fact.notes);
     let frames = || notes().filter_map(|note| if let Note::Frame(frame) = note { Some(frame) } else { None });
@@ -179,6 +175,10 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
     let grave = |cause, what| new(cause, Gravity::Grave, what);
     let trouble = match down.exit {
         Exit::Stopped if is_own_restart(night, down) => return None,
+        // etcd may panic while it applies its own removal.
+        Exit::Failed(Ending::Other) if member.left.is_some_and(|left| (left - down.from).abs() < SECOND) => {
+            return None;
+        }
         Exit::Stopped if is_alone && down.until.is_none() && member.left.is_none() => {
             fault(Cause::MemberDown, format!("{name} got a signal to stop. It did not fail by itself."))
                 .doubting("Who stopped it.")

@@ -21,11 +21,8 @@ pub fn find(night: &Night, known: &[Trouble]) -> Vec<Trouble> {
                 let is_at_once = other.from <= until && from + LAG / 2 <= other.end(night);
                 is_at_once && other.gravity >= Gravity::Fault && !stalls::is_slowness(night, other)
             };
-            if first.fact.kind == Kind::TimedOut
-                || until - from < LAG
-                || night.leader_at(from).is_none()
-                || known.iter().any(explains)
-            {
+            let is_slow_start = first.fact.kind != Kind::TimedOut && until - from >= LAG;
+            if !is_slow_start || night.leader_at(from).is_none() || known.iter().any(explains) {
                 continue;
             }
             let snapshot = night

@@ -125,7 +125,7 @@ impl Night {
         };
         format!(
             "{leader} {slowest} That does not prove that clients were served: a member logs neither requests that do \
-             not reach it, nor most requests that it refuses, nor a short pause of its process."
+             not reach it, nor most requests that it refuses."
         )
     }
 
@@ -136,9 +136,9 @@ impl Night {
     /// When an incident was, and what.
     fn incident_heading(&self, incident: &Incident) -> String {
         let trouble = &self.troubles[incident.cause.worst];
-        let is_outage = trouble.cause == Cause::LostMajority && (!trouble.is_over || incident.cause.times == 1);
-        let from = self.time(if is_outage { trouble.from } else { incident.from }.max(self.begin));
-        let time = match self.time(if is_outage { trouble.until } else { incident.until }) {
+        let is_own = incident.cause.times == 1 || (trouble.cause == Cause::LostMajority && !trouble.is_over);
+        let from = self.time(if is_own { trouble.from } else { incident.from }.max(self.begin));
+        let time = match self.time(if is_own { trouble.until } else { incident.until }) {
             _ if from.is_empty() => from,
             _ if !trouble.is_over => format!(" (since {from})"),
             until if until == from => format!(" ({from})"),

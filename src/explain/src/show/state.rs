@@ -31,9 +31,7 @@ impl Night {
     fn state_and_reason(&self) -> (State, String) {
         let voters = || (0..self.members.len()).filter(|&at| self.members[at].votes_at(self.end));
         let names = |members: &[usize]| list(members.iter().map(|&member| self.name(member)));
-        let since =
-            |at: Micros| Some(self.time(at)).filter(|time| !time.is_empty()).map(|time| format!(" since {time}"));
-        let since = |at| since(at).unwrap_or_default();
+        let since = |at| if self.time(at).is_empty() { String::new() } else { format!(" since {}", self.time(at)) };
         let (count, quorum) = self.voters_and_quorum(self.end);
         let ended: Vec<usize> = voters().filter(|&member| self.has_ended(member)).collect();
         let downs = || ended.iter().filter_map(|&member| self.members[member].downs.last());
@@ -79,13 +77,11 @@ impl Night {
             let refusals = self.lines().filter(|(_, event)| matches!(event.fact.kind, Kind::NoSpace | Kind::Diverged));
             let last = refusals.map(|(_, event)| event.until).max().unwrap_or(alarm.from);
             let why = format!("{ends}An alarm has refused writes{}", since(alarm.from));
-            return match self.end - last < 60 * SECOND {
-                true => (State::Down, why + "."),
-                false => (
-                    State::Unknown,
-                    format!("{why}. It is last logged {} before the end: see `alarm list`.", span(self.end - last)),
-                ),
-            };
+            if self.end - last < 60 * SECOND {
+                return (State::Down, why + ".");
+            }
+            let ago = span(self.end - last);
+            return (State::Unknown, format!("{why}. It is last logged {ago} before the end: see `alarm list`."));
         }
         let is_missed = |at: &usize| {
             let is_unseen = |trouble: &Trouble| {
@@ -111,10 +107,8 @@ impl Night {
                 && trouble.until >= recent
                 && (is_open || trouble.cause == Cause::Defragmentation && !trouble.is_over)
         });
-        let refuses = self
-            .troubles
-            .iter()
-            .any(|trouble| trouble.reason == Some(Reason::Authentication) && trouble.matters() && !trouble.is_over);
+        let is_refusal = |it: &Trouble| it.reason == Some(Reason::Authentication) && it.matters() && !it.is_over;
+        let refuses = self.troubles.iter().any(is_refusal);
         let has_majority = count >= ended.len() + missed.len() + quorum;
         let runs = |at: &usize| self.members[*at].has_log() && !ended.contains(at);
         match self.leader_at(self.end).filter(|leader| !ended.contains(leader) && !missed.contains(leader)) {
