@@ -75,7 +75,7 @@ fn a_later_pause_is_not_imported_in_place_of_a_black_hole() {
     let (said, file) = import_played(directory.path(), timeline);
     assert!(file.contains("cut large packets") && file.contains(" pause m"), "{file}");
     assert!(
-        said.contains("Likely cause: a network partition") && !file.contains("#option:  election-timeout"),
+        said.contains("Likely cause: connections that open") && !file.contains("#option:  election-timeout"),
         "{said}"
     );
 }
