@@ -40,6 +40,7 @@ mod slow_disk;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use quorate_proto::{raftpb, walpb};
 use quorate_raft::log::EntryId;
@@ -51,7 +52,7 @@ use quorate_runtime::sync::mpsc;
 use quorate_runtime::{BoxFuture, Rt, bug, invariant, invariant_in_tests, mark, select, tunable, witness};
 use quorate_types::{Error, LogIndex, MemberId, Term};
 
-use self::delays::Delays;
+use self::delays::{Delays, Tick};
 use self::elections::ElectionReport;
 use self::leaving::OwnRemoval;
 pub use self::limits::RaftLimits;
@@ -503,6 +504,19 @@ impl RaftLoop {
             self.node.release_to(index);
             self.record_snapshot(index, conf_state);
         }
+    }
+
+    /// Called at each tick, which comes `late`.
+    fn log_delays(&mut self, now: MonoTime, late: Duration) {
+        let raft = &self.raft_status;
+        let awaited = if raft.is_leader { self.node.last_index() } else { raft.committed };
+        let waits =
+            awaited > self.applied.0 || !self.held.is_empty() || self.context.metrics.proposals_pending.get() > 0;
+        // A member that starts waits for its first leader, as it should.
+        let waits = waits && self.led_term.0 > 0;
+        let (write, stalled_at) = (self.log.write_number(), waits.then_some(self.applied.0.0));
+        let tick = Tick { now, late, write, stalled_at, heard: self.outbox.heard(), leader: raft.leader };
+        self.delays.log(self.context.own, &self.context.limits, tick);
     }
 
     fn on_tick(&mut self, proposals: &mut mpsc::Receiver<Proposal>) {

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::pauses::{self, Silence};
 use super::processes::RESTART;
 use super::trouble::LAG;
-use super::{Cause, Gravity, Trouble, details, names};
+use super::{Cause, Gravity, Trouble, details, measured, names};
 use crate::event::{Failure, Kind, Micros, SECOND, runs};
 use crate::member::Proof;
 use crate::night::Night;
@@ -114,6 +114,7 @@ pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
     let mut paused = pauses::find(night);
     for about in 0..night.members.len() {
         let mut frozen = Vec::from_iter(paused.extract_if(.., |trouble| trouble.members == [about]));
+        frozen.extend(measured::pauses(night, about));
         let own: Vec<&Complaint> = all.iter().filter(|complaint| complaint.about == about).collect();
         for group in runs(&own, LAG / 2, |complaint| (complaint.from, complaint.until)) {
             let (member, from) = (&night.members[about], group[0].from);

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use super::trouble::{LAG, Reach, STALL};
+use super::trouble::{Damage, LAG, Reach, STALL};
 use super::{Cause, Finding, Gravity, Incident, Reason, Trouble, Verdict};
 use crate::event::{Micros, SECOND};
 use crate::night::Night;
@@ -16,26 +16,6 @@ const REACH: Micros = 1800 * SECOND;
 
 /// An incident that is this much older than the last fault is not the likely cause.
 const NIGHT: Micros = 12 * 3600 * SECOND;
-
-/// What troubles have done. The first field in which two differ decides which is worse.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Damage {
-    is_violation: bool,
-    stops_cluster_at_the_end: bool,
-    lacks_data_at_the_end: bool,
-    /// Whole seconds of harm. A single election is too short to count here.
-    of_cluster: i64,
-    has_lost_data: bool,
-    of_members: i64,
-    /// The same, with the time for which members were only away.
-    away: i64,
-    is_fault: bool,
-    /// A clock that is off by minutes breaks tokens and certificates. A smaller skew yields to any other warning.
-    is_large_skew: bool,
-    is_slow: bool,
-    is_no_skew: bool,
-    is_named: bool,
-}
 
 /// The incidents with the newest first, and the verdict on all of them.
 pub fn find(night: &Night) -> (Vec<Incident>, Verdict) {

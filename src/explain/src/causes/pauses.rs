@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::trouble::{LAG, STALL};
-use super::{Cause, Gravity, Trouble, measured, names};
+use super::{Cause, Gravity, Trouble, names};
 use crate::event::{Event, Kind, Micros, Role, SECOND};
 use crate::member::Proof;
 use crate::night::Night;
@@ -53,9 +53,8 @@ impl Silence {
         let finds_out = night.members[member].between(self.until, self.until + STALL).any(|(_, event)| {
             use Kind::*;
             let kind = event.fact.kind;
-            matches!(kind, SlowRequest | SlowSync | LateHeartbeat | TimedOut | Unreachable(_) | QuorumLost | LostLeader)
-                || kind == Reachable
-                || kind.is_from_peer()
+            let is_late = matches!(kind, SlowRequest | SlowSync | LateHeartbeat | TimedOut);
+            is_late || matches!(kind, Unreachable(_) | Reachable | QuorumLost | LostLeader) || kind.is_from_peer()
         });
         let unreachable = |what: String, doubt: &str| {
             let times = (from, end.unwrap_or(night.end));
@@ -87,7 +86,7 @@ fn slack(night: &Night) -> Micros {
     if night.members.iter().any(|own| own.is_coarse) { 3 * SECOND / 2 } else { SECOND / 2 }
 }
 
-/// The pauses that members have measured, or that Raft's timers prove. Each has one member, and those of a member may overlap.
+/// The pauses that Raft's timers prove. Each has one member, and those of a member may overlap.
 pub fn find(night: &Night) -> Vec<Trouble> {
     let mut campaigns = Vec::from_iter((0..night.members.len()).flat_map(|member| night.campaigns(member)));
     campaigns.sort_by_key(|(_, event)| event.at);
@@ -96,7 +95,7 @@ pub fn find(night: &Night) -> Vec<Trouble> {
     let followers = idle_followers(night, &campaigns, &leaders);
     let mut all = [all_at_once(night), leaders, followers].concat();
     all.retain(|trouble| !night.members[trouble.members[0]].measures);
-    all.into_iter().chain((0..night.members.len()).flat_map(|member| measured::pauses(night, member))).collect()
+    all
 }
 
 /// Leaders that report a late heartbeat, and that have logged no request for their vote meanwhile. A leader that only

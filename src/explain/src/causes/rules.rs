@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Cause, Gravity, Reason, Trouble};
-use crate::event::{Id, Kind, Micros, Note, Role, SECOND, Start};
+use crate::event::{Ending, Id, Kind, Micros, Note, Role, SECOND, Start};
 use crate::member::{Proof, Standing};
 use crate::night::Night;
 
@@ -82,7 +82,9 @@ fn forgotten(night: &Night, member: usize, counted: &BTreeSet<(Id, u64)>) -> Vec
     for (proof, event) in night.lines_of(member) {
         let fact = &event.fact;
         match fact.kind {
-            Kind::Started(Start::Empty) => (logged, written, vote) = (None, None, None),
+            Kind::Started(Start::Empty) | Kind::Ended(Ending::DiskError) => {
+                (logged, written, vote) = (None, None, None)
+            }
             Kind::Boot | Kind::Started(_) => (logged, start, has_restarted) = (None, Some(proof), true),
             // Its log may still be on the way to the disk.
             Kind::SlowSync | Kind::Hole => logged = None,

@@ -1,6 +1,5 @@
 //! A trouble that the logs show, and the verdict on all of them.
 
-use super::incidents::Damage;
 use super::kinds::{Cause, Reason};
 use crate::event::{Micros, SECOND};
 use crate::member::Proof;
@@ -149,4 +148,24 @@ pub struct Verdict {
     pub harmless: Vec<Finding>,
     /// The other warnings that are no cause. They may have done harm.
     pub(crate) not_judged: Vec<Finding>,
+}
+
+/// What troubles have done. The first field in which two differ decides which is worse.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Damage {
+    pub is_violation: bool,
+    pub stops_cluster_at_the_end: bool,
+    pub lacks_data_at_the_end: bool,
+    /// Whole seconds of harm. A single election is too short to count here.
+    pub of_cluster: i64,
+    pub has_lost_data: bool,
+    pub of_members: i64,
+    /// The same, with the time for which members were only away.
+    pub away: i64,
+    pub is_fault: bool,
+    /// A clock that is off by minutes breaks tokens and certificates. A smaller skew yields to any other warning.
+    pub is_large_skew: bool,
+    pub is_slow: bool,
+    pub is_no_skew: bool,
+    pub is_named: bool,
 }

@@ -11,7 +11,7 @@ use quorate_raft::transport::LINK_HEARTBEAT_INTERVAL;
 use quorate_runtime::clock::MonoTime;
 use quorate_types::{GoDuration, MemberId};
 
-use super::RaftLoop;
+use super::limits::RaftLimits;
 
 /// A delay is logged from a quarter of the election timeout on, and always from this length on.
 const LIMIT_MAX: Duration = Duration::from_millis(250);
@@ -59,10 +59,23 @@ impl Wait {
     }
 }
 
-impl RaftLoop {
-    /// Called at each tick, which comes `late`.
-    pub(super) fn log_delays(&mut self, now: MonoTime, late: Duration) {
-        let (limits, own, raft) = (&self.context.limits, self.context.own, &self.raft_status);
+/// What the raft loop sees at a tick.
+pub struct Tick {
+    pub now: MonoTime,
+    pub late: Duration,
+    /// The number of the write of the WAL that is under way.
+    pub write: Option<u64>,
+    /// The applied index, if writes wait.
+    pub stalled_at: Option<u64>,
+    /// For each peer, a counter of what has arrived from it.
+    pub heard: Vec<(MemberId, u64)>,
+    pub leader: Option<MemberId>,
+}
+
+impl Delays {
+    /// Logs the delays that have ended, or that have doubled.
+    pub fn log(&mut self, own: MemberId, limits: &RaftLimits, tick: Tick) {
+        let Tick { now, late, write, stalled_at, heard, leader } = tick;
         let limit = LIMIT_MAX.min(limits.election / 4);
         let tell = |report: Option<Report>, peer: Option<MemberId>, what: &str| {
             let Some((took, ongoing)) = report else { return };
@@ -71,27 +84,21 @@ impl RaftLoop {
             tracing::warn!(local_member_id = %own, remote_peer_id, %took, ongoing, "{what}");
         };
         let ended = |took: Duration| (took >= limit).then_some((took, false));
-        let writing = std::mem::take(&mut self.delays.in_own_writes).min(late);
+        let writing = std::mem::take(&mut self.in_own_writes).min(late);
         tell(ended(late - writing), None, "this member did not run: it was paused, or got no CPU time");
         let pause = if late >= limit { late } else { Duration::ZERO };
 
-        let write = self.delays.wal.look(now, pause, self.log.write_number(), limit);
+        let write = self.wal.look(now, pause, write, limit);
         tell(ended(writing).or(write), None, "a write of the WAL is slow");
 
-        let awaited = if raft.is_leader { self.node.last_index() } else { raft.committed };
-        let waits =
-            awaited > self.applied.0 || !self.held.is_empty() || self.context.metrics.proposals_pending.get() > 0;
-        // A member that starts waits for its first leader, as it should.
-        let waits = waits && self.led_term.0 > 0;
-        let stall = self.delays.writes.look(now, pause, waits.then_some(self.applied.0.0), 2 * limit);
+        let stall = self.writes.look(now, pause, stalled_at, 2 * limit);
         tell(stall, None, "writes wait, and none is applied");
 
-        let heard = self.outbox.heard();
-        self.delays.peers.retain(|peer, _| heard.iter().any(|(id, _)| id == peer));
+        self.peers.retain(|peer, _| heard.iter().any(|(id, _)| id == peer));
         for (peer, counter) in heard {
-            let has_heartbeats = raft.is_leader || raft.leader == Some(peer);
+            let has_heartbeats = leader == Some(own) || leader == Some(peer);
             let interval = if has_heartbeats { limits.heartbeat } else { LINK_HEARTBEAT_INTERVAL };
-            let silence = self.delays.peers.entry(peer).or_default().look(now, pause, Some(counter), interval + limit);
+            let silence = self.peers.entry(peer).or_default().look(now, pause, Some(counter), interval + limit);
             tell(silence, Some(peer), "nothing arrives from the peer");
         }
     }
