@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate_explain::{Micros, Night, Reach, count, span};
+use quorate_explain::{Micros, Night, Reach, SECOND, count, span};
 use quorate_sim::scenario::budget::Impact;
 
 use super::acts::{self, Step};
@@ -11,6 +11,8 @@ pub struct Logged {
     elections: usize,
     /// The time in which the cluster had no leader, stalled, or refused writes.
     harm: Micros,
+    /// True if that was only time without a leader.
+    is_leaderless: bool,
     election_timeout: Micros,
 }
 
@@ -28,6 +30,9 @@ impl Logged {
         Self {
             elections: elections.filter(|election| !election.is_planned).count(),
             harm: harm.sum(),
+            is_leaderless: harms
+                .iter()
+                .all(|it| night.outages.iter().any(|(from, until)| *from <= it.from && it.until <= *until)),
             election_timeout: night.election_timeout,
         }
     }
@@ -40,8 +45,13 @@ impl Logged {
     /// True if elections and stalls are within a factor of two. Random timers may save or add a part of an election timeout.
     pub fn resembles(&self, replay: &Impact) -> bool {
         let stalled = replay.stalled().as_micros() as Micros;
+        // A replay counts a slow write only from a second on.
+        let slack = self.election_timeout.max(SECOND);
+        let is_alike = |time: Micros| time.max(self.harm) <= 2 * time.min(self.harm) + slack;
+        // A write that was sent to the old leader waits for longer than the election takes.
+        let without_service = (replay.seconds().sum::<f64>() * 1e6) as Micros;
         (self.elections.div_ceil(2)..=2 * self.elections).contains(&(replay.elections as usize))
-            && stalled.max(self.harm) <= 2 * stalled.min(self.harm) + self.election_timeout
+            && (is_alike(stalled) || (self.is_leaderless && is_alike(without_service)))
             && (stalled > 0 || replay.elections > 0)
     }
 }
@@ -55,16 +65,23 @@ impl fmt::Display for Logged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_explain::SECOND;
     use quorate_sim::world::clock::SimTime;
 
     #[test]
     fn a_replay_needs_both_the_elections_and_the_outage_of_the_logs() {
-        let logged = Logged { elections: 3, harm: 20 * SECOND, election_timeout: SECOND };
+        let logged = Logged { elections: 3, harm: 20 * SECOND, is_leaderless: false, election_timeout: SECOND };
         let resembles = |(elections, secs): (u64, u64)| {
             let stalls = vec![(SimTime::default(), SimTime::default().plus_nanos(secs * 1_000_000_000))];
             logged.resembles(&Impact { elections, stalls, ..Impact::default() })
         };
         assert_eq!([(2, 15), (0, 20), (7, 20), (3, 2), (3, 60)].map(resembles), [true, false, false, false, false]);
+    }
+
+    #[test]
+    fn a_time_without_a_leader_is_compared_with_the_time_without_service() {
+        let until = |millis: u64| vec![(SimTime::default(), SimTime::default().plus_nanos(millis * 1_000_000))];
+        let replay = Impact { elections: 1, outages: until(1400), stalls: until(3200), ..Impact::default() };
+        let logged = |is_leaderless| Logged { elections: 1, harm: SECOND, is_leaderless, election_timeout: SECOND };
+        assert_eq!([true, false].map(|it| logged(it).resembles(&replay)), [true, false]);
     }
 }
