@@ -160,7 +160,7 @@ pub struct Damage {
     pub of_cluster: i64,
     pub has_lost_data: bool,
     pub of_members: i64,
-    /// The same, with the time for which members were only away.
+    /// Whole seconds in which members were harmed, or were away without a measured harm.
     pub away: i64,
     pub is_fault: bool,
     /// A clock that is off by minutes breaks tokens and certificates. A smaller skew yields to any other warning.

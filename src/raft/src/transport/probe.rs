@@ -1,6 +1,6 @@
 //! Probes a peer: whether it answers, how long a round trip takes, and how far the two clocks differ.
 //!
-//! `Transport` starts a task for each other member. The task sends a GET of `/raft/probing` every 4 s on a connection
+//! `Transport` starts a task for each other member. The task sends a GET of `/raft/probing` at least every 4 s on a connection
 //! that it keeps. The interval is below 5 s, after which the peer's listener closes an idle connection. The round-trip
 //! time is smoothed as in TCP.
 //!
