@@ -235,7 +235,7 @@ instructions: debug-server ## check that the main calls take as many instruction
 	$(STEP) "instructions" $(TARGET)/debug/quorate-bench instructions --expected src/bench/instructions.json $(OPTIONS)
 
 # The previous release, built with the same profile. BEFORE=path replaces it.
-BEFORE_PROGRAM = $(or $(BEFORE),$(call interop-path,measured_release,"$(PROFILE)"))
+BEFORE_PROGRAM = $(or $(BEFORE),$(call interop-path,previous_quorate,"$(PROFILE)"))
 # Each part has a folder of its own, which keeps its JSON and its plots.
 BESIDE = --before "$(BEFORE_PROGRAM)" --rounds 3 --dir $(TARGET)/bench/$(@:bench-%=%)
 # The parts after `bench-cluster`, which has the rows `nodes` and `nodes-tls`.
@@ -248,9 +248,9 @@ bench: ## compare with etcd 3.7 and the previous release, for hours; a part is b
 measured-before: measured
 	"$(BEFORE_PROGRAM)" --version
 
-# The judge compares times, so both releases have the same profile.
-interop-full-judge: measured-before
-	python3 interop/interop.py --full --part judge --server $(TARGET)/$(PROFILE)/quorate --previous "$(BEFORE_PROGRAM)" $(OPTIONS)
+# The judge compares times. The previous release calls the profile `optimised` by the name `release`.
+interop-full-judge: server
+	python3 interop/interop.py --full --part judge --server $(TARGET)/optimised/quorate $(if $(BEFORE),--previous "$(BEFORE)") $(OPTIONS)
 
 # A row of `quorate-bench costs`, or a group of rows.
 bench-%: measured-before
@@ -279,12 +279,14 @@ incidents-etcd: profiled
 profiled-scenarios profiled-bugs: profiled
 	$(MAKE) $(@:profiled-%=%) SIMULATOR=$(TARGET)/profiled/quorate-sim
 
+# These only compute, so they run beside the others.
+SIMULATED = profiled incidents-first incidents-second soak-plain soak-membership
 # The builds are parts of their own, so that they do not count for the first test.
-PARTS = check features unit hunts sim-binary server release measured measured-before profiled $(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts)) \
-    fuzz soak-plain soak-membership same-trace profiled-scenarios profiled-bugs incidents-first incidents-second incidents-etcd
+PARTS = sim-binary server $(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts)) \
+    unit hunts check features fuzz incidents-etcd same-trace profiled-scenarios profiled-bugs $(SIMULATED)
 
 nightly: ## the tests that take too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz hunts")
-	@scripts/nightly.sh $(TARGET)/nightly $(PARTS)
+	@SIMULATED="$(SIMULATED)" scripts/nightly.sh $(TARGET)/nightly $(PARTS)
 
 same-trace: sim-binary profiled ## check that the debug build and the build of `make soak` run each seed identically
 	@trace_of() { $(TARGET)/$$1/quorate-sim soak --seeds 20 | grep "hash over"; }; \

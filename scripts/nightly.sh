@@ -1,7 +1,10 @@
 #!/usr/bin/env bash
 # Runs targets of the Makefile as the parts of `make nightly`, and keeps the result of each in a file.
 #
-#   scripts/nightly.sh FOLDER PART…
+#   SIMULATED="PART…" scripts/nightly.sh FOLDER PART…
+#
+# Tests of real processes mainly wait. So the parts that SIMULATED names run meanwhile, at the lowest priority. They are
+# simulations, whose results do not depend on the machine's load.
 #
 # FOLDER/PART.txt has the result, the time and the commit in its first line, and then the output. A part that has passed
 # at this commit is left out, so an interrupted run continues.
@@ -27,31 +30,44 @@ has_passed() {
     [[ $(head -n 1 "$folder/$1.txt" 2>/dev/null) == passed*" at $commit" ]]
 }
 
-mkdir -p "$folder" || exit 1
-trap 'echo "Interrupted. The same command continues with this part." >&2; exit 130' INT TERM
-for part; do
+is_beside() {
+    [[ " ${SIMULATED:-} " == *" $1 "* ]]
+}
+
+run() {
+    local part=$1 began=$SECONDS result=passed
     if $is_named && has_passed "$part"; then
-        continue
+        return
     fi
     echo "== $part"
     rm -f "$folder/$part.txt"
-    began=$SECONDS
-    result=passed
-    make --no-print-directory "$part" 2>&1 | tee "$folder/$part.log" || result=FAILED
-    took=$((SECONDS - began))
-    [ "$took" -le $((minutes_max * 60)) ] || result+=", but slower than $minutes_max minutes,"
-    { echo "$result in $took s on $(date -u +%F) at $commit"; cat "$folder/$part.log"; } >"$folder/$part.txt"
+    if is_beside "$part"; then
+        nice -n 19 make --no-print-directory "$part" >"$folder/$part.log" 2>&1 || result=FAILED
+    else
+        make --no-print-directory "$part" 2>&1 | tee "$folder/$part.log" || result=FAILED
+        [ $((SECONDS - began)) -le $((minutes_max * 60)) ] || result+=", but slower than $minutes_max minutes,"
+    fi
+    { echo "$result in $((SECONDS - began)) s on $(date -u +%F) at $commit"; cat "$folder/$part.log"; } >"$folder/$part.txt"
     rm "$folder/$part.log"
-done
+}
+
+mkdir -p "$folder" || exit 1
+# A background job ignores Ctrl-C. With job control it gets a group of its own, which can be ended as a whole.
+set -m
+for part; do ! is_beside "$part" || run "$part"; done </dev/null &
+beside=$!
+set +m
+trap 'kill -- -$beside 2>/dev/null; echo "Interrupted. The same command continues with this part." >&2; exit 130' INT TERM
+for part; do is_beside "$part" || run "$part"; done
+! kill -0 $beside 2>/dev/null || echo "== waiting for the simulations, whose output is in $folder/*.log"
+wait $beside
 
 echo "== the parts, with their output in $folder"
 status=0
-seconds=0
 for part; do
-    [[ $(head -n 1 "$folder/$part.txt") =~ " in "([0-9]+)" s " ]] && seconds=$((seconds + BASH_REMATCH[1]))
-    printf '%-22s %s\n' "$part" "$(head -n 1 "$folder/$part.txt")"
+    printf '%-24s %s\n' "$part" "$(head -n 1 "$folder/$part.txt")"
     has_passed "$part" || status=1
 done
-echo "== $((seconds / 60)) minutes in all"
-[ "$seconds" -le $((hours_max * 3600)) ] || echo "That is more than $hours_max hours. Shorten the slowest parts."
+echo "== $((SECONDS / 60)) minutes in this run"
+[ $SECONDS -le $((hours_max * 3600)) ] || echo "That is more than $hours_max hours. Shorten the slowest parts."
 exit $status

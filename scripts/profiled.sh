@@ -36,4 +36,4 @@ if [ -z "$profile" ]; then
 fi
 build "-Cprofile-use=$profile" "$@"
 # A soak may be running the old file.
-cp --remove-destination "$built" "$home/quorate-sim"
+cmp -s "$built" "$home/quorate-sim" || cp --remove-destination "$built" "$home/quorate-sim"

@@ -268,20 +268,7 @@ def previous_sources(commit: str = PREVIOUS_RELEASE) -> Path:
     return folder
 
 
-def previous_quorate(commit: str = PREVIOUS_RELEASE) -> Path:
-    """Installs the previous release with `cargo install --git`, without optimisation, and returns its path."""
-    root = cache_dir() / f"quorate-{commit[:7]}"
-    program = root / "bin" / "quorate"
-    if not program.exists():
-        print(f"-- building quorate {commit[:7]}", flush=True)
-        source = ["--git", ROOT.as_uri(), "--rev", commit, "quorate"]
-        quickly = [f"--config=profile.release.{setting}" for setting in ("opt-level=0", "lto=false", "debug=false", "codegen-units=16")]
-        command = [cargo(), "install", "--locked", *source, *quickly, "--root", str(root)]
-        run(command, "installing the previous release", env={**os.environ, "CARGO_TARGET_DIR": str(cache_dir() / "cargo")})
-    return program
-
-
-def measured_release(profile: str) -> Path:
+def previous_quorate(profile: str = "release") -> Path:
     """Builds `PREVIOUS_RELEASE` with the cargo profile `profile`, and returns its path."""
     # Cargo runs among the release's files, so that the build has the flags of their `.cargo/config.toml`.
     sources = previous_sources(PREVIOUS_RELEASE)
@@ -290,7 +277,7 @@ def measured_release(profile: str) -> Path:
     if not program.exists():
         print(f"-- building quorate {PREVIOUS_RELEASE[:7]} with the profile {profile}", file=sys.stderr, flush=True)
         command = [cargo(), "build", "--profile", profile, "--locked", "--bin", "quorate"]
-        run(command, "building the previous release", cwd=sources, env={**os.environ, "CARGO_TARGET_DIR": str(target)})
+        run(command, "building the previous release", cwd=sources, env={**os.environ, "CARGO_TARGET_DIR": str(target), "CARGO_INCREMENTAL": "0"})
     return program
 
 

@@ -104,7 +104,7 @@ class Stage:
     def __init__(self, options: argparse.Namespace, work: Path, cases: list[Case]) -> None:
         self.work, self.is_stopped = work, False
         self.players: list[subprocess.Popen] = []
-        self.previous = options.previous.absolute() if options.previous else install.measured_release("dist")
+        self.previous = options.previous.absolute() if options.previous else install.previous_quorate()
         self.environment = os.environ | gotests.with_both_servers(options, work) | {"QUORATE_PREVIOUS": str(self.previous)}
         self.workers = {name: worker(name) for name in {client.library for case in cases for client in case.clients} - {"go"}}
         player = install.cache_dir() / "bin" / "judge.test"
