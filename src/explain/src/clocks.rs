@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::event::{Id, Kind, Micros, Role, SECOND};
+use crate::event::{Event, Id, Kind, Micros, Role, SECOND};
 use crate::member::{Member, Standing};
 use crate::order::nearest_zone;
 use crate::words::span;
@@ -30,10 +30,8 @@ fn steps(member: &Member) -> Steps {
     let mut steps = Steps::new();
     for event in &member.events {
         let fact = &event.fact;
-        if matches!(
-            fact.kind,
-            Kind::Became(Role::Candidate | Role::Leader) | Kind::Leader | Kind::Voted | Kind::VoteCounted
-        ) {
+        let is_role = matches!(fact.kind, Kind::Became(Role::Candidate | Role::Leader));
+        if is_role || matches!(fact.kind, Kind::Leader | Kind::Voted | Kind::VoteCounted) {
             steps.entry(fact.term).or_default().entry((fact.kind, fact.peer)).or_insert(event.at);
         }
     }
@@ -77,10 +75,12 @@ fn bounds(own: (Id, &Steps), reference: (Id, &Steps)) -> Vec<Bounds> {
 
 /// The differences between two clocks of which the members themselves have warned.
 fn warned(member: &Member, reference: &Member) -> Vec<Micros> {
+    // A measured step has been undone, so later warnings are not about these times.
+    let steps = member.events.iter().chain(&reference.events).filter(|event| event.fact.kind == Kind::ClockStepped);
+    let until = steps.map(|event| event.at).min().unwrap_or(Micros::MAX);
     let ahead = |one: &Member, other: &Member| {
-        let warnings =
-            one.events.iter().filter(|event| event.fact.kind == Kind::ClockAhead && event.fact.peer == other.id);
-        warnings.map(|event| event.fact.value).take(8).collect::<Vec<_>>()
+        let is_warning = |it: &&Event| (it.fact.kind, it.fact.peer) == (Kind::ClockAhead, other.id) && it.at < until;
+        Vec::from_iter(one.events.iter().filter(is_warning).map(|event| event.fact.value).take(8))
     };
     ahead(member, reference).into_iter().chain(ahead(reference, member).into_iter().map(|by| -by)).collect()
 }
@@ -150,12 +150,9 @@ pub fn align(members: &mut [Member], set_back: &[Vec<Micros>], remarks: &mut Vec
         let member = &mut members[at];
         let Some(offsets) = offsets else {
             let own = times(member);
-            if own.start() - reference_times.end() > 600 * SECOND || reference_times.start() - own.end() > 600 * SECOND
-            {
-                doubts.push(format!(
-                    "Whether the clocks of {} and {reference_name} agree: their logs share no time and no election.",
-                    member.name
-                ));
+            if (own.start() - reference_times.end()).max(reference_times.start() - own.end()) > 600 * SECOND {
+                let both = format!("{} and {reference_name}", member.name);
+                doubts.push(format!("Whether the clocks of {both} agree: their logs share no time and no election."));
             }
             continue;
         };

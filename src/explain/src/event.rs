@@ -113,6 +113,8 @@ pub enum Kind {
     TimedOut,
     /// This member's clock is ahead of the peer's by the value.
     ClockAhead,
+    /// The member has measured a step of its own clock, forward by `value`.
+    ClockStepped,
     /// The peer is in another cluster.
     Mismatch,
     /// A connection was refused for its certificate.

@@ -167,11 +167,9 @@ fn is_planned(night: &Night, previous: usize, since: Micros, at: Micros, is_new:
     if !old.has_log() && is_closed(at + 1, at + 3 * SECOND) && !is_closed(near - night.election_timeout, at) {
         return true;
     }
-    // Quorate hands over by itself when its disk hangs.
-    (is_handed_over && !old.logged(Kind::SlowSync, near, at + SECOND))
-        || has_stopped
-        || has_left
-        || (is_new && !old.runs_at(at))
+    // Quorate hands over by itself when its disk hangs or is full.
+    let is_forced = [Kind::SlowSync, Kind::DiskFull].into_iter().any(|kind| old.logged(kind, near, at + SECOND));
+    (is_handed_over && !is_forced) || has_stopped || has_left || (is_new && !old.runs_at(at))
 }
 
 /// The times without a leader that a majority follows, in order. `absences` are those of members whose process was not

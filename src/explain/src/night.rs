@@ -142,7 +142,7 @@ impl Night {
     }
 
     /// If nobody saw the members end before the outage that is first seen at `from`: when it began at the earliest.
-    pub(crate) fn earliest(&self, from: Micros) -> Option<Micros> {
+    pub fn earliest(&self, from: Micros) -> Option<Micros> {
         let near = self.members.iter().filter_map(|member| {
             let next = member.blind.get(member.blind.partition_point(|(_, gone)| *gone < from - 30 * SECOND))?;
             // An election since then has ended the outage that this end began.

@@ -61,7 +61,7 @@ pub fn nearest_zone(difference: Micros) -> Micros {
     (difference + QUARTER / 2).div_euclid(QUARTER) * QUARTER
 }
 
-/// Sorts the events of `member` by time and drops doubled ones. Returns the times at which its clock was set back.
+/// Sorts the events of `member` by time and drops doubled ones. Returns the times at which its clock was stepped.
 pub fn put_in_order(member: &mut Member, files: &[LogFile], remarks: &mut Vec<String>) -> Vec<Micros> {
     let key = |event: &Event| {
         let fact = &event.fact;
@@ -84,26 +84,22 @@ pub fn put_in_order(member: &mut Member, files: &[LogFile], remarks: &mut Vec<St
         let mut shifts = Vec::with_capacity(file.len());
         for (at, event) in file.iter().enumerate() {
             let back = high - event.at;
-            if back > JITTER {
-                let is_step = is_step(&file[..at], &file[at..], term);
-                if is_step {
-                    steps.push(high + shift);
-                    shift += back;
-                }
-                let place = || format!("{}:{}", files[event.file as usize].name, event.line);
-                if is_step && steps.len() == 1 {
-                    let (name, by) = (&member.name, span(back));
+            let measured = (event.fact.kind == Kind::ClockStepped && event.count > 0).then_some(event.fact.value);
+            if back > JITTER || measured.is_some() {
+                let step = measured.or_else(|| is_step(&file[..at], &file[at..], term).then_some(-back));
+                let place = format!("{}:{}", files[event.file as usize].name, event.line);
+                if let Some(by) = step {
+                    shift -= by;
+                    steps.push(event.at + shift);
+                    let (name, way, by) = (&member.name, if by < 0 { "back" } else { "forward" }, span(by));
+                    let told = format!(
+                        "The clock of {name} was set {way} by about {by} ({place}); its later times are corrected."
+                    );
+                    remarks.extend((steps.len() == 1).then_some(told));
+                } else if event.count > 0 && !std::mem::replace(&mut has_told, true) {
+                    let by = span(back);
                     remarks.push(format!(
-                        "The clock of {name} was set back by about {by} ({}); its later times are corrected.",
-                        place()
-                    ));
-                }
-                if !is_step && event.count > 0 && !has_told {
-                    has_told = true;
-                    remarks.push(format!(
-                        "The time goes back by {} at {}; those lines are taken to be older ones.",
-                        span(back),
-                        place()
+                        "The time goes back by {by} at {place}; those lines are taken to be older ones."
                     ));
                 }
                 high = event.at;

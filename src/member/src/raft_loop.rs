@@ -46,7 +46,7 @@ use quorate_proto::{raftpb, walpb};
 use quorate_raft::log::EntryId;
 use quorate_raft::node::{Committed, Node, NodeStatus, ReadyWork};
 use quorate_raft::read_index::{Contexts, ReadQueue};
-use quorate_runtime::clock::MonoTime;
+use quorate_runtime::clock::{MonoTime, WallTime};
 use quorate_runtime::spawn::WorkerGone;
 use quorate_runtime::sync::mpsc;
 use quorate_runtime::{BoxFuture, Rt, bug, invariant, invariant_in_tests, mark, select, tunable, witness};
@@ -261,7 +261,7 @@ impl RaftLoop {
                     if late > self.context.limits.heartbeat {
                         self.log.on_pause(late, rt.mono_now());
                     }
-                    self.log_delays(rt.mono_now(), late);
+                    self.log_delays(rt.mono_now(), rt.wall_now(), late);
                     self.on_tick(&mut proposals);
                     next_tick = next_tick.max(rt.mono_now()) + self.context.limits.heartbeat;
                     tick = rt.sleep_until(next_tick);
@@ -507,7 +507,7 @@ impl RaftLoop {
     }
 
     /// Called at each tick, which comes `late`.
-    fn log_delays(&mut self, now: MonoTime, late: Duration) {
+    fn log_delays(&mut self, now: MonoTime, wall: WallTime, late: Duration) {
         let raft = &self.raft_status;
         let awaited = if raft.is_leader { self.node.last_index() } else { raft.committed };
         let waits =
@@ -515,7 +515,7 @@ impl RaftLoop {
         // A member that starts waits for its first leader, as it should.
         let waits = waits && self.led_term.0 > 0;
         let (write, stalled_at) = (self.log.write_number(), waits.then_some(self.applied.0.0));
-        let tick = Tick { now, late, write, stalled_at, heard: self.outbox.heard(), leader: raft.leader };
+        let tick = Tick { now, wall, late, write, stalled_at, heard: self.outbox.heard(), leader: raft.leader };
         self.delays.log(self.context.own, &self.context.limits, tick);
     }
 

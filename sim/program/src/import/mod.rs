@@ -136,6 +136,9 @@ impl<'a> Draft<'a> {
             _ if self.steps.iter().any(|step| step.unmet.is_some() && step.outcome.is_none()) => {
                 "a step of the incident could not be played"
             }
+            _ if self.night.outages.iter().any(|(from, _)| self.night.earliest(*from).is_some()) => {
+                "the members died together, so no log shows when the outage began"
+            }
             _ if !Logged::of(self.night, &self.steps).has_harm() => {
                 "the logs show no election and no outage to compare the replay with"
             }

@@ -51,16 +51,15 @@ pub fn of_peer_url(night: &Night, trouble: &mut Trouble) {
     let updates = Vec::from_iter(updates);
     // No peer URL can cut a link between two other members.
     let is_explained = |link: &(usize, usize)| updates.iter().any(|(_, member)| [link.0, link.1].contains(member));
-    if let Some(&(proof, member)) =
-        updates.first().filter(|_| !trouble.is_over && trouble.links.iter().all(is_explained))
-    {
-        let what = format!("The peer URL of {} was updated. {}", night.name(member), trouble.what);
-        trouble.doubt = Some("Whether the new URL is wrong, or the network failed soon after the update.".to_owned());
-        let blamed = Trouble { reason: Some(Reason::MembershipChange), what, ..trouble.clone() }.shown_by([proof]);
-        *trouble = blamed.advising(
+    let is_blamed = !trouble.is_over && trouble.links.iter().all(is_explained);
+    let Some(&(proof, member)) = updates.first().filter(|_| is_blamed) else { return };
+    let what = format!("The peer URL of {} was updated. {}", night.name(member), trouble.what);
+    *trouble = Trouble { reason: Some(Reason::MembershipChange), what, ..trouble.clone() }
+        .shown_by([proof])
+        .doubting("Whether the new URL is wrong, or the network failed soon after the update.")
+        .advising(
             "Compare its peer URL in `member list` with its --listen-peer-urls, and correct it with `member update`.",
         );
-    }
 }
 
 /// Blames the data directory if a member finds no data, and has last served from another one.
@@ -68,11 +67,9 @@ pub fn of_directory(night: &Night, trouble: &mut Trouble) {
     let (Cause::WipedMember, &[member]) = (trouble.cause, &trouble.members[..]) else { return };
     let before = |at| night.lines_between(member, Micros::MIN, at).rev();
     let directory_at = |at| {
-        before(at).find_map(|(proof, event)| {
-            event.fact.notes.iter().find_map(|note| match note {
-                Note::Directory(path) => Some((proof, event.at, path.trim_end_matches('/'))),
-                _ => None,
-            })
+        let mut notes = before(at).flat_map(|(proof, it)| it.fact.notes.iter().map(move |note| (proof, it.at, note)));
+        notes.find_map(|(proof, at, note)| {
+            if let Note::Directory(path) = note { Some((proof, at, path.trim_end_matches('/'))) } else { None }
         })
     };
     let Some((proof, started_at, new)) = directory_at(trouble.from) else { return };

@@ -126,7 +126,9 @@ fn damage(night: &Night, group: &[usize]) -> Damage {
             let is_out = it.gravity >= Gravity::Fault && it.strikes() && !it.cause.is_slowness();
             let own = it.harmed[Reach::Member as usize].max(it.harmed[Reach::Cluster as usize]);
             sum.away += own.max(if is_out { it.end(night) - it.from } else { 0 }) / SECOND;
-            sum.of_cluster += it.harmed[Reach::Cluster as usize];
+            // Members that die together leave no line, so such an outage is longer than the logs show.
+            let least = if it.cause == Cause::LostMajority { STALL } else { 0 };
+            sum.of_cluster += it.harmed[Reach::Cluster as usize].max(least);
             // A busy machine has short stalls without a cause.
             sum.of_members += if it.is_open() && own < LAG { 0 } else { own };
             sum.is_slow |= it.harmed[Reach::Slowness as usize] > 0;

@@ -214,8 +214,8 @@ fn slow(night: &Night, trips: &[Span], (mut from, until): (Micros, Micros), sile
     let mut sorted = trips.to_vec();
     sorted.sort_by_key(Span::length);
     let (usual, longest) = (sorted[sorted.len() / 2], sorted[sorted.len() - 1].length());
-    let near = silences.partition_point(|it| it.from < from - STREAM_LIMIT - LINK_HEARTBEAT)
-        ..silences.partition_point(|it| it.from < until);
+    // The first slow probe finds its connection closed, so only the second one is logged.
+    let near = silences.partition_point(|it| it.from < from - LAG)..silences.partition_point(|it| it.from < until);
     let gaps = Vec::from_iter(silences.extract_if(near, |it| it.length() < longest + LINK_HEARTBEAT));
     from = gaps.first().map_or(from, |first| from.min(narrowed(&gaps, (first.from, until)).0));
     let links = BTreeSet::from_iter(trips.iter().map(Span::link));
@@ -230,15 +230,18 @@ fn slow(night: &Night, trips: &[Span], (mut from, until): (Micros, Micros), sile
     let gravity = if trips.len() < 3 { Gravity::Slight } else { Gravity::Warning };
     let trouble = Trouble::new(Cause::SlowNetwork, members, (from, until), gravity, what).shown_by([usual.proof]);
     let trouble = trouble.doubting("Whether the links were slow, saturated, or lost packets.");
-    Trouble { amount: usual.length() / 2, is_over: night.end - until > STALL, ..trouble }
+    // A probe that timed out shows too little. The first slow message is late by the whole latency.
+    let amount = gaps.iter().map(Span::length).min().unwrap_or(0).max(usual.length() / 2);
+    Trouble { amount, is_over: night.end - until > STALL, ..trouble }
 }
 
 /// Silences between members that ran.
 fn cut(night: &Night, all: &[Span], whole: (Micros, Micros)) -> Trouble {
     let times = narrowed(all, whole);
     // Answers are missed for a moment if only the other direction is cut.
-    let is_brief = all.iter().all(|it| it.length() < STREAM_LIMIT);
-    let sure = Vec::from_iter(all.iter().filter(|it| is_brief || it.length() > 2 * LINK_HEARTBEAT));
+    let longest = all.iter().map(Span::length).max().unwrap_or(0);
+    let (is_brief, moment) = (longest < STREAM_LIMIT, (2 * LINK_HEARTBEAT).min(longest / 2));
+    let sure = Vec::from_iter(all.iter().filter(|it| is_brief || it.length() > moment));
     let links = BTreeSet::from_iter(sure.iter().map(|it| it.link()));
     let is_mutual = links.iter().any(|&(sender, receiver)| links.contains(&(receiver, sender)));
     let are_logged = links.iter().all(|(sender, _)| night.members[*sender].measures);

@@ -10,6 +10,7 @@ use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
 use super::fields::{Fields, unescaped};
 use super::found::{Found, PEER_FIELDS, about, ended, founders, id, just, number, past, word};
 use super::line::{Line, Writer};
+use super::stamp::duration;
 use crate::event::{Act, Delay, Ending, Fact, Kind, Note, Role, SECOND, Start, Step};
 use crate::words::{harmless, shape};
 
@@ -121,6 +122,10 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["a write of the WAL is slow"], |m| m.delay(Delay::Wal, "took")),
     (&["writes wait, and none is applied"], |m| m.delay(Delay::Writes, "took")),
     (&["nothing arrives from the peer"], |m| m.delay(Delay::Silence, "took")),
+    (&["the clock of this machine was stepped"], |m| {
+        let by = m.fields.get("by")?;
+        Some(Fact::new(Kind::ClockStepped).value(by.strip_prefix('-').map_or(duration(by), |back| duration(back).map(|it| -it))))
+    }),
     // Slowness.
     (&["slow fdatasync", "sync duration of ", "disk is much slower than the others"], |m| m.lasting(Kind::SlowSync, "took")),
     (&["a write of the log hangs"], |m| {

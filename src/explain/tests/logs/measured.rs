@@ -71,3 +71,25 @@ fn a_stall_without_evidence_is_unexplained() {
     assert_eq!(causes(&night), ["unexplained", "frozen-member"]);
     assert_says(&night, &["Cause unknown"], &["Likely cause"]);
 }
+
+#[test]
+fn a_measured_step_of_a_clock_is_undone() {
+    for (by, word) in [(7200.0, "forward"), (3.0, "forward"), (-40.0, "back")] {
+        let step = (0, 50.0, format!(r#"the clock of this machine was stepped|"by":"{by}s""#));
+        let later = [vec![step], pause(113.0), alive(130.0)].concat().into_iter();
+        let moved = later.map(|(member, second, text)| (member, second + if member == 0 { by } else { 0.0 }, text));
+        let night = night_with(moved.collect());
+        assert_eq!(
+            (blamed(&night), causes(&night)),
+            ("frozen-member ash".to_owned(), vec!["frozen-member".to_owned()])
+        );
+        assert_says(&night, &[&format!("The clock of ash was set {word}")], &[]);
+    }
+}
+
+#[test]
+fn a_short_partition_is_not_asymmetric_because_one_side_reconnects_later() {
+    let unheard = Vec::from([1, 2].map(|member| silence(0, member, 65.4, 5.4)));
+    let deaf = Vec::from([1, 2].map(|member| silence(member, 0, 63.5, 3.5)));
+    assert_eq!(blamed(&night_with([unheard, deaf, stall(65.4, 5.4), alive(90.0)].concat())), "partition ash");
+}

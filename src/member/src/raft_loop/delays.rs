@@ -1,5 +1,5 @@
 //! Logs the delays from which `quorateutl explain` reads an incident: this member's pauses, slow writes of its WAL, silent
-//! peers, and writes that wait. The prober logs the round trips.
+//! peers, and writes that wait. Steps of its wall clock are logged too. The prober logs the round trips.
 //!
 //! A delay is logged when it ends. While it lasts, it is logged after a second and then each time that it has doubled.
 //! A pause of this member counts for no other delay.
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_raft::transport::LINK_HEARTBEAT_INTERVAL;
-use quorate_runtime::clock::MonoTime;
+use quorate_runtime::clock::{MonoTime, WallTime};
 use quorate_types::{GoDuration, MemberId};
 
 use super::limits::RaftLimits;
@@ -24,6 +24,8 @@ pub struct Delays {
     wal: Wait,
     writes: Wait,
     peers: BTreeMap<MemberId, Wait>,
+    /// Both clocks at the last tick.
+    clocks: Option<(MonoTime, WallTime)>,
     /// How long writes of the WAL have kept the loop's own thread since the last tick.
     pub in_own_writes: Duration,
 }
@@ -62,6 +64,7 @@ impl Wait {
 /// What the raft loop sees at a tick.
 pub struct Tick {
     pub now: MonoTime,
+    pub wall: WallTime,
     pub late: Duration,
     /// The number of the write of the WAL that is under way.
     pub write: Option<u64>,
@@ -75,7 +78,7 @@ pub struct Tick {
 impl Delays {
     /// Logs the delays that have ended, or that have doubled.
     pub fn log(&mut self, own: MemberId, limits: &RaftLimits, tick: Tick) {
-        let Tick { now, late, write, stalled_at, heard, leader } = tick;
+        let Tick { now, wall, late, write, stalled_at, heard, leader } = tick;
         let limit = LIMIT_MAX.min(limits.election / 4);
         let tell = |report: Option<Report>, peer: Option<MemberId>, what: &str| {
             let Some((took, ongoing)) = report else { return };
@@ -83,6 +86,14 @@ impl Delays {
             let remote_peer_id = peer.map(tracing::field::display);
             tracing::warn!(local_member_id = %own, remote_peer_id, %took, ongoing, "{what}");
         };
+        if let Some((then, wall_then)) = self.clocks.replace((now, wall)) {
+            let nanos =
+                wall.unix_nanos().wrapping_sub(wall_then.unix_nanos()).cast_signed() - (now - then).as_nanos() as i64;
+            if Duration::from_nanos(nanos.unsigned_abs()) >= LIMIT_MAX {
+                let by = GoDuration { nanos: nanos / 1_000_000 * 1_000_000 };
+                tracing::warn!(local_member_id = %own, %by, "the clock of this machine was stepped");
+            }
+        }
         let ended = |took: Duration| (took >= limit).then_some((took, false));
         let writing = std::mem::take(&mut self.in_own_writes).min(late);
         tell(ended(late - writing), None, "this member did not run: it was paused, or got no CPU time");

@@ -46,6 +46,16 @@ pub enum CallError {
     Refused(String),
 }
 
+impl CallError {
+    /// True if the connection or the answer did not come in time.
+    pub fn is_timeout(&self) -> bool {
+        match self {
+            Self::Connect { source, .. } => source.kind() == io::ErrorKind::TimedOut,
+            other => matches!(other, Self::Timeout(_)),
+        }
+    }
+}
+
 /// An open connection to a peer.
 pub struct Connection {
     url: Arc<PeerUrl>,

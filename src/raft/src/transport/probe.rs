@@ -1,8 +1,8 @@
 //! Probes a peer: whether it answers, how long a round trip takes, and how far the two clocks differ.
 //!
-//! `Transport` starts a task for each other member. The task sends a GET of `/raft/probing` at least every 4 s on a connection
-//! that it keeps. The interval is below 5 s, after which the peer's listener closes an idle connection. The round-trip
-//! time is smoothed as in TCP.
+//! `Transport` starts a task for each other member. The task sends a GET of `/raft/probing` at least every 4 s on a
+//! connection that it keeps. The interval is below 5 s, after which the peer's listener closes an idle connection. The
+//! round-trip time is smoothed as in TCP.
 //!
 //! The difference of the clocks (this member's minus the peer's) is computed as if the answer had taken half a round
 //! trip. If this member's clock is more than a second ahead, a warning is logged. So if the clocks of two members
@@ -49,17 +49,22 @@ pub async fn probe(peer: Arc<Peer>) {
         }
         if now >= next_probe {
             next_probe = now + tunable!("probe-interval", INTERVAL);
+            let heard = peer.heard();
             let result = ask(&peer, &mut connection).await;
+            // If the peer's stream arrives meanwhile, a probe that is given up shows a slow link and no dead one.
+            let round_trip = match &result {
+                Ok(answer) => answer.round_trip,
+                Err(error) if error.is_timeout() && peer.heard() != heard => rt.mono_now() - now,
+                Err(_) => Duration::ZERO,
+            };
+            if round_trip > ROUND_TRIP_MAX.min(peer.local().config.election_timeout / 4) {
+                next_probe = if result.is_ok() { next_probe.min(now + ROUND_TRIP_MAX) } else { next_probe };
+                let (rtt, timed_out) = (GoDuration::from(round_trip), result.is_err().then_some(true));
+                tracing::warn!(remote_peer_id = %peer.id(), %rtt, timed_out, "prober found high round-trip time");
+            }
             let mut probed = peer.probed.lock().unwrap_or_else(PoisonError::into_inner);
             match result {
-                Ok(answer) => {
-                    if answer.round_trip > ROUND_TRIP_MAX.min(peer.local().config.election_timeout / 4) {
-                        next_probe = next_probe.min(now + ROUND_TRIP_MAX);
-                        let rtt = GoDuration::from(answer.round_trip);
-                        tracing::warn!(remote_peer_id = %peer.id(), %rtt, "prober found high round-trip time");
-                    }
-                    probed.record(answer.round_trip, answer.theirs_ns, answer.received);
-                }
+                Ok(answer) => probed.record(answer.round_trip, answer.theirs_ns, answer.received),
                 Err(error) => {
                     connection = None;
                     probed.fail(error.to_string());
