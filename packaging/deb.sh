@@ -41,6 +41,7 @@ install -d "$root/DEBIAN" "$root/usr/share/doc/quorate"
 "$here/licences.py" >"$root/usr/share/doc/quorate/copyright"
 install -m 0755 "$here"/deb/{postinst,prerm,postrm} "$root/DEBIAN"
 install -m 0644 "$here/deb/templates" "$root/DEBIAN"
+# If one of these changes between releases, dpkg asks each user who has edited it, and an unattended upgrade fails.
 printf '%s\n' /etc/init.d/quorate /etc/quorate/quorate.conf >"$root/DEBIAN/conffiles"
 pack quorate <<FIELDS
 Architecture: $architecture
