@@ -270,9 +270,7 @@ def check_refusals(report, options, work):
         # With another token the members belong to another cluster, and neither cluster accepts them.
         other = Member(options.server, work, "other", {**all_three, "other": peer}, ports,
                        [*options.server_flags, "--initial-cluster-token", "other"])
-        other.spawn()
-        other.wait_for("waiting for", LOGS_MISSING_AFTER_SECS)
-        other.kill()
+        refused(report, "a member with another token", other, "--initial-cluster-token differs", keeps_nothing=False)
         report.check("a member with another token changes nothing", etcdctl(one, "member", "list") == before)
     finally:
         end_all(members)

@@ -293,7 +293,8 @@ def v2_answers(report, binary, flags, work, ports, client_port):
 
     def proxy(*more):
         log = work / "proxy.log"
-        command = [binary, "--data-dir", work / "proxy", "--listen-client-urls", endpoint, *flags, *more]
+        # Quorate allows no web page unless it is told to. etcd allows all.
+        command = [binary, "--data-dir", work / "proxy", "--listen-client-urls", endpoint, "--cors=*", *flags, *more]
         with open(log, "ab") as output:
             process = subprocess.Popen(list(map(str, command)), stdin=subprocess.DEVNULL, stdout=output, stderr=output)
         wait_for_port(client_port, process, log)

@@ -78,7 +78,15 @@ pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way:
             used_flag(own)
         ),
         Reason::InTheWay(index) | Reason::Outvoted(index) => {
-            format!("the cluster at {} serves another lineage: {}. {choose}", url(index), compared(index))
+            // No leader has term 1, so this member has never served.
+            let if_new = match own.history.end().1 {
+                ..=1 => {
+                    "If this member is new, its --initial-cluster or --initial-cluster-token differs from theirs: \
+                    correct it, and move its data away. "
+                }
+                _ => "",
+            };
+            format!("the cluster at {} serves another lineage: {}. {if_new}{choose}", url(index), compared(index))
         }
         Reason::NotContained(index) => {
             format!(
