@@ -386,15 +386,16 @@ def check_copied(report, options, work):
         copy.stop()
         copy.with_flags(*options.server_flags)
         copy.client_port, copy.peer_port = three.client_port, three.peer_port
-        copy.start()
-        told = "a peer says that this member was removed, yet this member's cluster goes on with it"
-        wait_until("a member of the old cluster logs it", lambda: told in one.log_text() + two.log_text())
+        refused(report, "beside the majority, the forced member stops", copy, "serves another lineage", keeps_nothing=False)
+        report.check("the old cluster has none of the forced member's data", etcdctl(two, "get", "x", "--print-value-only").strip() == "majority")
         etcdctl(one, "put", "x", "majority2")
         report.check("the old cluster ignores the forced member's claim that they were removed",
                      one.process.poll() is None and two.process.poll() is None
                      and etcdctl(two, "get", "x", "--print-value-only").strip() == "majority2", one.log_tail())
-        report.check("no data passes between the two clusters",
-                     etcdctl(copy, "get", "x", "--print-value-only").strip() == "forced" and copy.process.poll() is None)
+        end_all(members)
+        copy.client_port, copy.peer_port = ports
+        copy.with_flags(*options.server_flags, "--force-new-cluster").start()
+        report.check("as its refusal advises, it serves its own data after another forced start", etcdctl(copy, "get", "x", "--print-value-only").strip() == "forced")
     finally:
         end_all(members + ([copy] if copy else []))
 
