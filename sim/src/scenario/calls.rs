@@ -31,9 +31,9 @@ use crate::history::auth::AuthRequest;
 use crate::history::{KvAnswer, KvRequest, Outcome};
 use crate::log::LogCollector;
 use crate::timeline::{PermissionKind, TimelineCall, UserChange};
-use crate::workloads::SimClient;
 use crate::workloads::connection::Connection;
 use crate::workloads::users::{self, UserLogin};
+use crate::workloads::{SimClient, tap};
 use crate::world::backup::KeptBackup;
 use crate::world::clock;
 use crate::world::net::MachineId;
@@ -251,6 +251,8 @@ impl TimelineCaller {
             }
             TimelineCall::Compact => {
                 let revision = self.client_for(at).newest_revision();
+                // The compaction hides what writes without an answer have changed, which the checkers must know.
+                tap::explain(self.client_for(at), revision).await;
                 let compact = pb::CompactionRequest { revision, physical: true };
                 self.kv(KvRequest::Compact(compact), at).await.map(drop)
             }

@@ -97,3 +97,10 @@ fn drawn_incidents_are_explained_and_reproduced() {
     let (code, said) = program(directory.path(), "incidents --from 1010 --seeds 12");
     assert!(code == 0 && said.contains("| all | 12 |") && !said.contains("WRONG"), "{said}");
 }
+
+#[test]
+fn a_timeline_may_compact_after_a_write_without_an_answer() {
+    let directory = tempfile::tempdir().unwrap();
+    let (_, said) = program(directory.path(), "incidents --from 501376 --seeds 1 --no-import");
+    assert!(said.contains("| all | 1 |") && !said.contains("NOT JUDGED"), "{said}");
+}
