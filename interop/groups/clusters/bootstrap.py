@@ -395,7 +395,7 @@ def check_copied(report, options, work):
         end_all(members)
         copy.client_port, copy.peer_port = ports
         copy.with_flags(*options.server_flags, "--force-new-cluster").start()
-        report.check("as its refusal advises, it serves its own data after another forced start", etcdctl(copy, "get", "x", "--print-value-only").strip() == "forced")
+        report.check("as advised, another forced start serves its data", etcdctl(copy, "get", "x", "--print-value-only").strip() == "forced")
     finally:
         end_all(members + ([copy] if copy else []))
 
