@@ -207,12 +207,16 @@ var maintenanceDraws = []draw{
 
 // alarmed raises an alarm, makes some requests, and clears the alarm.
 func alarmed(g *generator) Request {
-	kind := pick(g, noSpace, corrupt)
+	kind, member := pick(g, noSpace, corrupt), uint64(ownID)
+	if kind == noSpace {
+		// A Quorate member would clear such an alarm in its own name after two seconds.
+		member = 0
+	}
 	for range 5 + g.dice.Intn(10) {
 		g.queue = append(g.queue, g.drawn(pick(g, kvDraws, kvDraws, leaseDraws)))
 	}
-	g.queue = append(g.queue, ask(&etcdserverpb.AlarmRequest{}), ask(alarm(disarm, ownID, kind)))
-	return ask(alarm(raise, ownID, kind))
+	g.queue = append(g.queue, ask(&etcdserverpb.AlarmRequest{}), ask(alarm(disarm, member, kind)))
+	return ask(alarm(raise, member, kind))
 }
 
 // drawn draws a request that needs no follow-up.
