@@ -73,13 +73,15 @@ fn bounds(own: (Id, &Steps), reference: (Id, &Steps)) -> Vec<Bounds> {
     all
 }
 
-/// The differences between two clocks of which the members themselves have warned.
+fn stepped(member: &Member) -> impl Iterator<Item = &Event> {
+    member.events.iter().filter(|event| event.fact.kind == Kind::ClockStepped)
+}
+
+/// The differences between two clocks of which the members themselves have warned since their last steps.
 fn warned(member: &Member, reference: &Member) -> Vec<Micros> {
-    // A measured step has been undone, so later warnings are not about these times.
-    let steps = member.events.iter().chain(&reference.events).filter(|event| event.fact.kind == Kind::ClockStepped);
-    let until = steps.map(|event| event.at).min().unwrap_or(Micros::MAX);
+    let since = stepped(member).chain(stepped(reference)).map(|event| event.at).max().unwrap_or(Micros::MIN);
     let ahead = |one: &Member, other: &Member| {
-        let is_warning = |it: &&Event| (it.fact.kind, it.fact.peer) == (Kind::ClockAhead, other.id) && it.at < until;
+        let is_warning = |it: &&Event| (it.fact.kind, it.fact.peer) == (Kind::ClockAhead, other.id) && it.at > since;
         Vec::from_iter(one.events.iter().filter(is_warning).map(|event| event.fact.value).take(8))
     };
     ahead(member, reference).into_iter().chain(ahead(reference, member).into_iter().map(|by| -by)).collect()
@@ -88,10 +90,12 @@ fn warned(member: &Member, reference: &Member) -> Vec<Micros> {
 /// How far the clock of `member` is ahead of that of `reference`. `None` if the logs do not show it.
 fn offsets(member: &Member, reference: &Member, bounds: &[Bounds], set_back: &[Micros]) -> Option<Offsets> {
     let slack = if member.is_coarse || reference.is_coarse { 3 * SECOND / 2 } else { SECOND / 2 };
-    let warned = warned(member, reference);
+    let mut warned = warned(member, reference);
     if bounds.is_empty() {
         return warned.first().filter(|by| by.abs() > 30 * SECOND).map(|by| vec![(Micros::MIN, *by)]);
     }
+    // A step may have made a clock wrong.
+    warned.extend(stepped(member).map(|it| it.fact.value).chain(stepped(reference).map(|it| -it.fact.value)));
     let (mut offsets, mut offset, mut certain_at) = (Offsets::new(), 0, None);
     for Bounds { at, least, most, hint } in bounds {
         let fits =

@@ -32,6 +32,7 @@ mod night;
 mod order;
 mod read;
 mod show;
+mod steps;
 mod window;
 mod words;
 

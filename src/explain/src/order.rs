@@ -61,7 +61,7 @@ pub fn nearest_zone(difference: Micros) -> Micros {
     (difference + QUARTER / 2).div_euclid(QUARTER) * QUARTER
 }
 
-/// Sorts the events of `member` by time and drops doubled ones. Returns the times at which its clock was stepped.
+/// Sorts the events of `member` by time and drops doubled ones. Returns the times at which its clock was set back.
 pub fn put_in_order(member: &mut Member, files: &[LogFile], remarks: &mut Vec<String>) -> Vec<Micros> {
     let key = |event: &Event| {
         let fact = &event.fact;
@@ -73,38 +73,35 @@ pub fn put_in_order(member: &mut Member, files: &[LogFile], remarks: &mut Vec<St
             event.count = 0;
         }
     }
-    let (mut steps, mut has_told) = (Vec::new(), false);
     for file in member.events.chunk_by_mut(|one, other| one.file == other.file) {
         let steps_by = |order| file.windows(2).filter(|pair| pair[1].at.cmp(&pair[0].at) == order).count();
         if steps_by(std::cmp::Ordering::Less) > 2 * steps_by(std::cmp::Ordering::Greater) + 1 {
             file.reverse();
         }
+    }
+    let place = |event: &Event| format!("{}:{}", files[event.file as usize].name, event.line);
+    let stepped = |by: Micros, event: &Event, which: &str| {
+        let (name, way, by) = (&member.name, if by < 0 { "back" } else { "forward" }, span(by));
+        format!("The clock of {name} was set {way} by about {by} ({}); its {which} times are corrected.", place(event))
+    };
+    let last = crate::steps::undo(&mut member.events).map(|at| &member.events[at]);
+    remarks.extend(last.map(|step| stepped(step.fact.value, step, "earlier")));
+    let (mut steps, mut has_told) = (Vec::new(), false);
+    for file in member.events.chunk_by_mut(|one, other| one.file == other.file) {
         // The events keep the times of their lines until the whole file has been looked at.
         let (mut high, mut shift, mut term) = (file[0].at, 0, 0);
         let mut shifts = Vec::with_capacity(file.len());
         for (at, event) in file.iter().enumerate() {
             let back = high - event.at;
-            let measured = (event.fact.kind == Kind::ClockStepped && event.count > 0).then_some(event.fact.value);
-            if back > JITTER || measured.is_some() {
-                let step = measured.or_else(|| is_step(&file[..at], &file[at..], term).then_some(-back));
-                let place = format!("{}:{}", files[event.file as usize].name, event.line);
-                if let Some(by) = step {
-                    shift -= by;
-                    steps.push(event.at + shift);
-                    let (name, way, by) = (&member.name, if by < 0 { "back" } else { "forward" }, span(by));
-                    let told = format!(
-                        "The clock of {name} was set {way} by about {by} ({place}); its later times are corrected."
-                    );
-                    remarks.extend((steps.len() == 1).then_some(told));
-                } else if event.count > 0 && !std::mem::replace(&mut has_told, true) {
-                    let by = span(back);
-                    remarks.push(format!(
-                        "The time goes back by {by} at {place}; those lines are taken to be older ones."
-                    ));
-                }
-                high = event.at;
+            if back > JITTER && is_step(&file[..at], &file[at..], term) {
+                steps.push(high + shift);
+                shift += back;
+                remarks.extend((steps.len() == 1).then(|| stepped(-back, event, "later")));
+            } else if back > JITTER && event.count > 0 && !std::mem::replace(&mut has_told, true) {
+                let (by, place) = (span(back), place(event));
+                remarks.push(format!("The time goes back by {by} at {place}; those lines are taken to be older ones."));
             }
-            high = high.max(event.at);
+            high = if back > JITTER { event.at } else { high.max(event.at) };
             term = if event.fact.term > 0 { event.fact.term } else { term };
             shifts.push(shift + high - event.at);
         }

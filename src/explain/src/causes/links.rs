@@ -138,11 +138,8 @@ fn missed_leaders(night: &Night, away: &Away, signs: &[Sign]) -> Vec<Sign> {
             .iter()
             .take_while(|sign| sign.from < from + 2 * LAG);
         let next = later.find(|sign| sign.sender == leader || sign.receiver == leader);
-        let is_within = signs[..signs.partition_point(|sign| sign.from < from - LAG / 2)]
-            .iter()
-            .rev()
-            .take(8)
-            .any(|sign| sign.until + LAG / 2 > from);
+        let earlier = &signs[..signs.partition_point(|sign| sign.from < from - LAG / 2)];
+        let is_within = earlier.iter().rev().take(8).any(|sign| sign.until + LAG / 2 > from);
         let Some(next) = next.filter(|_| !is_within && own.runs_at(election.at) && !away.has(leader, election.at, 0))
         else {
             continue;
@@ -155,11 +152,12 @@ fn missed_leaders(night: &Night, away: &Away, signs: &[Sign]) -> Vec<Sign> {
             let loss = night
                 .lines_between(receiver, from, election.at + SECOND)
                 .find(|(_, event)| event.fact.kind == Kind::LostLeader);
+            let (sender, until) = (leader, next.from);
             seeds.extend(loss.map(|(proof, _)| Sign {
-                sender: leader,
+                sender,
                 receiver,
                 from,
-                until: next.from,
+                until,
                 is_over: false,
                 strength,
                 proof,
@@ -173,12 +171,8 @@ fn missed_leaders(night: &Night, away: &Away, signs: &[Sign]) -> Vec<Sign> {
 fn slow_network(night: &Night, away: &Away) -> Vec<Trouble> {
     let (mut late, mut prompt) = (Vec::new(), BTreeSet::new());
     for (sender, own) in night.members.iter().enumerate() {
-        for (receiver, peer) in night
-            .members
-            .iter()
-            .enumerate()
-            .filter(|(receiver, peer)| *receiver != sender && peer.has_log() && !peer.measures)
-        {
+        let peers = night.members.iter().enumerate().filter(|(_, peer)| peer.has_log() && !peer.measures);
+        for (receiver, peer) in peers.filter(|(receiver, _)| *receiver != sender) {
             let step = if own.is_coarse || peer.is_coarse { SECOND } else { 1 };
             let mut last = None;
             for (campaign, event) in night.campaigns(sender) {
@@ -272,15 +266,8 @@ fn campaigns_in_vain(night: &Night, member: usize, away: &Away) -> Vec<Sign> {
                 let (from, until) =
                     (run[0].1 - night.election_timeout, run[run.len() - 1].1 + night.election_timeout / 2);
                 let is_over = own.logged(Kind::Leader, until - night.election_timeout, until + 6 * LAG);
-                signs.push(Sign {
-                    sender,
-                    receiver,
-                    from,
-                    until,
-                    is_over,
-                    strength: Strength::Certain,
-                    proof: run[CAMPAIGNS - 1].0,
-                });
+                let proof = run[CAMPAIGNS - 1].0;
+                signs.push(Sign { sender, receiver, from, until, is_over, strength: Strength::Certain, proof });
             }
         }
     }

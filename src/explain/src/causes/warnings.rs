@@ -23,12 +23,10 @@ pub type Lines<'a> = [(Proof, &'a Event)];
 
 pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
     let mut troubles = Vec::new();
-    let mut add = |lines: Vec<(Proof, &Event)>, pause: Micros, judge: &dyn Fn(&Night, &Lines<'_>) -> Trouble| {
-        let mut lines = lines;
+    let mut add = |mut lines: Vec<(Proof, &Event)>, pause: Micros, judge: &dyn Fn(&Night, &Lines<'_>) -> Trouble| {
         lines.sort_by_key(|(_, event)| event.at);
-        troubles.extend(
-            lines.chunk_by(|(_, one), (_, next)| next.at - one.until <= pause).map(|lines| judge(night, lines)),
-        );
+        let runs = lines.chunk_by(|(_, one), (_, next)| next.at - one.until <= pause);
+        troubles.extend(runs.map(|lines| judge(night, lines)));
     };
     let of_all =
         |kinds: &[Kind]| night.lines().filter(|(_, event)| kinds.contains(&event.fact.kind)).collect::<Vec<_>>();
@@ -54,11 +52,9 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
     }
     let mut drifts = of_all(&[Kind::ClockAhead]);
     drifts.retain(|(proof, event)| {
-        let stalled = [Some(proof.member), night.index_of(event.fact.peer)]
-            .into_iter()
-            .flatten()
-            .any(|member| night.members[member].has_log() && away.has(member, event.at, PAUSE));
-        event.fact.value > 60 * SECOND || !stalled
+        let has_stalled = |member: usize| night.members[member].has_log() && away.has(member, event.at, PAUSE);
+        let is_stall = has_stalled(proof.member) || night.index_of(event.fact.peer).is_some_and(has_stalled);
+        event.fact.value > 60 * SECOND || !is_stall
     });
     add(drifts, Micros::MAX, &clock_drift);
     add(of_all(&[Kind::Mismatch]), LONG_PAUSE, &foreign_cluster);
@@ -106,11 +102,8 @@ pub fn floods(night: &Night, away: &Away, troubles: &[Trouble]) -> Vec<Trouble> 
             if faults.iter().rev().take(256).any(|fault| fault.from - PAUSE <= from && until <= fault.until + PAUSE) {
                 continue;
             }
-            let what = format!(
-                "{} logged {} like this, which explain does not know.",
-                night.name(member),
-                count(total(lines), "warning")
-            );
+            let (name, warnings) = (night.name(member), count(total(lines), "warning"));
+            let what = format!("{name} logged {warnings} like this, which explain does not know.");
             let trouble = Trouble::new(Cause::Unknown, vec![member], (from, until), Gravity::Warning, what);
             let trouble = trouble.shown_by([lines[0].0]).advising("Begin with the text of this warning.");
             floods.push(Trouble { amount: total(lines) as Micros, ..trouble });
@@ -152,11 +145,8 @@ fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
         let trouble = Trouble::new(Cause::Overload, vec![member], (from, until), Gravity::Normal, what);
         return trouble.shown_by([proof]);
     }
-    let gravity = if lines.len() >= 2 || took > 5 * SECOND || fill_the_logs(night, lines) {
-        Gravity::Warning
-    } else {
-        Gravity::Slight
-    };
+    let is_much = lines.len() >= 2 || took > 5 * SECOND || fill_the_logs(night, lines);
+    let gravity = if is_much { Gravity::Warning } else { Gravity::Slight };
     let trouble = Trouble::new(Cause::SlowDisk, vec![member], (from - lines[0].1.fact.value, until), gravity, what);
     Trouble {
         amount: lines.iter().map(|(_, event)| event.fact.value).sum::<Micros>() / lines.len() as Micros,
@@ -300,10 +290,8 @@ fn file_limit(night: &Night, lines: &Lines<'_>) -> Trouble {
 fn disk_full(night: &Night, lines: &Lines<'_>) -> Trouble {
     let member = lines[0].0.member;
     let what = format!("The disk of {} ran out of space.", night.name(member));
-    until_disarmed(
-        night,
-        Trouble::new(Cause::DiskFull, vec![member], times(lines), Gravity::Fault, what).shown_by([lines[0].0]),
-    )
+    let trouble = Trouble::new(Cause::DiskFull, vec![member], times(lines), Gravity::Fault, what);
+    until_disarmed(night, trouble.shown_by([lines[0].0]))
 }
 
 fn refused_certificates(night: &Night, lines: &Lines<'_>) -> Trouble {
@@ -364,6 +352,7 @@ fn foreign_cluster(night: &Night, lines: &Lines<'_>) -> Trouble {
     let replaced: Vec<usize> = peers.iter().filter_map(|peer| night.index_of(*peer)).filter(is_replaced).collect();
     let strangers = Vec::from_iter(theirs.iter().map(|(proof, _)| proof.member).collect::<BTreeSet<_>>());
     let asks = |event: &Event| event.text.contains("request sent") || event.text.contains("dial");
+    let first = night.name(lines[0].0.member);
     let (members, gravity, what) = if !replaced.is_empty() {
         let what = format!("At the peer URL of {} answers a member of another cluster.", names(night, &replaced));
         (replaced, Gravity::Fault, what)
@@ -373,17 +362,9 @@ fn foreign_cluster(night: &Night, lines: &Lines<'_>) -> Trouble {
         let gravity = if strangers.iter().any(is_replaced) { Gravity::Fault } else { Gravity::Warning };
         (strangers, gravity, what)
     } else if ours.iter().any(|(_, event)| asks(event)) {
-        (
-            Vec::new(),
-            Gravity::Fault,
-            format!("The peers of {} are in another cluster than it is.", night.name(lines[0].0.member)),
-        )
+        (Vec::new(), Gravity::Fault, format!("The peers of {first} are in another cluster than it is."))
     } else {
-        (
-            Vec::new(),
-            Gravity::Warning,
-            format!("A member of another cluster calls {}, and is refused.", night.name(lines[0].0.member)),
-        )
+        (Vec::new(), Gravity::Warning, format!("A member of another cluster calls {first}, and is refused."))
     };
     let asking = ours.iter().find(|(_, event)| asks(event));
     let proofs = [asking, ours.first(), theirs.first()].into_iter().flatten().map(|(proof, _)| *proof);
@@ -414,32 +395,19 @@ fn diverged(night: &Night, lines: &Lines<'_>) -> Trouble {
         false => format!("The data of {} differ from those of the others.", names(night, &members)),
     };
     let trouble = Trouble::new(Cause::CorruptData, members, times(lines), Gravity::Grave, what);
-    until_disarmed(
-        night,
-        trouble
-            .shown_by(lines.iter().map(|(proof, _)| *proof).take(2))
-            .doubting("Since when they differ, and in which keys."),
-    )
+    let trouble = trouble.shown_by(lines.iter().map(|(proof, _)| *proof).take(2));
+    until_disarmed(night, trouble.doubting("Since when they differ, and in which keys."))
 }
 
 fn quota_full(night: &Night, lines: &Lines<'_>) -> Trouble {
     let over = worst(lines, Kind::OverQuota);
     let whose = over.map_or(String::new(), |(proof, _)| format!(" of {}", night.name(proof.member)));
     let what = format!("The database{whose} reached its quota. The alarm NOSPACE refused all writes.");
-    let trouble = Trouble::new(
-        Cause::QuotaFull,
-        Vec::from_iter(over.map(|(proof, _)| proof.member)),
-        times(lines),
-        Gravity::Fault,
-        what,
-    );
+    let members = Vec::from_iter(over.map(|(proof, _)| proof.member));
     let proofs = [over, worst(lines, Kind::NoSpace)].into_iter().flatten().map(|(proof, _)| proof);
-    until_disarmed(
-        night,
-        trouble
-            .shown_by(proofs)
-            .doubting("Whether keys or their history fill it: compare dbSize and dbSizeInUse after a compaction."),
-    )
+    let trouble = Trouble::new(Cause::QuotaFull, members, times(lines), Gravity::Fault, what).shown_by(proofs);
+    let doubt = "Whether keys or their history fill it: compare dbSize and dbSizeInUse after a compaction.";
+    until_disarmed(night, trouble.doubting(doubt))
 }
 
 /// Makes `trouble` last until its alarm is taken back.
@@ -448,11 +416,8 @@ fn until_disarmed(night: &Night, trouble: Trouble) -> Trouble {
         night.lines().filter(|(_, event)| event.fact.kind == Kind::Disarmed && event.at >= trouble.until - SECOND);
     let end = disarmed.map(|(_, event)| event.at).min();
     // A release that does not log the raising of an alarm does not log its end, but it logs each refused write.
-    let tells_its_end = trouble.cause == Cause::CorruptData
-        || trouble
-            .proofs
-            .iter()
-            .any(|proof| ["raised", "nearly full"].iter().any(|word| night.event(*proof).text.contains(word)));
+    let is_raised = |at: &Proof| ["raised", "nearly full"].iter().any(|word| night.event(*at).text.contains(word));
+    let tells_its_end = trouble.cause == Cause::CorruptData || trouble.proofs.iter().any(is_raised);
     let end = end.or((!tells_its_end && night.end - trouble.until > LONG_PAUSE).then_some(trouble.until));
     let until = end.unwrap_or(night.end).max(trouble.from);
     let is_alarm = trouble.cause != Cause::DiskFull || night.lines().any(|(_, event)| event.fact.kind == Kind::NoSpace);

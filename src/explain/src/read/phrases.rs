@@ -96,7 +96,7 @@ const SURE: &[(&[&str], Meaning)] = &[
         let round_trip = m.duration("rtt", m.fields.get("round-trip").unwrap_or_default()).unwrap_or(0);
         Some(m.with_peer(if round_trip > drift / 16 && drift < 30 * SECOND { Kind::Warning } else { Kind::ClockAhead })?.value(Some(drift)))
     }),
-    (&["cluster ID mismatch", "the peer is in another cluster"], |m| {
+    (&["cluster ID mismatch", "the peer is in another cluster", "refused peers that have another lineage"], |m| {
         let peer = m.fields.any(&["remote-peer-id", "remote-peer-server-name", "peer"]).or(past(m.after, "["));
         // The value is 1 if the line names no other cluster, and 2 if it does.
         let ids = m.fields.get("remote-peer-cluster-id").zip(m.fields.get("local-member-cluster-id"));

@@ -108,11 +108,8 @@ impl Night {
         let says_something = |event: &crate::event::Event| {
             !event.text.is_empty() && event.fact.kind != Kind::Alive && event.until >= self.begin
         };
-        let mut distances: Vec<Micros> = self
-            .lines()
-            .filter(|(_, event)| says_something(event))
-            .map(|(_, event)| (event.at - centre).abs())
-            .collect();
+        let told = self.lines().filter(|(_, event)| says_something(event));
+        let mut distances = Vec::from_iter(told.map(|(_, event)| (event.at - centre).abs()));
         distances.sort_unstable();
         let reach = distances.get(EVENTS_MAX).copied().unwrap_or(Micros::MAX);
         let proofs: BTreeSet<Proof> = self.cause().into_iter().flat_map(|cause| cause.proofs.iter().copied()).collect();
@@ -124,13 +121,8 @@ impl Night {
             let events = self.lines_of(at).filter(is_shown).map(|(proof, event)| {
                 let mark = match event.fact.kind {
                     _ if proofs.contains(&proof) => Mark::Proof,
-                    Kind::Boot
-                    | Kind::Started(_)
-                    | Kind::Stopping
-                    | Kind::Added
-                    | Kind::Promoted
-                    | Kind::Removed
-                    | Kind::Transfer => Mark::Action,
+                    Kind::Boot | Kind::Started(_) | Kind::Stopping | Kind::Transfer => Mark::Action,
+                    Kind::Added | Kind::Promoted | Kind::Removed => Mark::Action,
                     Kind::QuorumLost | Kind::LostLeader => Mark::Warning,
                     kind if kind.is_warning() => Mark::Warning,
                     _ => Mark::Info,
@@ -182,12 +174,7 @@ impl Night {
         changes.sort_by_key(|(at, ..)| *at);
         changes.dedup_by_key(|(_, role, term)| (*role, *term));
         let ends = changes.iter().skip(1).map(|(at, ..)| *at).chain([self.end]);
-        changes
-            .iter()
-            .zip(ends)
-            .filter_map(|(&(from, role, term), to)| {
-                Some(Band { from: from.max(self.begin), to, role: role.filter(|_| to >= self.begin)?, term })
-            })
-            .collect()
+        let bands = changes.iter().zip(ends).filter(|(_, to)| *to >= self.begin);
+        bands.filter_map(|(it, to)| Some(Band { from: it.0.max(self.begin), to, role: it.1?, term: it.2 })).collect()
     }
 }

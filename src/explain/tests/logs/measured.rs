@@ -72,18 +72,37 @@ fn a_stall_without_evidence_is_unexplained() {
     assert_says(&night, &["Cause unknown"], &["Likely cause"]);
 }
 
+/// The logs of a pause of ash, whose clock is off by `before` until second 50, and by `after` from then on. It notices that
+/// just after another line. Its log is rotated at second 100.
+fn stepped_logs(before: f64, after: f64) -> Vec<String> {
+    let step = (0, 50.05, format!(r#"the clock of this machine was stepped|"by":"{}s""#, after - before));
+    let mut all = [founding(), alive(45.0), alive(50.0), vec![step], pause(113.5), alive(130.0)].concat();
+    all.sort_by(|one, other| one.1.total_cmp(&other.1));
+    let mut files = vec![String::new(); 4];
+    for (member, second, text) in all {
+        let off = if member != 0 {
+            0.0
+        } else if second < 50.0 {
+            before
+        } else {
+            after
+        };
+        let (message, fields) = text.split_once('|').unwrap_or((&text, r#""a":"b""#));
+        let more = format!(r#","local-member-id":"{}",{fields}}}"#, IDS[member]);
+        let file = if member == 0 && second > 100.0 { 3 } else { member };
+        files[file] += &(json(&(member, second + off, message.to_owned())).replace('}', &more) + "\n");
+    }
+    files
+}
+
 #[test]
-fn a_measured_step_of_a_clock_is_undone() {
-    for (by, word) in [(7200.0, "forward"), (3.0, "forward"), (-40.0, "back")] {
-        let step = (0, 50.0, format!(r#"the clock of this machine was stepped|"by":"{by}s""#));
-        let later = [vec![step], pause(113.0), alive(130.0)].concat().into_iter();
-        let moved = later.map(|(member, second, text)| (member, second + if member == 0 { by } else { 0.0 }, text));
-        let night = night_with(moved.collect());
-        assert_eq!(
-            (blamed(&night), causes(&night)),
-            ("frozen-member ash".to_owned(), vec!["frozen-member".to_owned()])
-        );
-        assert_says(&night, &[&format!("The clock of ash was set {word}")], &[]);
+fn a_step_of_a_clock_is_undone_whether_it_makes_the_clock_right_or_wrong() {
+    for off in [7200.0, 20.0, 3.0, -3.0, -40.0] {
+        for (before, after) in [(off, 0.0), (0.0, off)] {
+            let night = explain(&stepped_logs(before, after));
+            assert_eq!(blamed(&night), "frozen-member ash", "from {before} to {after}\n{}", night.text(true));
+            assert_says(&night, &["The clock of ash was set", "a frozen member (12:01:50 to 12:01:53)"], &[]);
+        }
     }
 }
 
