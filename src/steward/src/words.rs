@@ -81,8 +81,7 @@ pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way:
             // No leader has term 1, so this member has never served.
             let if_new = match own.history.end().1 {
                 ..=1 => {
-                    "If this member is new, its --initial-cluster or --initial-cluster-token differs from theirs: \
-                    correct it, and move its data away. "
+                    "If this member is new, check whether its --initial-cluster or --initial-cluster-token differs from theirs. "
                 }
                 _ => "",
             };

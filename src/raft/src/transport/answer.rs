@@ -39,7 +39,7 @@ pub async fn check_answer(
                 peer = %peer.id(),
                 cluster = theirs,
                 own_cluster = %peer.local().config.cluster_id,
-                "the peer is in another cluster: the same URL is used by two clusters"
+                "the peer is in another cluster: it was started with other initial settings, or two clusters use its URL"
             );
             Err(CallError::Refused(text))
         }

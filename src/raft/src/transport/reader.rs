@@ -164,6 +164,7 @@ fn log_other_cluster(peer: &Peer, theirs: &str) {
         local_member_id = %config.id,
         local_member_cluster_id = %config.cluster_id,
         error = headers::CLUSTER_ID_MISMATCH,
+        advice = "in a new cluster, give all members the same --initial-cluster and --initial-cluster-token",
         "request sent was ignored by remote peer due to cluster ID mismatch"
     );
 }
