@@ -281,12 +281,14 @@ profiled-scenarios profiled-bugs: profiled
 
 # These only compute, so they run beside the others.
 SIMULATED = profiled incidents-first incidents-second soak-plain soak-membership
+# These need an idle machine, or the build of the simulations.
+LAST = interop-full-judge incidents-etcd same-trace profiled-scenarios profiled-bugs
 # The builds are parts of their own, so that they do not count for the first test.
-PARTS = sim-binary server $(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts)) \
-    unit hunts check features fuzz incidents-etcd same-trace profiled-scenarios profiled-bugs $(SIMULATED)
+PARTS = sim-binary server $(filter-out $(LAST),$(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts))) \
+    unit hunts check features fuzz $(SIMULATED) $(LAST)
 
 nightly: ## the tests that take too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz hunts")
-	@SIMULATED="$(SIMULATED)" scripts/nightly.sh $(TARGET)/nightly $(PARTS)
+	@SIMULATED="$(SIMULATED)" LAST="$(LAST)" scripts/nightly.sh $(TARGET)/nightly $(PARTS)
 
 same-trace: sim-binary profiled ## check that the debug build and the build of `make soak` run each seed identically
 	@trace_of() { $(TARGET)/$$1/quorate-sim soak --seeds 20 | grep "hash over"; }; \

@@ -1,16 +1,17 @@
 #!/usr/bin/env bash
 # Runs targets of the Makefile as the parts of `make nightly`, and keeps the result of each in a file.
 #
-#   SIMULATED="PART…" scripts/nightly.sh FOLDER PART…
+#   SIMULATED="PART…" LAST="PART…" scripts/nightly.sh FOLDER PART…
 #
 # Tests of real processes mainly wait. So the parts that SIMULATED names run meanwhile, at the lowest priority. They are
-# simulations, whose results do not depend on the machine's load.
+# simulations, whose results do not depend on the machine's load. The parts that LAST names wait for them.
 #
 # FOLDER/PART.txt has the result, the time and the commit in its first line, and then the output. A part that has passed
 # at this commit is left out, so an interrupted run continues.
 set -uo pipefail
 folder=${1:?the first argument is the folder for the results}
 shift
+: "${1:?name at least one part}"
 minutes_max=30
 hours_max=6
 
@@ -22,7 +23,7 @@ if [ "$commit" = "no commit" ] || [ -n "$(git status --porcelain)" ]; then
     commit+=" with changes"
 fi
 # A shortened part must not count as a whole one.
-for name in SEEDS FUZZ_SECONDS FUZZ_TARGETS; do
+for name in SEEDS SIM_SEEDS FIRST FUZZ_SECONDS FUZZ_TARGETS OPTIONS BEFORE; do
     [ -z "${!name:-}" ] || commit+=", $name=${!name}"
 done
 
@@ -32,6 +33,10 @@ has_passed() {
 
 is_beside() {
     [[ " ${SIMULATED:-} " == *" $1 "* ]]
+}
+
+is_last() {
+    [[ " ${LAST:-} " == *" $1 "* ]]
 }
 
 run() {
@@ -57,10 +62,11 @@ set -m
 for part; do ! is_beside "$part" || run "$part"; done </dev/null &
 beside=$!
 set +m
-trap 'kill -- -$beside 2>/dev/null; echo "Interrupted. The same command continues with this part." >&2; exit 130' INT TERM
-for part; do is_beside "$part" || run "$part"; done
+trap 'kill -- -$beside 2>/dev/null; echo "Interrupted. The same command continues with this part." >&2; exit 130' INT TERM HUP
+for part; do is_beside "$part" || is_last "$part" || run "$part"; done
 ! kill -0 $beside 2>/dev/null || echo "== waiting for the simulations, whose output is in $folder/*.log"
 wait $beside
+for part; do ! is_last "$part" || run "$part"; done
 
 echo "== the parts, with their output in $folder"
 status=0
