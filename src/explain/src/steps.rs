@@ -25,7 +25,10 @@ pub fn undo(events: &mut [Event]) -> Option<usize> {
         // The member notices a step at its next tick, so a few lines before that have the new time.
         while earlier.pop_if(|at| (0..SECOND.min(by.abs() / 2)).contains(&(time - events[*at].at))).is_some() {}
         let boot = earlier.iter().rposition(|&at| events[at].fact.kind == Kind::Boot).unwrap_or(0);
-        earlier[boot..].iter().for_each(|&at| events[at].shift(by));
+        // A process writes some lines before the last one that shows its start.
+        let is_older = |&at: &usize| events[at].at.abs_diff(events[earlier[boot]].at) > 2 * SECOND.cast_unsigned();
+        let first = earlier[..boot].iter().rposition(is_older).map_or(0, |last| last + 1);
+        earlier[first..].iter().for_each(|&at| events[at].shift(by));
     }
     steps.pop()
 }

@@ -96,7 +96,7 @@ const SURE: &[(&[&str], Meaning)] = &[
         let round_trip = m.duration("rtt", m.fields.get("round-trip").unwrap_or_default()).unwrap_or(0);
         Some(m.with_peer(if round_trip > drift / 16 && drift < 30 * SECOND { Kind::Warning } else { Kind::ClockAhead })?.value(Some(drift)))
     }),
-    (&["cluster ID mismatch", "the peer is in another cluster", "refused peers that have another lineage"], |m| {
+    (&["cluster ID mismatch", "the peer is in another cluster"], |m| {
         let peer = m.fields.any(&["remote-peer-id", "remote-peer-server-name", "peer"]).or(past(m.after, "["));
         // The value is 1 if the line names no other cluster, and 2 if it does.
         let ids = m.fields.get("remote-peer-cluster-id").zip(m.fields.get("local-member-cluster-id"));
@@ -113,7 +113,11 @@ const SURE: &[(&[&str], Meaning)] = &[
         Some(Fact::new(if is_tls { Kind::TlsRefused } else { Kind::Warning }).topic(&shape(error)))
     }),
     // The line before has told the same of this peer.
-    (&["failed to get version", "cannot get the version of member ", "cannot read the peer's stream"], |_| just(Kind::Warning)),
+    (&["failed to get version", "cannot get the version of member "], |_| just(Kind::Warning)),
+    (&["cannot read the peer's stream"], |m| match m.fields.get("reason") {
+        Some(reason) if reason.ends_with("another lineage") => m.with_peer(Kind::Mismatch),
+        _ => just(Kind::Warning),
+    }),
     (&["failed resolving host ", "failed to resolve URL Host"], |_| just(Kind::Unresolved)),
     (&["file descriptor limit is used", "of file descriptors are used"], |_| just(Kind::FileLimit)),
     (&["applying snapshot"], |_| just(Kind::SnapshotReceived)),
