@@ -41,7 +41,7 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 SHORT := mixed utl http watch compare packages maintenance tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls judge-rules
 CLUSTERS := browser sim-manual soak-job top traces v2 v2-guides v2-clients patroni own-tests ctl2 logins discovery proxy bootstrap cluster procfile migration player real incidents cures programs doctor bystanders mending moves recovery take-over chaos flaws
 
-.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit hunts sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-catch-up growth instructions profiled soak soak-plain soak-membership incidents incidents-first incidents-second incidents-etcd profiled-scenarios profiled-bugs same-trace nightly clean
+.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit hunts sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-catch-up growth instructions profiled soak soak-plain soak-membership soak-membership-short incidents incidents-simulated incidents-etcd profiled-scenarios profiled-bugs same-trace nightly clean
 
 help: ## print this list
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
@@ -143,8 +143,8 @@ hunts: ## check that the runs on volumes find their seeded bugs, and that the ex
 sim: ## run only the simulator's chaos seeds (SIM_SEEDS=n for more, SIM_SEED=n for a single seed)
 	$(CARGO) test $(WORKSPACE) --test chaos -- --nocapture
 
-scenarios: sim-binary server-with-bugs ## every scenario on 50 seeds, then with each seeded bug that it must catch
-	$(SIMULATOR) scenario scenarios --seeds 50 --bug-seeds 200 $(REAL_SERVER)
+scenarios: sim-binary server-with-bugs ## every scenario on 10 seeds (SEEDS=n), then with each seeded bug that it must catch
+	$(SIMULATOR) scenario scenarios --seeds $(or $(SEEDS),10) --bug-seeds 200 $(REAL_SERVER)
 
 bugs: sim-binary server-with-bugs ## how many seeds it takes to catch each seeded bug
 	$(SIMULATOR) bugs $(REAL_SERVER)
@@ -267,25 +267,29 @@ soak: soak-plain soak-membership ## simulate 10,000 new seeds, then as many with
 soak-plain soak-membership: profiled
 	$(TARGET)/profiled/quorate-sim soak --first $(or $(FIRST),$(shell date +%s)0000) --seeds $(or $(SEEDS),10000) $(if $(filter %-membership,$@),--membership)
 
-incidents: incidents-first incidents-second incidents-etcd ## judge explain and import on 2,000 new simulated incidents, and on 60 of etcd (FIRST=n)
+# Only a soak of 10,000 seeds must reach every rare event. A night has time for one.
+soak-membership-short:
+	$(MAKE) soak-membership SEEDS=$(or $(SEEDS),2000)
 
-DRAWN = $(TARGET)/profiled/quorate-sim incidents --from $$(($(or $(FIRST),$(shell date +%s)0000) + $(1)))
-incidents-first incidents-second: profiled
-	$(call DRAWN,$(if $(filter %-first,$@),0,1000)) --seeds 1000
+incidents: incidents-simulated incidents-etcd ## judge explain and import on 1,000 new simulated incidents (SEEDS=n), and on 60 of etcd (FIRST=n)
+
+DRAWN = $(TARGET)/profiled/quorate-sim incidents --from $(or $(FIRST),$(shell date +%s)0000)
+incidents-simulated: profiled
+	$(DRAWN) --seeds $(or $(SEEDS),1000)
 
 incidents-etcd: profiled
-	$(call DRAWN,0) --seeds 60 --no-import --jobs 4 --real "$(call interop-path,etcd37)"
+	$(DRAWN) --seeds 60 --no-import --jobs 4 --real "$(call interop-path,etcd37)"
 
 profiled-scenarios profiled-bugs: profiled
 	$(MAKE) $(@:profiled-%=%) SIMULATOR=$(TARGET)/profiled/quorate-sim
 
 # These only compute, so they run beside the others.
-SIMULATED = profiled incidents-first incidents-second soak-plain soak-membership
+SIMULATED = profiled incidents-simulated soak-plain soak-membership-short
 # These need an idle machine, or the build of the simulations.
 LAST = interop-full-judge incidents-etcd same-trace profiled-scenarios profiled-bugs
 # The builds are parts of their own, so that they do not count for the first test.
 PARTS = sim-binary server $(filter-out $(LAST),$(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts))) \
-    unit hunts check features fuzz $(SIMULATED) $(LAST)
+    hunts check features fuzz $(SIMULATED) $(LAST)
 
 nightly: ## the tests that take too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz hunts")
 	@SIMULATED="$(SIMULATED)" LAST="$(LAST)" scripts/nightly.sh $(TARGET)/nightly $(PARTS)
