@@ -401,7 +401,7 @@ impl RaftLoop {
         match report {
             PeerReport::Unreachable(peer) => self.node.on_unreachable(peer),
             PeerReport::Gone(peer) => {
-                self.heard.on_gone(peer);
+                self.heard.on_gone(self.context.rt.mono_now(), peer);
                 self.elections.on_gone(peer);
                 self.node.on_gone(peer);
             }
@@ -530,6 +530,7 @@ impl RaftLoop {
             limits,
             &self.context.metrics.failover_silence_secs,
         );
+        self.heard.look_for_returns(|peer| self.outbox.active_since(peer));
         self.heard.tick(now, &self.raft_status, &self.node);
         self.queues.on_tick();
         self.context.status.revocations.on_applied(self.applied.0);

@@ -38,6 +38,11 @@ pub trait Outbox: Send {
         Vec::new()
     }
 
+    /// Since when exchanges with `peer` succeed.
+    fn active_since(&self, _peer: MemberId) -> Option<MonoTime> {
+        None
+    }
+
     /// True while a snapshot is under way, and for a while after: its receiver will need the entries that follow it.
     fn needs_old_entries(&self) -> bool {
         false
@@ -122,6 +127,10 @@ impl Outbox for PeerOutbox {
 
     fn heard(&self) -> Vec<(MemberId, u64)> {
         self.transport.heard()
+    }
+
+    fn active_since(&self, peer: MemberId) -> Option<MonoTime> {
+        self.transport.active_since(peer)
     }
 
     fn needs_old_entries(&self) -> bool {

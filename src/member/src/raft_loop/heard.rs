@@ -1,7 +1,7 @@
 //! Derives from the messages of other members: the number of appends (`append_traffic`), the age of this member's state
 //! (`read_age`), and whether the others may have a quorum without it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +18,8 @@ pub struct PeerContacts {
     status: Arc<PublishedStatus>,
     /// While this member leads: the time of each follower's last message in this term.
     followers: BTreeMap<MemberId, MonoTime>,
-    /// The peers whose process has ended, and that have sent nothing since.
-    gone: BTreeSet<MemberId>,
+    /// The peers whose process has ended and that are not back, each with the time of that news.
+    gone: BTreeMap<MemberId, MonoTime>,
     /// The commit index that a leader has announced last, and when.
     announced: Option<(MonoTime, LogIndex)>,
 }
@@ -27,13 +27,13 @@ pub struct PeerContacts {
 impl PeerContacts {
     /// Begins without a message from any member.
     pub fn new(status: &Arc<PublishedStatus>) -> Self {
-        Self { status: Arc::clone(status), followers: BTreeMap::new(), gone: BTreeSet::new(), announced: None }
+        Self { status: Arc::clone(status), followers: BTreeMap::new(), gone: BTreeMap::new(), announced: None }
     }
 
     /// Notes messages that arrived at `now`. `raft` is Raft's status before it has handled them.
     pub fn messages(&mut self, now: MonoTime, raft: &NodeStatus, messages: &[Message]) {
         self.status.appends.receive(now, messages);
-        self.gone.retain(|peer| messages.iter().all(|message| message.from() != peer.0));
+        self.gone.retain(|peer, _| messages.iter().all(|message| message.from() != peer.0));
         if raft.is_leader {
             let in_term = messages.iter().filter(|message| message.term() == raft.term.0);
             self.followers.extend(in_term.map(|message| (MemberId(message.from()), now)));
@@ -60,13 +60,18 @@ impl PeerContacts {
     }
 
     /// Notes that the process of `peer` has ended.
-    pub fn on_gone(&mut self, peer: MemberId) {
-        self.gone.insert(peer);
+    pub fn on_gone(&mut self, now: MonoTime, peer: MemberId) {
+        self.gone.insert(peer, now);
+    }
+
+    /// Notes which of those peers are connected again. A follower sends no message of Raft to another one.
+    pub fn look_for_returns(&mut self, active_since: impl Fn(MemberId) -> Option<MonoTime>) {
+        self.gone.retain(|peer, gone_at| active_since(*peer).is_none_or(|since| since <= *gone_at));
     }
 
     /// This member's place in the cluster, as far as it knows.
     pub fn role(&self, node: &Node) -> Role {
-        let others = node.voters().iter().filter(|id| **id != self.status.own() && !self.gone.contains(id));
+        let others = node.voters().iter().filter(|id| **id != self.status.own() && !self.gone.contains_key(id));
         match node.status() {
             NodeStatus { is_leader: true, .. } => Role::Leader,
             NodeStatus { leader: Some(_), .. } => Role::Follower,
