@@ -228,7 +228,10 @@ impl Operator {
                 clock::sleep(JOINS_WITHIN).await;
             } else {
                 let machine = self.pick(false);
-                self.remove(&machine, Duration::ZERO).await;
+                // A leader that has just joined still has the whole log, and would send no snapshot.
+                if !machine.member().is_some_and(|member| member.raft_status().leader == Some(member.id())) {
+                    self.remove(&machine, Duration::ZERO).await;
+                }
             }
         }
     }

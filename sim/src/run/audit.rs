@@ -81,6 +81,7 @@ impl Promises {
 /// Each member must accept one token shortly before its end, and refuse another one shortly after it. A use would renew it.
 async fn tokens(cluster: &Cluster, ttl: Duration) -> Option<String> {
     let api = cluster.members().first()?.server()?.api;
+    let starts = Vec::from_iter(cluster.members().into_iter().map(|machine| (machine.starts(), machine)));
     let login = || Arc::clone(&api).authenticate(pb::AuthenticateRequest { name: ROOT.into(), password: ROOT.into() });
     let (asked_at, used, unused) = (clock::now(), login().await.ok()?.token, login().await.ok()?.token);
     tellings::of_all(cluster, LogIndex(0)).await;
@@ -88,7 +89,8 @@ async fn tokens(cluster: &Cluster, ttl: Duration) -> Option<String> {
     let checks = [(used, asked_at.plus(ttl - TOKEN_SLACK), true), (unused, known_at.plus(ttl + TOKEN_SLACK), false)];
     for (token, at, must_live) in checks.into_iter().filter(|(_, at, _)| known_at <= *at) {
         clock::sleep_until(at).await;
-        for machine in cluster.members() {
+        // As in etcd, a restart loses simple tokens. A member may still restart to repair itself.
+        for (_, machine) in starts.iter().filter(|(starts, machine)| !must_live || machine.starts() == *starts) {
             let api =
                 machine.server()?.api.with_credentials(Credentials { token: Some(token.clone()), common_name: None });
             let read =

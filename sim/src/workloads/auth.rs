@@ -58,13 +58,16 @@ const STREAM_ENDS: u64 = 5;
 /// Makes the shared users and enables authentication. Retries each request until it succeeds or the faults have ended.
 pub async fn found(client: &mut SimClient) {
     let exists = [Error::UserAlreadyExist, Error::RoleAlreadyExist];
-    for request in users::founding() {
-        while client.goes_on() {
-            match client.auth(request.clone()).await {
-                Outcome::Answered(_) => break,
-                Outcome::Refused { message, .. } if exists.iter().any(|error| error.message() == message) => break,
-                _ => clock::sleep(AGAIN).await,
-            }
+    let (requests, mut done, mut losses) = (users::founding(), 0, client.recorder.losses().len());
+    while done < requests.len() && client.goes_on() {
+        match client.auth(requests[done].clone()).await {
+            Outcome::Answered(_) => done += 1,
+            Outcome::Refused { message, .. } if exists.iter().any(|error| error.message() == message) => done += 1,
+            _ => clock::sleep(AGAIN).await,
+        }
+        // A forced start may have lost the users, without whom nobody could log in.
+        if std::mem::replace(&mut losses, client.recorder.losses().len()) != losses {
+            done = 0;
         }
     }
 }

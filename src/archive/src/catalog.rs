@@ -212,8 +212,13 @@ impl Series {
             return Ok(agrees);
         }
         // A log that began anew would have lower indexes in the later series.
-        let goes_on_with =
-            |next: Option<Stamp>| shorter.id < longer.id && next.is_some_and(|next| end.revision <= next.revision);
+        let mut is_earlier = shorter.id < longer.id;
+        // A writer that did not find the name of its series has used the number again.
+        if !is_earlier && shorter.id.number == longer.id.number {
+            let lineage = archive.history(shorter.id).await?.id();
+            is_earlier = lineage != 0 && lineage == archive.history(longer.id).await?.id();
+        }
+        let goes_on_with = |next: Option<Stamp>| is_earlier && next.is_some_and(|next| end.revision <= next.revision);
         // If the shorter series ends in a hole of the longer one, go back to the last entry that both have.
         let (mut lacking, mut having, mut index) = (longer, shorter, end.index);
         while let Some(before) = lacking.stamps().filter(|it| it.index < index).max_by_key(|it| it.index) {

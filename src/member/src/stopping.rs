@@ -102,6 +102,10 @@ impl StopSignal {
     /// Reports that a read, `doing`, has met `error`. Damage leaves the WAL intact, so a member that peers can repair keeps
     /// its vote; see `monitor::repair_damage`.
     pub fn read_failed(&self, doing: &str, error: &StoreError) {
+        // The call that has failed first decides between a stop and a repair.
+        if error.follows_another() {
+            return;
+        }
         if !error.is_damage() {
             return self.fail_in(doing, error);
         }

@@ -108,6 +108,11 @@ impl StoreError {
         }
     }
 
+    /// True if redb only refuses because another call has failed, which has the reason.
+    pub fn follows_another(&self) -> bool {
+        matches!(self, Self::Database { source, .. } if matches!(**source, redb::Error::PreviousIo))
+    }
+
     /// Converts an error that redb returned for `action`. Reports of damage become [`StoreError::Damaged`], and errors
     /// of the disk [`StoreError::Io`].
     pub(crate) fn database(file: &Path, action: &'static str, error: impl Into<redb::Error>) -> Self {

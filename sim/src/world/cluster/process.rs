@@ -210,6 +210,12 @@ async fn refused(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>, number: u
         StartFailure::Member(
             StartError::NoClusterInfo(_) | StartError::Incompatible | StartError::MembersDiffer { .. },
         ) => cluster.ended(machine, number, &how, true).await,
+        // The same holds for a standby, which must say that it is one.
+        StartFailure::Member(StartError::TooManyLearners)
+            if cluster.machines.iter().any(|other| other.is_standby()) =>
+        {
+            cluster.ended(machine, number, &how, true).await;
+        }
         // After its start, a member that is asked may still list any removed member that ran on this machine before.
         StartFailure::Member(StartError::AlreadyBootstrapped { id })
             if !machine.has_run() && !machine.may_refuse() && lock(&machine.state).started_as.contains(&id) =>

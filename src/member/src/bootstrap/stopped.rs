@@ -140,13 +140,13 @@ pub(super) fn recover_history(
     } else {
         saved.up_to(if config.force_new_cluster { commit } else { last })
     };
+    history.note_founders(founders);
     let kept = (history.end() < saved.end()).then(|| history.clone());
     // Without an id, the oldest entries are what tells this log from another one.
     let whole = (history.id() == 0).then(|| LogOutline::read(rt, config)).filter(|(.., read)| read.is_ok());
     let mut outline = whole.map(|(outline, ..)| outline).unwrap_or_default();
     outline.cut_after(found.base.index);
     found.entries.iter().for_each(|entry| outline.push(entry));
-    history.note_founders(founders);
     outline.add_to(&mut history, commit).map_err(|why| {
         let what = format!(
             "the WAL in {} is of another lineage than this directory: {why}. Check --wal-dir and the mounts. If both belong \

@@ -507,3 +507,17 @@ fn after_a_crash_of_a_forced_start_the_member_has_the_old_cluster_or_the_new_one
     }
     assert_eq!(seen.into_iter().collect::<Vec<_>>(), ["interrupted", "new", "old"]);
 }
+
+#[test]
+fn a_look_at_a_member_that_has_never_had_a_leader_keeps_its_founders() {
+    let (disk, config, founders) = (TestDisk::default(), config(3), [7, 8, 9]);
+    let rt = disk.rt();
+    let mut data = boot(&rt, &config, Plan::Found(FoundingPlan::of(&config).unwrap()), &founders).unwrap();
+    data.history.reach(3, 1);
+    data.history_file.as_mut().unwrap().save(&data.history).unwrap();
+    let founded = data.history.clone();
+    drop(data);
+    drop(examine(&rt, &config, &founders).unwrap());
+    let (_, saved) = crate::history::file::read(&rt, &config).unwrap().unwrap();
+    assert_eq!(saved.conflict(&founded), None);
+}

@@ -141,7 +141,9 @@ impl StartError {
             Self::Incompatible => {
                 "compare the versions in `quoratectl endpoint status --cluster` with `quorate --version`"
             }
-            Self::TooManyLearners => "promote or remove a learner, or raise --max-learners",
+            Self::TooManyLearners => {
+                "promote or remove a learner, or raise --max-learners. A standby counts as a learner while it does not answer"
+            }
             _ => return None,
         })
     }
