@@ -107,9 +107,9 @@ fn guard_promises(stage: &Arc<Stage>, machine: &Arc<MemberMachine>) -> bool {
 
 /// Waits without a limit until all members are sound, and the cluster has no others.
 pub async fn settle(cluster: &Cluster) {
-    let members = cluster.members();
-    while !members.iter().all(|machine| cluster.is_sound(machine))
-        || cluster.newest_membership().is_none_or(|listed| listed.len() != members.len())
+    // An operator may still be adding members.
+    while !cluster.members().iter().all(|machine| cluster.is_sound(machine))
+        || cluster.newest_membership().is_none_or(|listed| listed.len() != cluster.members().len())
     {
         clock::sleep(LOOK_INTERVAL).await;
     }

@@ -229,7 +229,7 @@ impl Operator {
             } else {
                 let machine = self.pick(false);
                 // A leader that has just joined still has the whole log, and would send no snapshot.
-                if !machine.member().is_some_and(|member| member.raft_status().leader == Some(member.id())) {
+                if machine.member().is_none_or(|member| member.raft_status().leader != Some(member.id())) {
                     self.remove(&machine, Duration::ZERO).await;
                 }
             }

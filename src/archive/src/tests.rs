@@ -133,6 +133,24 @@ fn a_state_is_taken_only_from_a_series_that_no_other_log_competes_with() {
 }
 
 #[test]
+fn two_series_with_one_number_are_of_one_log_only_if_they_name_one_lineage() {
+    with_archive(async |archive| {
+        let mut earlier = LOG.series(&archive, 1, 2..=10).await;
+        (earlier.id.salt, earlier.pieces) = (9, Vec::new());
+        LOG.write(&archive, &mut earlier, 2..=10, |_| {}).await;
+        let later = LOG.series(&archive, 1, 20..=30).await;
+        assert_refused(choice(&archive, &[&later, &earlier], Point::Latest, "").await, "two clusters");
+        let mut lineage = quorate_types::history::History::begin(1, 1, 0);
+        lineage.note(2, 2, 77);
+        for series in [&earlier, &later] {
+            let path = format!("{}/1", series.id.histories());
+            archive.put(&path, format::seal(&path, &[lineage.encode().into()])).await.unwrap();
+        }
+        assert!(later.shares_log_with(&earlier, &archive).await.unwrap());
+    });
+}
+
+#[test]
 fn a_series_without_pieces_is_compared_by_its_snapshot() {
     with_archive(async |archive| {
         let bare = async |log: Log, number| Series { pieces: Vec::new(), ..log.series(&archive, number, 5..=5).await };
