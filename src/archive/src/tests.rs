@@ -139,14 +139,14 @@ fn two_series_with_one_number_are_of_one_log_only_if_they_name_one_lineage() {
         (earlier.id.salt, earlier.pieces) = (9, Vec::new());
         LOG.write(&archive, &mut earlier, 2..=10, |_| {}).await;
         let later = LOG.series(&archive, 1, 20..=30).await;
-        assert_refused(choice(&archive, &[&later, &earlier], Point::Latest, "").await, "two clusters");
+        assert!(!later.shares_log_with(&earlier, &archive).await.unwrap());
         let mut lineage = quorate_types::history::History::begin(1, 1, 0);
         lineage.note(2, 2, 77);
         for series in [&earlier, &later] {
             let path = format!("{}/1", series.id.histories());
             archive.put(&path, format::seal(&path, &[lineage.encode().into()])).await.unwrap();
         }
-        assert!(later.shares_log_with(&earlier, &archive).await.unwrap());
+        assert_eq!(choice(&archive, &[&later, &earlier], Point::Latest, "").await, Ok(1));
     });
 }
 
