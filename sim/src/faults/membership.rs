@@ -278,7 +278,9 @@ impl Operator {
         self.stage.cluster.follow_changes();
         let joined = self.joining.extract_if(.., |url| list.iter().any(|member| member.peer_ur_ls.contains(url)));
         joined.for_each(|_| self.stage.strike("member_added"));
-        self.retire_all_but(&list);
+        // With `--auto-join` a removed member that still runs would come back.
+        let gone = self.retire_all_but(&list).into_iter().filter(|_| self.stage.cluster.joins_by_itself());
+        gone.for_each(|machine| _ = self.stage.act(&Action::Kill(machine.machine)));
         if let Some(learner) = list.iter().find(|member| member.is_learner)
             && self.dice.percent(40)
         {

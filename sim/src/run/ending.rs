@@ -55,6 +55,20 @@ pub(super) async fn mended(operator: &mut Operator, cluster: &Arc<Cluster>) {
     }
 }
 
+/// Says what [`mended`] still waits for.
+pub(super) fn not_mended(cluster: &Cluster) -> String {
+    let (members, listed) = (cluster.members(), cluster.newest_membership().unwrap_or_default());
+    let unsound = members.iter().filter(|machine| !cluster.is_sound(machine));
+    let names = Vec::from_iter(unsound.map(|machine| &machine.name));
+    if !names.is_empty() {
+        format!("these members are not sound voters: {names:?}")
+    } else if listed.len() != members.len() {
+        format!("{} members run, but the list has {listed:?}", members.len())
+    } else {
+        versions::tell(cluster)
+    }
+}
+
 /// Waits, without a call, until each member that runs has applied as much as the leader. A write would hide that one of them
 /// has missed the last message.
 pub(super) async fn converges(cluster: &Cluster, deadline: SimTime) -> Option<Violation> {

@@ -237,9 +237,7 @@ async fn play(
         && by(deadline, Box::pin(ending::mended(&mut operator, &cluster))).await.is_none()
         && cluster.complaints().is_empty()
     {
-        let unsound = cluster.members().into_iter().filter(|machine| !cluster.is_sound(machine));
-        let names = Vec::from_iter(unsound.map(|machine| machine.name.clone()));
-        cluster.complain(format!("{RECOVERY_LIMIT:?} after the faults these members are not sound voters: {names:?}"));
+        cluster.complain(format!("{RECOVERY_LIMIT:?} after the faults {}", ending::not_mended(&cluster)));
     }
     if is_random && cluster.complaints().is_empty() {
         found_at_once.extend(ending::converges(&cluster, deadline).await);

@@ -212,7 +212,7 @@ async fn refused(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>, number: u
         ) => cluster.ended(machine, number, &how, true).await,
         // The same holds for a standby, which must say that it is one.
         StartFailure::Member(StartError::TooManyLearners)
-            if cluster.machines.iter().any(|other| other.is_standby()) =>
+            if cluster.members().iter().any(|other| other.is_standby()) =>
         {
             cluster.ended(machine, number, &how, true).await;
         }
