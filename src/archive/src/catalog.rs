@@ -212,13 +212,17 @@ impl Series {
             return Ok(agrees);
         }
         // A log that began anew would have lower indexes in the later series.
-        let mut is_earlier = shorter.id < longer.id;
+        let (mut is_earlier, has_one_number) = (shorter.id < longer.id, shorter.id.number == longer.id.number);
         // A writer that did not find the name of its series has used the number again.
-        if !is_earlier && shorter.id.number == longer.id.number {
+        if !is_earlier && has_one_number {
             let lineage = archive.history(shorter.id).await?.id();
             is_earlier = lineage != 0 && lineage == archive.history(longer.id).await?.id();
         }
-        let goes_on_with = |next: Option<Stamp>| is_earlier && next.is_some_and(|next| end.revision <= next.revision);
+        // Then only the times show which is earlier: a rollback of all volumes keeps the lineage.
+        let is_in_time = |next: Stamp| !has_one_number || end.time_ms <= next.time_ms + CLOCK_SLACK_MS;
+        let goes_on_with = |next: Option<Stamp>| {
+            is_earlier && next.is_some_and(|next| end.revision <= next.revision && is_in_time(next))
+        };
         // If the shorter series ends in a hole of the longer one, go back to the last entry that both have.
         let (mut lacking, mut having, mut index) = (longer, shorter, end.index);
         while let Some(before) = lacking.stamps().filter(|it| it.index < index).max_by_key(|it| it.index) {

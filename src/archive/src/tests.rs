@@ -147,6 +147,13 @@ fn two_series_with_one_number_are_of_one_log_only_if_they_name_one_lineage() {
             archive.put(&path, format::seal(&path, &[lineage.encode().into()])).await.unwrap();
         }
         assert_eq!(choice(&archive, &[&later, &earlier], Point::Latest, "").await, Ok(1));
+        // After a rollback of all volumes the shorter series is the newer one, whatever its salt.
+        earlier.pieces[0].last.time_ms = 60_000;
+        for salt in [9, 0] {
+            earlier.id.salt = salt;
+            let later = Series { id: SeriesId { salt: 9 - salt, ..later.id }, ..later.clone() };
+            assert!(!later.shares_log_with(&earlier, &archive).await.unwrap());
+        }
     });
 }
 

@@ -145,7 +145,11 @@ impl ArchiveHistory {
             let open = OpenArchive::open(rt, location, identity).await?;
             let chosen = open.catalog.choose(&open.archive, point, named, cluster.map(ClusterId)).await?;
             let mut series = vec![chosen.clone()];
-            for earlier in open.catalog.series.iter().rev().filter(|other| named.is_empty() && other.id < chosen.id) {
+            // Two series may have one number, and their salts say nothing about their order.
+            let place = |of: &Series| (of.id.number, of.pieces.last().map(|piece| piece.last.index), of.id.salt);
+            let mut before = Vec::from_iter(open.catalog.series.iter().filter(|other| place(other) < place(chosen)));
+            before.sort_unstable_by_key(|other| place(other));
+            for earlier in before.into_iter().rev().filter(|_| named.is_empty()) {
                 if earlier.shares_log_with(&series[series.len() - 1], &open.archive).await? {
                     series.push(earlier.clone());
                 }
