@@ -8,6 +8,7 @@
 mod discovery;
 mod documents;
 mod exams;
+mod failed_reads;
 mod faults;
 mod leaving;
 mod plans;

@@ -15,7 +15,7 @@ pub fn read_failed(member: &Member, failure: ReadError) -> Status {
         ReadError::Damaged(damage) => {
             member.fail_in("a read", &damage);
             // With this code a client repeats its read at another member.
-            let has_copies = damage.is_damage() && member.view().members().len() > 1;
+            let has_copies = (damage.is_damage() || damage.follows_another()) && member.view().members().len() > 1;
             Status::new(if has_copies { Code::Unavailable } else { Code::DataLoss }, damage.to_string())
         }
     }

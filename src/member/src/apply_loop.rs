@@ -165,7 +165,7 @@ impl ApplyLoop {
                 _ => "the store failed; this member stops",
             };
             tracing::error!(error = %error, "{what}");
-            if error.is_damage() {
+            if self.context.stopping.is_due_to_damage(&error) {
                 self.context.stopping.fail_in("applying entries", &error);
                 self.refuse_until_stop(&mut waiters).await;
             }

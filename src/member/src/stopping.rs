@@ -46,7 +46,7 @@ pub struct StopSignal {
     ended: watch::Sender<bool>,
     /// The first damage that was found in the database while the member goes on.
     damage: watch::Sender<Option<String>>,
-    /// The damage that a read has met last; empty if none has.
+    /// The last failure of a read that has not stopped the member; empty if there was none.
     failed_read: watch::Sender<String>,
     /// What has caused the stop, if a start can cure it, with its description.
     finding: OnceLock<(Finding, String)>,
@@ -83,12 +83,17 @@ impl StopSignal {
     /// away at once, and it stops when the quorum can spare its vote; see `monitor::vote_while_needed`.
     pub fn fail_in(&self, doing: &str, error: &StoreError) {
         let reason = format!("{doing} found damage: {error}");
-        if !error.is_damage() || self.is_asked() {
+        if !self.is_due_to_damage(error) || self.is_asked() {
             return self.fail(reason);
         }
         self.finding.get_or_init(|| (Finding::Damage, reason));
         self.note_damage(error);
         self.set_leaving();
+    }
+
+    /// True also if redb only refuses because an earlier call has found damage.
+    pub(crate) fn is_due_to_damage(&self, error: &StoreError) -> bool {
+        error.is_damage() || (error.follows_another() && self.damage().is_some())
     }
 
     /// Stops the member like [`StopSignal::fail`]. Its process starts it again, and that start looks at the files anew.
@@ -102,8 +107,9 @@ impl StopSignal {
     /// Reports that a read, `doing`, has met `error`. Damage leaves the WAL intact, so a member that peers can repair keeps
     /// its vote; see `monitor::repair_damage`.
     pub fn read_failed(&self, doing: &str, error: &StoreError) {
-        // The call that has failed first decides between a stop and a repair.
+        // The call that has failed first may have found damage, which a stop would keep from being repaired.
         if error.follows_another() {
+            self.failed_read.send_replace(format!("{doing} failed: {error}"));
             return;
         }
         if !error.is_damage() {
@@ -113,7 +119,7 @@ impl StopSignal {
         self.note_damage(error);
     }
 
-    /// Waits until a read has met damage. Returns the description.
+    /// Waits until a read has met damage, or was refused after an earlier failure. Returns the description.
     pub async fn until_read_failed(&self) -> String {
         let _ = self.failed_read.subscribe().wait_for(|reason| !reason.is_empty()).await;
         self.failed_read.borrow().clone()

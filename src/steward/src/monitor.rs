@@ -9,7 +9,7 @@ use quorate_member::inner::Finding;
 use quorate_member::inner::ask;
 use quorate_member::inner::until_ready;
 use quorate_member::peer_http;
-use quorate_runtime::{clock, mark, tunable};
+use quorate_runtime::{clock, mark, select, tunable};
 
 use super::give::hashing_time;
 use super::repair::{self, Answer};
@@ -48,7 +48,17 @@ pub fn standing(parts: &Parts) -> Running {
 /// it can, and votes. A member that cannot be repaired stops when a read meets the damage.
 pub async fn repair_damage(parts: &Parts) {
     let core = &parts.core;
-    let reason = core.stopping.until_damage().await;
+    // After one failure redb refuses each read, and not every caller reports that first failure.
+    let unexplained = async {
+        let reason = core.stopping.until_read_failed().await;
+        core.rt.sleep(ASK_PAUSE).await;
+        reason
+    };
+    let reason = select! {
+        biased;
+        reason = core.stopping.until_damage() => reason,
+        reason = unexplained => return core.stopping.fail(reason),
+    };
     core.metrics.mending.is_damaged.set(1);
     tracing::error!(reason, "found damage in the database");
     if trust::lacks_credential(parts) {
@@ -62,10 +72,13 @@ pub async fn repair_damage(parts: &Parts) {
             }
         }
         if confirmation(parts).await.is_some() {
-            return leave(parts, reason).await;
+            break;
         }
         core.rt.sleep(ASK_PAUSE + hashing_time(&core.reader.view())).await;
     }
+    leave(parts, reason).await;
+    // The member is still here if it has used up its repairs.
+    core.stopping.fail_for(Finding::Damage, core.stopping.until_read_failed().await);
 }
 
 fn can_be_repaired(parts: &Parts) -> bool {
