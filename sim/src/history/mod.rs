@@ -2,7 +2,7 @@
 //! [`Recorder`]. At the end of a run, `run` passes it to the checkers.
 //!
 //! A call of the KV service is an [`Operation`]. Calls of other services have the same shape and are kept apart:
-//! [`lease`], [`lock`], [`election`], [`alarm`], [`operator`], [`auth`], `v2`. A watch and an observation of an
+//! [`lease`], [`mod@lock`], [`election`], [`alarm`], [`operator`], [`auth`], `v2`. A watch and an observation of an
 //! election get many responses, and have types of their own ([`watch`], [`election`]). While there are users, a call is
 //! also recorded as an [`access`], which names its user.
 

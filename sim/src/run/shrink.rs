@@ -1,6 +1,6 @@
 //! Cuts a failing run down to the steps that are needed for the failure.
 //!
-//! First the run is written as a scenario ([`told`]): its cluster, its load, and everything that was done to the world
+//! First the run is written as a scenario (`told`): its cluster, its load, and everything that was done to the world
 //! and its members, each with its time. If the scenario fails like the run, lines, clients, members and settings are
 //! removed from it as long as it still fails. The time between lines and after the last one is shortened, too. The
 //! remaining scenario is minimal, as far as these trials can show. It is saved as a file, because a bare seed gives

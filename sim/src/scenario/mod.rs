@@ -3,7 +3,7 @@
 //! `scenarios/README.md` has examples and all phrases.
 //!
 //! A file has a header and a timeline ([`crate::timeline`]). Each line of the timeline says when something happens and
-//! what. [`When`] counts from the start of the members, or from the end of the line before. The seed makes the choices
+//! what. `When` counts from the start of the members, or from the end of the line before. The seed makes the choices
 //! that the file leaves open (`at some time in`, `a member`, `one of`), so one file covers many seeds. A plain call
 //! must succeed, a call after `try` need not, and `expect` demands a condition. The workloads in `load` run all the
 //! time. After the timeline the world is repaired, every member that should live is started, and all checkers judge the

@@ -189,7 +189,7 @@ impl SnapshotExport {
     }
 
     /// The next chunk of the file; `None` after the last one. All chunks except the last have
-    /// [`quorate_bolt::CHUNK_BYTES`] bytes. Blocks on the disk.
+    /// `quorate_bolt::CHUNK_BYTES` bytes. Blocks on the disk.
     pub fn next_chunk(&mut self) -> Result<Option<Bytes>, StoreError> {
         loop {
             if let Some(chunk) = self.writer.pop_chunk() {
