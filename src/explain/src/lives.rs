@@ -184,6 +184,8 @@ fn last_sign(before: &[Event], start: Micros) -> Micros {
 fn first_missed(members: &[Member], own: usize, from: Micros, until: Micros) -> Option<(Micros, Proof)> {
     let id = members[own].id;
     let of = |(member, other): (usize, &Member)| {
+        // All peers close their streams to a removed member.
+        let until = other.left.map_or(until, |left| left.min(until));
         let about = other.between(from - SECOND, until).rev().filter(|(_, event)| event.fact.peer == id && id != 0);
         let since =
             about.take_while(|(_, event)| event.fact.kind != Kind::Reachable && !event.fact.kind.is_from_peer());

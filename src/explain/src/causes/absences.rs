@@ -152,10 +152,8 @@ fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
     let by = Vec::from_iter(BTreeSet::from_iter(group.iter().map(|complaint| complaint.by)));
     let (name, by) = (night.name(about), names(night, &by));
     let time = if until - from >= SECOND { format!(" for {}", span(until - from)) } else { String::new() };
-    let kinds = {
-        use Failure::*;
-        [Tls, Refused, Name, NoAnswer, Unserved, Silent, Closed]
-    };
+    use Failure::{Closed, Name, NoAnswer, Refused, Silent, Tls, Unserved};
+    let kinds = [Tls, Refused, Name, NoAnswer, Unserved, Silent, Closed];
     let (cause, what) = match kinds.into_iter().find(|failure| proof(*failure).is_some()) {
         Some(Failure::Tls) => {
             (Cause::TlsFailure, format!("{by} could not connect to {name}{time}, because the TLS handshake failed."))
@@ -212,7 +210,10 @@ fn frozen_while_missed(night: &Night, group: &[&Complaint]) -> Option<Trouble> {
     }
     // It takes some seconds until a silent connection is given up.
     let began = from - if has(Failure::Silent) { 4 * SECOND } else { 2 * SECOND };
-    let silence = Silence::at(night, about, began + SECOND)?;
+    // A leader that logs its own replacement was not heard although it ran.
+    let deposed = night.elections.iter().filter(|election| !election.is_planned && election.previous == Some(about));
+    let saw_it = |silence: &Silence| deposed.clone().any(|it| (silence.from - it.at).abs() < SECOND / 2);
+    let silence = Silence::at(night, about, began + SECOND).filter(|silence| !saw_it(silence))?;
     let lasts = silence.until >= back.unwrap_or(last - LAG / 2).max(from) - 3 * SECOND / 2;
     let is_silent = silence.wake.is_none() || (lasts && silence.outlasts_timer(night, began));
     // A member whose database is blocked does not respond either. It logs the timeouts of its requests meanwhile.
