@@ -105,7 +105,7 @@ pub const ALL: &[Bug] = bugs! {
         "a forced start keeps only what the database has, and discards the committed entries after it";
     "forced-in-memory-only", EXPECT, "F-01", with membership:
         "--force-new-cluster removes the others in memory, and the log knows nothing of it";
-    "forced-by-the-commit-index-alone", EXPECT, "F-02", with membership:
+    "forced-by-the-commit-index-alone", "member_health", "F-02", with membership:
         "--force-new-cluster cuts the log at the commit index on disk, although the database holds more";
     "forced-without-the-learners", EXPECT, "F-03", with membership:
         "--force-new-cluster removes voters only";
