@@ -158,7 +158,7 @@ fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
 }
 
 /// True if these slow syncs of a member may be a lack of CPU time. Then it is as late between them, or
-/// handles at their ends the timers and messages that do not wait for a disk.
+/// handles only at their ends the timers and messages that do not wait for a disk.
 fn may_lack_cpu(night: &Night, syncs: &Lines<'_>) -> bool {
     let (own, (from, until)) = (&night.members[syncs[0].0.member], times(syncs));
     let mut took = Vec::from_iter(syncs.iter().map(|(_, sync)| sync.fact.value));
@@ -180,8 +180,9 @@ fn may_lack_cpu(night: &Night, syncs: &Lines<'_>) -> bool {
     let apart = own.between(from - usual - LAG, until + LAG).filter(is_apart).map(|(_, late)| late.at / SECOND);
     let apart = BTreeSet::from_iter(apart).len();
     let wakes = |(_, sync): &&(Proof, &Event)| {
-        let mut at_end = own.between(sync.at - SECOND / 10, sync.at + SECOND / 10);
-        at_end.any(|(_, event)| matches!(event.fact.kind, Kind::Asked | Kind::Voted | Kind::TimedOut))
+        let mut during = own.between(sync.at - sync.fact.value + SECOND / 10, sync.at + SECOND / 10);
+        let first = during.find(|(_, event)| matches!(event.fact.kind, Kind::Asked | Kind::Voted | Kind::TimedOut));
+        first.is_some_and(|(_, event)| event.at >= sync.at - SECOND / 10)
     };
     let signs = syncs.iter().filter(wakes).count() + if apart >= 2 { apart } else { 0 };
     4 * signs >= syncs.len()
