@@ -73,8 +73,7 @@ def apiserver(home: Path) -> list[str]:
 
 def patroni(home: Path) -> list[str]:
     """With the v3 API, which it calls through the JSON gateway."""
-    node = postgres.Node(home, "pg1", postgres.programs(), [])
-    node.file.write_text(node.file.read_text().replace("etcd: {hosts: []}\n", ""))
+    node = postgres.Node(home, "pg1", postgres.programs(), store="")
     # PostgreSQL refuses to run as root.
     user = ["unshare", "--user", "--map-user=1000", "--map-group=1000"] if os.geteuid() == 0 else []
     script = 'export PATRONI_ETCD3_HOSTS="$(echo "$ETCD_ENDPOINTS" | sed "s|http://||g")"; exec "$@"'
