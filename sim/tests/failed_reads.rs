@@ -7,7 +7,7 @@ use quorate_client::Connection;
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, Request};
-use quorate_runtime::disk::OpenMode;
+use quorate_runtime::disk::{OpenMode, read_file, remove_all};
 use quorate_sim::world::clock::sleep;
 use quorate_sim::world::cluster::{Cluster, Depth, Limits, MemberMachine, client_runtime};
 use quorate_sim::world::settings::defaults;
@@ -31,8 +31,8 @@ fn can_read(machine: &MemberMachine) -> bool {
 }
 
 /// A cluster whose first member has started twice, and has no value in memory. Most v3 reads bypass redb, v2 reads do not.
-async fn cold_cluster(world: &Arc<World>, members: u64) -> Arc<Cluster> {
-    let settings = MemberConfig { cache_bytes: 0, scrub_interval: None, ..defaults() };
+async fn cold_cluster(world: &Arc<World>, members: u64, scrub_interval: Option<Duration>) -> Arc<Cluster> {
+    let settings = MemberConfig { cache_bytes: 0, scrub_interval, ..defaults() };
     let limits = Limits { depth: Depth::Full, reactors: 1, busy_percent: 0, has_tls: false, settings };
     let cluster = Cluster::new(world, members, 0, &limits);
     cluster.machines.iter().for_each(|machine| _ = cluster.start(machine));
@@ -54,7 +54,7 @@ async fn cold_cluster(world: &Arc<World>, members: u64) -> Arc<Cluster> {
 #[test]
 fn a_member_starts_again_after_a_failed_read_that_nobody_has_reported() {
     in_world(1, |world| async move {
-        let cluster = cold_cluster(&world, 1).await;
+        let cluster = cold_cluster(&world, 1, None).await;
         let machine = &cluster.machines[0];
         // The scrub reads the v2 keys like this, and only logs a failure.
         machine.disk.tune(|knobs| knobs.read_errors_per_million = 1_000_000);
@@ -72,7 +72,7 @@ fn a_member_starts_again_after_a_failed_read_that_nobody_has_reported() {
 #[test]
 fn a_member_leaves_for_its_repair_if_a_commit_follows_a_read_that_has_found_damage() {
     in_world(1, |world| async move {
-        let cluster = cold_cluster(&world, 3).await;
+        let cluster = cold_cluster(&world, 3, None).await;
         let [damaged, healthy, down] = &cluster.machines[..] else { unreachable!() };
         // So the repair has to wait.
         cluster.stop(down).await;
@@ -91,6 +91,45 @@ fn a_member_leaves_for_its_repair_if_a_commit_follows_a_read_that_has_found_dama
         drop(member);
         // Only with this code does a client ask another member.
         assert_eq!(refused.unwrap_err().code(), tonic::Code::Unavailable);
+        world.shut_down().await;
+    });
+}
+
+#[test]
+fn a_member_without_repairs_left_stops_at_a_damaged_read_only_when_the_quorum_can_spare_it() {
+    const MARK: &[u8] = b"a value that rots";
+    in_world(1, |world| async move {
+        let cluster = cold_cluster(&world, 3, Some(PAUSE / 2)).await;
+        let [damaged, healthy, down] = &cluster.machines[..] else { unreachable!() };
+        let request = PutRequest { key: "marked".into(), value: MARK.into(), ..PutRequest::default() };
+        client(&world, 1, healthy).await.put(request).await.unwrap();
+        let (rt, path) = (damaged.server().unwrap().rt.clone(), damaged.data_dir().join("member/quorate.mending"));
+        let record = format!(r#"{{"mended_at":{:?}}}"#, [rt.wall_now().unix_secs(); 3]);
+        remove_all(&*rt, &path).unwrap();
+        rt.open(&path, OpenMode::CreateNew).unwrap().write_all_at(record.as_bytes(), 0).unwrap();
+        drop(rt);
+        sleep(PAUSE).await;
+        cluster.stop(damaged).await;
+        cluster.start(damaged);
+        sleep(PAUSE).await;
+        let bytes = read_file(&*damaged.server().unwrap().rt, &damaged.database_path()).unwrap();
+        for (offset, _) in (0..).zip(bytes.windows(MARK.len())).filter(|(_, window)| *window == MARK) {
+            damaged.disk.rot(&damaged.database_path(), offset, 0).unwrap();
+        }
+        // The scrub finds the damage while all peers run.
+        sleep(3 * PAUSE).await;
+        cluster.stop(down).await;
+        sleep(PAUSE).await;
+
+        let starts = damaged.starts();
+        let request = RangeRequest { key: "marked".into(), serializable: true, ..RangeRequest::default() };
+        client(&world, 2, damaged).await.range(request).await.unwrap_err();
+        sleep(PAUSE).await;
+        put(healthy, 0).await;
+        assert_eq!((damaged.starts(), damaged.last_words()), (starts, None));
+        cluster.start(down);
+        sleep(3 * PAUSE).await;
+        assert!(damaged.last_words().is_some_and(|words| words.contains("damage")), "{:?}", damaged.last_words());
         world.shut_down().await;
     });
 }

@@ -54,7 +54,7 @@ pub async fn repair_damage(parts: &Parts) {
         core.rt.sleep(ASK_PAUSE).await;
         reason
     };
-    let reason = select! {
+    let mut reason = select! {
         biased;
         reason = core.stopping.until_damage() => reason,
         reason = unexplained => return core.stopping.fail(reason),
@@ -64,6 +64,10 @@ pub async fn repair_damage(parts: &Parts) {
     if trust::lacks_credential(parts) {
         tracing::error!(reason = trust::NO_CREDENTIAL, "self-healing cannot repair or replace this member");
     }
+    let has_repairs = has_repairs_left(parts);
+    if !has_repairs {
+        reason = core.stopping.until_read_failed().await;
+    }
     loop {
         if !can_be_repaired(parts) {
             match clock::timeout(&*core.rt, ASK_PAUSE, core.stopping.until_read_failed()).await {
@@ -71,14 +75,19 @@ pub async fn repair_damage(parts: &Parts) {
                 Err(clock::Elapsed) => continue,
             }
         }
+        // A confirmation also shows that the quorum can spare this member.
         if confirmation(parts).await.is_some() {
             break;
         }
         core.rt.sleep(ASK_PAUSE + hashing_time(&core.reader.view())).await;
     }
-    leave(parts, reason).await;
-    // The member is still here if it has used up its repairs.
-    core.stopping.fail_for(Finding::Damage, core.stopping.until_read_failed().await);
+    if has_repairs { leave(parts, reason).await } else { core.stopping.fail_for(Finding::Damage, reason) }
+}
+
+/// Logs why not.
+fn has_repairs_left(parts: &Parts) -> bool {
+    let left = parts.record.check_count(&parts.core.config, parts.core.rt.wall_now().unix_secs());
+    left.inspect_err(|reason| tracing::error!(reason, "self-healing cannot repair or replace this member")).is_ok()
 }
 
 fn can_be_repaired(parts: &Parts) -> bool {
@@ -138,8 +147,8 @@ pub(super) async fn confirmation(parts: &Parts) -> Option<Confirmation> {
 
 pub(super) async fn leave(parts: &Parts, reason: String) {
     let core = &parts.core;
-    if let Err(why) = parts.record.check_count(&core.config, core.rt.wall_now().unix_secs()) {
-        return tracing::error!(reason = why, "self-healing cannot repair or replace this member");
+    if !has_repairs_left(parts) {
+        return;
     }
     mark!("left_for_a_repair");
     parts.leadership.transfer_leadership().await;
