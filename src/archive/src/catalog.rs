@@ -167,6 +167,23 @@ impl Series {
         Ok(archive.history(self.id).await?.conflict(&archive.history(other.id).await?).is_some())
     }
 
+    /// True if this series was written after `other`. Salts are random, so the times order two series with one number.
+    pub(crate) fn is_after(&self, other: &Series) -> bool {
+        match self.reached().zip(other.reached()).filter(|_| self.id.number == other.id.number) {
+            Some((own, others)) => own.time_ms > others.time_ms,
+            None => self.id > other.id,
+        }
+    }
+
+    /// True if this series has left the history of `earlier`, as after a rollback of all volumes, and has no snapshot yet.
+    pub(crate) async fn is_bare_fork_of(&self, earlier: &Series, archive: &Archive) -> Result<bool, ArchiveError> {
+        let is_bare = self.snapshots.is_empty() && !self.pieces.is_empty();
+        Ok(is_bare
+            && self.cluster == earlier.cluster
+            && self.is_after(earlier)
+            && self.conflicts_with(earlier, archive).await?)
+    }
+
     /// The states that names tell of, by their entries.
     fn moments(&self) -> Vec<Moment> {
         let mut moments = Vec::from_iter(self.stamps().chain(self.head).map(Moment::from));

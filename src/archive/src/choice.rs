@@ -115,7 +115,7 @@ impl Catalog {
             }
         }
         let is_later = |series: &&Series| {
-            series.reached().is_some_and(|end| end.index > chosen.end.index || series.id > chosen.series.id)
+            series.reached().is_some_and(|end| end.index > chosen.end.index || series.is_after(chosen.series))
         };
         let is_of_a_cluster =
             chosen.series.is_named() && (named.is_empty() || named == chosen.series.cluster.to_string());
@@ -129,12 +129,14 @@ impl Catalog {
             if let Some(flaw) = flaws.iter().find(|flaw| matches!(flaw, Flaw::LostEnd { .. } | Flaw::Cut { .. })) {
                 return Err(ArchiveError::Refused(format!("{flaw}: to take that state, ask for its revision")));
             }
-            let is_newer = |flaw: &&Flaw| matches!(flaw, Flaw::Useless { series } if *series > chosen.series.id);
-            if let Some(flaw) = flaws.iter().find(is_newer) {
-                return Err(ArchiveError::Refused(format!(
-                    "{flaw}; the last state before it is {}: to take that state, ask for its revision",
-                    chosen.end
-                )));
+            for newer in wanted.iter().filter(|series| series.is_after(chosen.series)) {
+                let flaw = Flaw::Useless { series: newer.id };
+                if flaws.contains(&flaw) || newer.is_bare_fork_of(chosen.series, archive).await? {
+                    return Err(ArchiveError::Refused(format!(
+                        "{flaw}; the last state before it is {}: to take that state, ask for its revision",
+                        chosen.end
+                    )));
+                }
             }
         }
         Ok(chosen.series)

@@ -144,6 +144,12 @@ impl Catalog {
             if later.head.is_none() && archive.has_damaged_head(later.id).await? {
                 flaws.push(Flaw::DamagedHead { series: later.id });
             }
+            for earlier in wanted.clone() {
+                let useless = Flaw::Useless { series: later.id };
+                if !flaws.contains(&useless) && later.is_bare_fork_of(earlier, archive).await? {
+                    flaws.push(useless);
+                }
+            }
             for earlier in wanted.clone().filter(|earlier| earlier.id < later.id && earlier.cluster == later.cluster) {
                 let (Some((_, end)), Some((start, _))) = (earlier.span(), later.span()) else { continue };
                 let may_differ = start.index <= end.index || earlier.conflicts_with(later, archive).await?;

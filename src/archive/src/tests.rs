@@ -133,6 +133,35 @@ fn a_state_is_taken_only_from_a_series_that_no_other_log_competes_with() {
 }
 
 #[test]
+fn a_fork_without_a_snapshot_keeps_the_abandoned_history_from_being_the_latest() {
+    with_archive(async |archive| {
+        let abandoned = LOG.series(&archive, 1, 2..=10).await;
+        let bare = Series { snapshots: Vec::new(), ..Log { forks_at: 6 }.series(&archive, 2, 5..=8).await };
+        for (series, request) in [(&abandoned, 77), (&bare, 78)] {
+            let mut history = quorate_types::history::History::begin(1, 1, 0);
+            history.note(2, 2, 76);
+            history.note(6, 3, request);
+            let path = format!("{}/1", series.id.histories());
+            archive.put(&path, format::seal(&path, &[history.encode().into()])).await.unwrap();
+        }
+        let catalog = Catalog { series: vec![abandoned.clone(), bare.clone()] };
+        assert_eq!(catalog.all_flaws(&archive, None).await.unwrap(), [Flaw::Useless { series: bare.id }]);
+        assert_refused(choice(&archive, &[&abandoned, &bare], Point::Latest, "").await, "no complete snapshot");
+        assert_eq!(choice(&archive, &[&abandoned, &bare], Point::Revision(10), "").await, Ok(1));
+    });
+}
+
+#[test]
+fn an_older_series_without_a_name_is_no_obstacle_whatever_its_salt() {
+    with_archive(async |archive| {
+        let mut older = Series { cluster: ClusterId(0), ..LOG.series(&archive, 1, 2..=10).await };
+        older.id.salt = 9;
+        let newer = LOG.series(&archive, 1, 8..=20).await;
+        assert_eq!(choice(&archive, &[&newer, &older], Point::Latest, "").await, Ok(1));
+    });
+}
+
+#[test]
 fn two_series_with_one_number_are_of_one_log_only_if_they_name_one_lineage() {
     with_archive(async |archive| {
         let mut earlier = LOG.series(&archive, 1, 2..=10).await;
