@@ -12,8 +12,11 @@ const ACTS_MAX: usize = 12;
 /// The quota in a scenario.
 const QUOTA_BYTES: u64 = 1_000_000;
 
-/// The second put of this size exceeds the quota. The first leaves too little room for the alarm to clear itself.
+/// A put of this size leaves too little room for the alarm to clear itself.
 const FILLING_BYTES: u64 = QUOTA_BYTES / 5 * 4;
+
+/// The next put exceeds the quota only just. etcd's file keeps copies of both values, which must fit into the cure's quota.
+const EXCEEDING_BYTES: u64 = QUOTA_BYTES / 4;
 
 /// A usual sync of the simulated disk takes about this many microseconds.
 const SYNC: Micros = 600;
@@ -303,7 +306,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
         }
         Cause::QuotaFull => Act::default()
             .at(from, format!("try put large = 1 padded to {FILLING_BYTES} bytes"), proof)
-            .at(from, format!("try put large = 2 padded to {FILLING_BYTES} bytes"), None)
+            .at(from, format!("try put large = 2 padded to {EXCEEDING_BYTES} bytes"), None)
             .at(until, "disarm alarms", None),
         Cause::DiskFull => {
             let (act, m) = one()?;
