@@ -39,6 +39,7 @@ mod dump;
 mod explain;
 mod failure;
 mod files;
+#[cfg(feature = "undelete")]
 mod for_ctl;
 mod hashkv;
 mod hooks;
@@ -54,6 +55,7 @@ mod snapshot;
 mod stopped;
 #[cfg(test)]
 mod testing;
+#[cfg(feature = "undelete")]
 mod usage;
 mod with_disk;
 
@@ -75,8 +77,10 @@ use snapshot::encrypted::Decrypted;
 use snapshot::restore::RestoreOptions;
 use stopped::Owner;
 
+#[cfg(feature = "undelete")]
 pub use archive::past::{ArchiveHistory, PastCopy};
 pub use convert::{check_platform, prepare_start};
+#[cfg(feature = "undelete")]
 pub use for_ctl::FileReader;
 pub use overlay::read_only;
 

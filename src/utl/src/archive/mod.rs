@@ -2,6 +2,7 @@
 //! gives `quoratectl` the history of keys in an archive or a snapshot. They get a state from `replay`.
 
 pub mod list;
+#[cfg(feature = "undelete")]
 pub mod past;
 mod replay;
 pub mod restore;

@@ -25,6 +25,7 @@ use quorate_runtime::Rt;
 
 use crate::failure::Outcome;
 use crate::new_dir::NewDir;
+#[cfg(feature = "undelete")]
 use crate::ownership;
 use crate::stopped::{ClaimedMember, Owner, Patience};
 
@@ -43,6 +44,7 @@ pub async fn run(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, to: &Path, 
 ///
 /// # Errors
 /// The text says what is wrong, and what the operator can do.
+#[cfg(feature = "undelete")]
 pub async fn back_up(rt: &Rt, request: BackupRequest, log: &dyn Fn(&str)) -> Result<(), String> {
     let (from, to) = (request.data_dir.clone(), request.new_dir.clone());
     let copied = copy_with_new_ids(&ownership::for_member_in(rt, &from), request, log).await;
