@@ -11,15 +11,16 @@ use crate::packing::{self, PackedRow};
 use crate::rows::{DurableRows, Rows};
 use crate::sync::Arc;
 
-/// Of a range with more rows, the pieces are read past redb's cache.
+/// A list with more rows is read past redb's cache, and its neighbouring leaves in one call.
 const FEW_ROWS: usize = if cfg!(test) { 3 } else { 256 };
-/// So is the table `key` for a list that is this many times as long. Shorter pages of one range need the same leaves again.
+/// For the table `key`, a later page of a range must be this many times as long: shorter ones need the same leaves again.
 const KEY_CURSOR_FACTOR: usize = if cfg!(test) { 1 } else { 8 };
 
 /// What tells how the rows of a list are read best.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct ListShape {
     pub(crate) listed_rows: usize,
+    pub(crate) is_later_page: bool,
     /// The number of rows that compete for the cache with each row that is read.
     pub(crate) rivals: usize,
     /// True once a large row was found that is compressed, or is not in pieces.
@@ -39,7 +40,8 @@ impl<'a> RowReader<'a> {
     /// A row goes to the cache if that can hold much of its rivals.
     pub(crate) fn new(rows: &'a Rows, shape: ListShape) -> Self {
         let few_rows = tunable!("few-listed-rows", FEW_ROWS);
-        let cursor = (shape.listed_rows > KEY_CURSOR_FACTOR * few_rows).then(|| {
+        let factor = if shape.is_later_page { KEY_CURSOR_FACTOR } else { 1 };
+        let cursor = (shape.listed_rows > factor * few_rows).then(|| {
             mark!("list_read_with_cursors");
             Cursor::new(KEY_TABLE)
         });

@@ -98,6 +98,7 @@ impl RowList {
         added.sort_unstable_by_key(|row| row.revision());
         // Small rows are read to be measured. The cache keeps them until they are sent, unless they are too many.
         self.shape.listed_rows += added.len();
+        self.shape.is_later_page = range_rows > added.len();
         let mut reader = RowReader::new(&self.rows, ListShape { rivals: added.len(), ..self.shape });
         for row in added {
             row.len = u32::try_from(reader.len_of(row.revision())?).expect("the database takes no row of 4 GiB");
