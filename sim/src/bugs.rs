@@ -5,8 +5,8 @@
 //! each name. `quorate-sim` hunts a bug with [`hunt`] or [`hunt_in`]: it runs one seed after another until the named
 //! checker reports a violation. Violations that other checkers report do not count.
 //!
-//! The table has the bugs of etcd's documented failures, those that the manual or a test names, and one for each other
-//! checker. A fix needs no entry here, but a test that has failed before it.
+//! The table has the bugs of etcd's documented failures, those that the manual or a test names, and one for most other
+//! checkers. A fix needs no entry here, but a test that has failed before it.
 
 mod hunt;
 
@@ -69,7 +69,7 @@ pub const ALL: &[Bug] = bugs! {
         "a new segment's name is taken as durable without a sync of its directory";
     "received-snapshot-not-synced", "member_health", "F-36", with membership:
         "the database built from a received snapshot is taken over without having been synced";
-    "entries-of-a-snapshot-applied-twice", "equal_hashes", "etcd `RecoverSnapshotBackend`", with membership:
+    "entries-of-a-snapshot-applied-twice", "equal_states", "etcd `RecoverSnapshotBackend`", with membership:
         "a received database that is ahead of its message gets the index of the message";
     "replaced-entries-written-too", NO_PANIC, "found here: seed 98":
         "entries that a new leader replaced while they waited for the disk are written together with their successors";
