@@ -70,10 +70,17 @@ def check_values(report: Report, work: Path) -> None:
     report.check("chart: with the operator's Secrets it makes none, and renders the same each time", is_right, first)
 
 
+def request_less(chart: Path) -> None:
+    """All stories share one node. With the chart's own request, two cores have no room for their pods, and they wait for each other."""
+    values = chart / "values.yaml"
+    values.write_text(values.read_text().replace("cpu: 100m", "cpu: 30m"))
+
+
 def furnish(node: Node, server: Path) -> None:
     """Gives the node the files that the page names, and the image of `server`."""
     home, [described] = node.root / "root", manifests(CHART / "Chart.yaml")
     shutil.copytree(PACKAGING, home / "packaging", dirs_exist_ok=True)
+    request_less(home / "packaging/helm/quorate")
     shutil.copy(server, node.root / "tools/quoratectl")
     (home / "target/packages").mkdir(parents=True, exist_ok=True)
     version = described["version"]
@@ -85,6 +92,7 @@ def furnish(node: Node, server: Path) -> None:
 def furnish_old(node: Node) -> None:
     home = node.root / "root"
     shutil.copytree(install.previous_sources() / "packaging/helm/quorate", home / "old-chart")
+    request_less(home / "old-chart")
     install.run([str(PACKAGING / "image.py"), str(install.previous_quorate()), str(home)], "image.py", env={**os.environ, "VERSION": "old"})
     node.load("quorate-old-image.tar", f"{REGISTRY}/quorate:old")
 
