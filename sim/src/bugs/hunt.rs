@@ -26,7 +26,7 @@ pub struct Hunt {
 /// Runs the seeds 0, 1, … with the bug switched on, `jobs` at a time. Stops when the bug is caught, or after
 /// `seeds_max` seeds.
 pub fn hunt(bug: &Bug, seeds_max: u64, jobs: usize, on_report: impl Fn(&Report) + Sync) -> Hunt {
-    hunt_with(&options_for(bug), seeds_max, jobs, |report| {
+    hunt_with(&options_for(bug), Some(bug.checker), seeds_max, jobs, |report| {
         on_report(report);
         report.violations.iter().any(|violation| violation.checker == bug.checker)
     })
@@ -35,7 +35,7 @@ pub fn hunt(bug: &Bug, seeds_max: u64, jobs: usize, on_report: impl Fn(&Report) 
 /// Hunts with the runs of a plain soak, which know nothing of the bug. Any checker or exam may catch it, in a run that has
 /// reached it.
 pub fn hunt_at_random(bug: &Bug, seeds_max: u64, jobs: usize, on_report: impl Fn(&Report) + Sync) -> Hunt {
-    hunt_with(&Options { bug: Some(bug.name), ..Options::new(0) }, seeds_max, jobs, |report| {
+    hunt_with(&Options { bug: Some(bug.name), ..Options::new(0) }, None, seeds_max, jobs, |report| {
         on_report(report);
         // A run that has panicked has lost its count.
         !report.is_good() && (report.bug_reached > 0 || [NO_PANIC, PROGRESS].contains(&report.violations[0].checker))
@@ -62,7 +62,7 @@ pub fn hunt_in(
     on_report: impl Fn(&Report) + Sync,
 ) -> Hunt {
     let options = Options { bug: Some(bug.name), world, ..Options::of_scenario(Arc::clone(scenario), scenario.seed) };
-    hunt_with(&options, seeds_max, jobs, |report| {
+    hunt_with(&options, None, seeds_max, jobs, |report| {
         on_report(report);
         let notices = |violation: &Violation| {
             violation.checker == bug.caught_by
@@ -72,11 +72,19 @@ pub fn hunt_in(
     })
 }
 
-fn hunt_with(options: &Options, seeds_max: u64, jobs: usize, is_caught: impl Fn(&Report) -> bool + Sync) -> Hunt {
+/// Skips the seeds that do not suit `check`.
+fn hunt_with(
+    options: &Options,
+    check: Option<&str>,
+    seeds_max: u64,
+    jobs: usize,
+    is_caught: impl Fn(&Report) -> bool + Sync,
+) -> Hunt {
     let reached = AtomicU64::new(0);
     let caught: Mutex<Option<Report>> = Mutex::default();
     let first = options.seed;
-    soak::each(first..first + seeds_max, jobs, options, |report| {
+    let suits = |seed: &u64| check.is_none_or(|check| crate::service::suits_a_hunt(*seed, check));
+    soak::each((first..first + seeds_max).filter(suits), jobs, options, |report| {
         reached.fetch_add(report.bug_reached, Ordering::Relaxed);
         if !is_caught(&report) {
             return ControlFlow::Continue(());

@@ -26,11 +26,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use self::plan::{ServicePlan, Trial};
+use self::plan::{Load, ServicePlan, Trial, Trouble};
 use self::scene::Scene;
 use crate::checkers::Violation;
 use crate::faults::Stage;
 use crate::preset::{Script, Setup};
+use crate::world::dice::Dice;
 use crate::world::{World, clock};
 
 /// A small call at a healthy member is answered in bounded time.
@@ -54,8 +55,25 @@ pub(crate) const OVERLOAD: &str = "overload";
 /// The names under which a service run reports violations.
 pub(crate) const CHECKS: [&str; 8] = [BYSTANDER, LEASE_TIMES, HAND_OVERS, MEMORY, SPACE, ERASED, STREAMS, OVERLOAD];
 
+const PLAN_DICE: &str = "service plan";
+
+/// True if the run of this seed has what the seeded bug of `check` needs. A run takes a minute, so a hunt skips the others.
+pub(crate) fn suits_a_hunt(seed: u64, check: &str) -> bool {
+    let plan = ServicePlan::draw(&mut Dice::new(seed, PLAN_DICE));
+    match check {
+        BYSTANDER => plan.read >= plan.round_trip,
+        LEASE_TIMES | HAND_OVERS => plan.troubles.contains(&Trouble::SyncsSlowInTurn),
+        MEMORY | STREAMS => plan.troubles.contains(&Trouble::DatabaseHangs),
+        SPACE => plan.empties,
+        ERASED => plan.erases,
+        OVERLOAD => matches!(plan.trial, Trial::Overload(Load::Writes)),
+        // The checker of another kind of run.
+        _ => true,
+    }
+}
+
 pub(crate) fn preset(world: &Arc<World>) -> (Setup, Script) {
-    let plan = ServicePlan::draw(&mut world.dice("service plan"));
+    let plan = ServicePlan::draw(&mut world.dice(PLAN_DICE));
     (plan.setup(), Box::new(|stage, _| Box::pin(script(stage, plan))))
 }
 
