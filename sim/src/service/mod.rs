@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use self::plan::{Load, ServicePlan, Trial, Trouble};
+use self::plan::{Heavy, Load, ServicePlan, Trial, Trouble};
 use self::scene::Scene;
 use crate::checkers::Violation;
 use crate::faults::Stage;
@@ -57,11 +57,13 @@ pub(crate) const CHECKS: [&str; 8] = [BYSTANDER, LEASE_TIMES, HAND_OVERS, MEMORY
 
 const PLAN_DICE: &str = "service plan";
 
-/// True if the run of this seed has what the seeded bug of `check` needs. A run takes a minute, so a hunt skips the others.
+/// True if the run of this seed has what the seeded bug of `check` needs. A run takes seconds, so a hunt skips the others.
 pub(crate) fn suits_a_hunt(seed: u64, check: &str) -> bool {
     let plan = ServicePlan::draw(&mut Dice::new(seed, PLAN_DICE));
     match check {
-        BYSTANDER => plan.read >= plan.round_trip,
+        // With this bug writes lose their cost, and a flood of three times the capacity would take minutes to simulate.
+        BYSTANDER if matches!(plan.trial, Trial::Overload(Load::Writes)) => false,
+        BYSTANDER => plan.read > plan.round_trip && plan.heavy.iter().any(|kind| matches!(kind, Heavy::List)),
         LEASE_TIMES | HAND_OVERS => plan.troubles.contains(&Trouble::SyncsSlowInTurn),
         MEMORY | STREAMS => plan.troubles.contains(&Trouble::DatabaseHangs),
         SPACE => plan.empties,
