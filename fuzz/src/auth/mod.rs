@@ -104,3 +104,26 @@ impl Run {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use quorate_proto::authpb::Permission;
+    use quorate_proto::etcdserverpb::{AuthRoleAddRequest, AuthRoleGrantPermissionRequest};
+
+    use super::*;
+
+    #[test]
+    fn the_model_follows_a_role_with_many_permissions_for_few_keys() {
+        let mut run = Run::new(&TestDisk::default());
+        let auth_role_add = Some(AuthRoleAddRequest { name: "many".into() });
+        run.step(InternalRaftRequest { auth_role_add, ..Default::default() });
+        for number in 0..40_u8 {
+            let (key, range_end) = (vec![b'c' - number % 3].into(), vec![b'd' + number / 3 % 3].into());
+            let perm = Some(Permission { perm_type: 0, key, range_end });
+            let auth_role_grant_permission = Some(AuthRoleGrantPermissionRequest { name: "many".into(), perm });
+            run.step(InternalRaftRequest { auth_role_grant_permission, ..Default::default() });
+        }
+        let auth = run.store.store.reader().auth();
+        assert!(auth.roles().iter().any(|(_, role)| role.key_permission.len() > 12));
+    }
+}

@@ -20,6 +20,9 @@ pub const LETTERS: &[u8] = b"abcdef";
 
 const ROOT: &str = "root";
 
+/// etcd sorts up to this many permissions of a role with a stable sort.
+const STABLE_LENGTH_MAX: usize = 12;
+
 type Points = u32;
 
 /// The points of the range from `key` to `range_end`, in the notation of requests and permissions.
@@ -257,8 +260,23 @@ impl Model {
         Ok(())
     }
 
+    /// Takes the store's order of permissions with equal keys in long lists. The store's tests compare that order with Go's.
+    fn adopt_order(&mut self, auth: &Auth) {
+        let count = |list: &[Permission], one| list.iter().filter(|other| *other == one).count();
+        for (name, role) in auth.roles().iter() {
+            let theirs = &role.key_permission;
+            if let Some(own) = self.roles.get_mut(name).filter(|own| own.len() > STABLE_LENGTH_MAX)
+                && own.iter().map(|one| &one.key).eq(theirs.iter().map(|one| &one.key))
+                && theirs.iter().all(|one| count(own, one) == count(theirs, one))
+            {
+                own.clone_from(theirs);
+            }
+        }
+    }
+
     /// Checks that the store has the same users and roles.
-    pub fn compare(&self, auth: &Auth) {
+    pub fn compare(&mut self, auth: &Auth) {
+        self.adopt_order(auth);
         assert_eq!((auth.is_enabled(), auth.revision()), (self.is_enabled, self.revision()));
         let roles = |user: &ModelUser| user.roles.iter().cloned().collect::<Vec<_>>();
         assert!(
