@@ -177,11 +177,16 @@ impl Series {
 
     /// True if this series has left the history of `earlier`, as after a rollback of all volumes, and has no snapshot yet.
     pub(crate) async fn is_bare_fork_of(&self, earlier: &Series, archive: &Archive) -> Result<bool, ArchiveError> {
+        let (Some(own), Some(others)) = (self.reached(), earlier.reached()) else { return Ok(false) };
         let is_bare = self.snapshots.is_empty() && !self.pieces.is_empty();
-        Ok(is_bare
-            && self.cluster == earlier.cluster
-            && self.is_after(earlier)
-            && self.conflicts_with(earlier, archive).await?)
+        // The original volumes have returned, and have continued their series.
+        let is_undone = own.time_ms + CLOCK_SLACK_MS < others.time_ms;
+        if !is_bare || is_undone || self.cluster != earlier.cluster || !self.is_after(earlier) {
+            return Ok(false);
+        }
+        // A stored history ends where its last term begins.
+        let abandoned = archive.history_up_to(earlier.id, earlier.pieces.last().map_or(0, |it| it.last.index)).await?;
+        Ok(archive.history(self.id).await?.conflict(&abandoned).is_some())
     }
 
     /// The states that names tell of, by their entries.

@@ -124,6 +124,17 @@ impl Catalog {
         {
             return Err(refusal(later));
         }
+        for newer in wanted.iter().filter(|_| matches!(point, Point::Latest | Point::LastWhole)) {
+            if newer.is_bare_fork_of(chosen.series, archive).await? {
+                return Err(ArchiveError::Refused(format!(
+                    "series {} has left the history of series {old}, as after a rollback, and has no complete snapshot yet: to \
+                     take the abandoned history, which ends with {}, add --series {old}",
+                    newer.id,
+                    chosen.end,
+                    old = chosen.series.id
+                )));
+            }
+        }
         if point == Point::Latest {
             let flaws = flaws::of_cluster(wanted.iter().copied().filter(|one| one.cluster == chosen.series.cluster));
             if let Some(flaw) = flaws.iter().find(|flaw| matches!(flaw, Flaw::LostEnd { .. } | Flaw::Cut { .. })) {
@@ -131,7 +142,7 @@ impl Catalog {
             }
             for newer in wanted.iter().filter(|series| series.is_after(chosen.series)) {
                 let flaw = Flaw::Useless { series: newer.id };
-                if flaws.contains(&flaw) || newer.is_bare_fork_of(chosen.series, archive).await? {
+                if flaws.contains(&flaw) {
                     return Err(ArchiveError::Refused(format!(
                         "{flaw}; the last state before it is {}: to take that state, ask for its revision",
                         chosen.end

@@ -132,22 +132,46 @@ fn a_state_is_taken_only_from_a_series_that_no_other_log_competes_with() {
     });
 }
 
+/// A series up to entry 10, and a fork without a snapshot that began a term at entry 6 and was last seen at `fork_seen_ms`.
+/// If the volumes were copied while they were in use, the first series has stayed in its term.
+async fn rolled_back(archive: &Archive, has_stayed_in_its_term: bool, fork_seen_ms: u64) -> [Series; 2] {
+    let (abandoned, fork) = (LOG.series(archive, 1, 2..=10).await, Log { forks_at: 6 });
+    let head = Some(Stamp { time_ms: fork_seen_ms, ..fork.stamp(8) });
+    let bare = Series { snapshots: Vec::new(), head, ..fork.series(archive, 2, 5..=8).await };
+    for (series, request) in [(&abandoned, (!has_stayed_in_its_term).then_some(77)), (&bare, Some(78))] {
+        let mut history = quorate_types::history::History::begin(1, 1, 0);
+        history.note(2, 2, 76);
+        if let Some(request) = request {
+            history.note(6, 3, request);
+        }
+        let path = format!("{}/1", series.id.histories());
+        archive.put(&path, format::seal(&path, &[history.encode().into()])).await.unwrap();
+    }
+    [abandoned, bare]
+}
+
 #[test]
 fn a_fork_without_a_snapshot_keeps_the_abandoned_history_from_being_the_latest() {
+    for has_stayed_in_its_term in [false, true] {
+        with_archive(async |archive| {
+            let [abandoned, bare] = rolled_back(&archive, has_stayed_in_its_term, 60_000).await;
+            let catalog = Catalog { series: vec![abandoned.clone(), bare.clone()] };
+            assert_eq!(catalog.all_flaws(&archive, None).await.unwrap(), [Flaw::Useless { series: bare.id }]);
+            for point in [Point::Latest, Point::LastWhole] {
+                assert_refused(choice(&archive, &[&abandoned, &bare], point, "").await, "add --series 1-");
+                assert_eq!(choice(&archive, &[&abandoned, &bare], point, "1-00000000").await, Ok(1));
+            }
+            assert_eq!(choice(&archive, &[&abandoned, &bare], Point::Revision(10), "").await, Ok(1));
+        });
+    }
+}
+
+#[test]
+fn a_rollback_that_was_undone_is_no_obstacle() {
     with_archive(async |archive| {
-        let abandoned = LOG.series(&archive, 1, 2..=10).await;
-        let bare = Series { snapshots: Vec::new(), ..Log { forks_at: 6 }.series(&archive, 2, 5..=8).await };
-        for (series, request) in [(&abandoned, 77), (&bare, 78)] {
-            let mut history = quorate_types::history::History::begin(1, 1, 0);
-            history.note(2, 2, 76);
-            history.note(6, 3, request);
-            let path = format!("{}/1", series.id.histories());
-            archive.put(&path, format::seal(&path, &[history.encode().into()])).await.unwrap();
-        }
-        let catalog = Catalog { series: vec![abandoned.clone(), bare.clone()] };
-        assert_eq!(catalog.all_flaws(&archive, None).await.unwrap(), [Flaw::Useless { series: bare.id }]);
-        assert_refused(choice(&archive, &[&abandoned, &bare], Point::Latest, "").await, "no complete snapshot");
-        assert_eq!(choice(&archive, &[&abandoned, &bare], Point::Revision(10), "").await, Ok(1));
+        let [continued, bare] = rolled_back(&archive, false, 8000).await;
+        assert_eq!(choice(&archive, &[&continued, &bare], Point::Latest, "").await, Ok(1));
+        assert_eq!(Catalog { series: vec![continued, bare] }.all_flaws(&archive, None).await.unwrap(), []);
     });
 }
 
