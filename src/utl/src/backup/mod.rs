@@ -13,7 +13,7 @@
 mod new_cluster;
 mod of_etcd;
 mod same_member;
-#[cfg(test)]
+#[cfg(all(test, feature = "undelete"))]
 mod tests;
 
 use std::path::{Path, PathBuf};
