@@ -10,6 +10,7 @@ use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, Request};
 use quorate_runtime::disk::{OpenMode, read_file, remove_all};
 use quorate_sim::world::clock::sleep;
 use quorate_sim::world::cluster::{Cluster, Depth, Limits, MemberMachine, client_runtime};
+use quorate_sim::world::disk::Death;
 use quorate_sim::world::settings::defaults;
 use quorate_sim::world::{World, in_world};
 
@@ -95,27 +96,66 @@ fn a_member_leaves_for_its_repair_if_a_commit_follows_a_read_that_has_found_dama
     });
 }
 
+const MARK: &[u8] = b"a value that rots";
+
+/// Writes the marked value, and starts `spent` again with three repairs on its record.
+async fn use_up_repairs(world: &Arc<World>, cluster: &Arc<Cluster>, spent: &Arc<MemberMachine>) {
+    let request = PutRequest { key: "marked".into(), value: MARK.into(), ..PutRequest::default() };
+    client(world, 1, spent).await.put(request).await.unwrap();
+    let (rt, path) = (spent.server().unwrap().rt.clone(), spent.data_dir().join("member/quorate.mending"));
+    let record = format!(r#"{{"mended_at":{:?}}}"#, [rt.wall_now().unix_secs(); 3]);
+    remove_all(&*rt, &path).unwrap();
+    rt.open(&path, OpenMode::CreateNew).unwrap().write_all_at(record.as_bytes(), 0).unwrap();
+    drop(rt);
+    sleep(PAUSE).await;
+    cluster.stop(spent).await;
+    cluster.start(spent);
+    sleep(PAUSE).await;
+}
+
+fn rot_the_mark(machine: &MemberMachine) {
+    let bytes = read_file(&*machine.server().unwrap().rt, &machine.database_path()).unwrap();
+    for (offset, _) in (0..).zip(bytes.windows(MARK.len())).filter(|(_, window)| *window == MARK) {
+        machine.disk.rot(&machine.database_path(), offset, 0).unwrap();
+    }
+}
+
+#[test]
+fn a_member_without_repairs_left_does_not_hold_up_the_repair_of_another() {
+    // Either of the two has the lower id.
+    for (spent, other) in [(0, 1), (1, 0)] {
+        in_world(1, move |world| async move {
+            let cluster = cold_cluster(&world, 3, Some(PAUSE / 2)).await;
+            let (spent, other) = (&cluster.machines[spent], &cluster.machines[other]);
+            use_up_repairs(&world, &cluster, spent).await;
+            // The simulator knows nothing of this damage, so the test is the supervisor.
+            cluster.stop(other).await;
+            cluster.start_with(other, Vec::new(), true);
+            rot_the_mark(spent);
+            sleep(3 * PAUSE).await;
+            let starts = spent.starts();
+            rot_the_mark(other);
+            sleep(3 * PAUSE).await;
+            assert!(other.last_words().is_some(), "it has not left for its repair");
+            cluster.kill(other, Death::Exit);
+            cluster.start_with(other, Vec::new(), true);
+            sleep(3 * PAUSE).await;
+
+            let request = RangeRequest { key: "marked".into(), ..RangeRequest::default() };
+            client(&world, 2, other).await.range(request).await.unwrap();
+            assert_eq!((spent.starts(), spent.last_words()), (starts, None));
+            world.shut_down().await;
+        });
+    }
+}
+
 #[test]
 fn a_member_without_repairs_left_stops_at_a_damaged_read_only_when_the_quorum_can_spare_it() {
-    const MARK: &[u8] = b"a value that rots";
     in_world(1, |world| async move {
         let cluster = cold_cluster(&world, 3, Some(PAUSE / 2)).await;
         let [damaged, healthy, down] = &cluster.machines[..] else { unreachable!() };
-        let request = PutRequest { key: "marked".into(), value: MARK.into(), ..PutRequest::default() };
-        client(&world, 1, healthy).await.put(request).await.unwrap();
-        let (rt, path) = (damaged.server().unwrap().rt.clone(), damaged.data_dir().join("member/quorate.mending"));
-        let record = format!(r#"{{"mended_at":{:?}}}"#, [rt.wall_now().unix_secs(); 3]);
-        remove_all(&*rt, &path).unwrap();
-        rt.open(&path, OpenMode::CreateNew).unwrap().write_all_at(record.as_bytes(), 0).unwrap();
-        drop(rt);
-        sleep(PAUSE).await;
-        cluster.stop(damaged).await;
-        cluster.start(damaged);
-        sleep(PAUSE).await;
-        let bytes = read_file(&*damaged.server().unwrap().rt, &damaged.database_path()).unwrap();
-        for (offset, _) in (0..).zip(bytes.windows(MARK.len())).filter(|(_, window)| *window == MARK) {
-            damaged.disk.rot(&damaged.database_path(), offset, 0).unwrap();
-        }
+        use_up_repairs(&world, &cluster, damaged).await;
+        rot_the_mark(damaged);
         // The scrub finds the damage while all peers run.
         sleep(3 * PAUSE).await;
         cluster.stop(down).await;

@@ -214,7 +214,7 @@ async fn witnesses(parts: &Parts, request: RepairRequest) -> Result<(Vec<HashSou
         match voter.peer_urls.iter().zip(answers).find_map(|(url, answer)| Some((url, answer.ok()?))) {
             Some((_, Standing::Repairing { id })) if id == voter.id.0 => is_first = false,
             Some((_, Standing::Running(its))) if its.is_damaged && its.id == voter.id.0 => {
-                is_first &= request.id < its.id
+                is_first &= its.leaves_after(request.id, request.is_spent)
             }
             Some((url, _)) => witnesses.push(witness(vec![url.clone()])),
             None => witnesses.push(witness(voter.peer_urls.clone())),

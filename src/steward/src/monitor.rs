@@ -39,6 +39,7 @@ pub fn standing(parts: &Parts) -> Running {
         serves_with: core.reader.view().members().iter().filter(|_| serves).map(|member| member.id.0).collect(),
         leader: core.status.leader().map_or(0, |leader| leader.0),
         is_damaged: core.stopping.damage().is_some(),
+        is_spent: check_count(parts).is_err(),
         intent: parts.intent.borrow().clone(),
         ..Running::of(&core.config, core.own.0, &core.history.get(), core.reader.view().members())
     }
@@ -64,14 +65,14 @@ pub async fn repair_damage(parts: &Parts) {
     if trust::lacks_credential(parts) {
         tracing::error!(reason = trust::NO_CREDENTIAL, "self-healing cannot repair or replace this member");
     }
-    let has_repairs = has_repairs_left(parts);
-    if !has_repairs {
-        reason = core.stopping.until_read_failed().await;
-    }
+    let mut is_spent = !has_repairs_left(parts);
     loop {
-        if !can_be_repaired(parts) {
+        // Repairs count for a day.
+        is_spent &= check_count(parts).is_err();
+        if is_spent || !can_be_repaired(parts) {
             match clock::timeout(&*core.rt, ASK_PAUSE, core.stopping.until_read_failed()).await {
-                Ok(reason) => return core.stopping.fail_for(Finding::Damage, reason),
+                Ok(failure) if can_be_repaired(parts) => reason = failure,
+                Ok(failure) => return core.stopping.fail_for(Finding::Damage, failure),
                 Err(clock::Elapsed) => continue,
             }
         }
@@ -81,12 +82,16 @@ pub async fn repair_damage(parts: &Parts) {
         }
         core.rt.sleep(ASK_PAUSE + hashing_time(&core.reader.view())).await;
     }
-    if has_repairs { leave(parts, reason).await } else { core.stopping.fail_for(Finding::Damage, reason) }
+    if is_spent { core.stopping.fail_for(Finding::Damage, reason) } else { leave(parts, reason).await }
+}
+
+fn check_count(parts: &Parts) -> Result<(), String> {
+    parts.record.check_count(&parts.core.config, parts.core.rt.wall_now().unix_secs())
 }
 
 /// Logs why not.
 fn has_repairs_left(parts: &Parts) -> bool {
-    let left = parts.record.check_count(&parts.core.config, parts.core.rt.wall_now().unix_secs());
+    let left = check_count(parts);
     left.inspect_err(|reason| tracing::error!(reason, "self-healing cannot repair or replace this member")).is_ok()
 }
 
@@ -111,10 +116,11 @@ pub async fn vote_while_needed(parts: &Parts) {
     // A peer is silent for a moment before and after its repair.
     while can_be_repaired(parts) && core.rt.mono_now() - repair_seen_at < ASK_PAUSE {
         let (urls, mut staying) = (Vec::from_iter(peers.iter().filter_map(|peer| peer.urls.first().cloned())), 0);
+        let is_spent = check_count(parts).is_err();
         for standing in join_all(urls.iter().map(|url| wire::standing(&core.rt, url, limit))).await {
             match standing {
                 Ok(Standing::Repairing { .. }) => repair_seen_at = core.rt.mono_now(),
-                Ok(Standing::Running(its)) if !its.is_damaged || its.id > core.own.0 => staying += 1,
+                Ok(Standing::Running(its)) if !its.is_damaged || its.leaves_after(core.own.0, is_spent) => staying += 1,
                 Err(Refusal::NotHere(_)) => staying += 1,
                 _ => {}
             }
@@ -130,8 +136,9 @@ pub async fn vote_while_needed(parts: &Parts) {
 /// The first confirmation of a state that a majority of the others has.
 pub(super) async fn confirmation(parts: &Parts) -> Option<Confirmation> {
     let core = &parts.core;
-    let is_damaged = core.stopping.damage().is_some();
-    let request = RepairRequest { cluster: core.cluster_id.0, id: core.own.0, is_damaged, ..RepairRequest::default() };
+    let (is_damaged, is_spent) = (core.stopping.damage().is_some(), check_count(parts).is_err());
+    let request =
+        RepairRequest { cluster: core.cluster_id.0, id: core.own.0, is_damaged, is_spent, ..RepairRequest::default() };
     let peers = ask::peers_of(&core.reader.view(), core.own);
     let is_own = |confirmation: &Confirmation| repair::judge(&core.history.get(), confirmation).is_ok();
     for url in peers.into_iter().flat_map(|peer| peer.urls) {

@@ -87,6 +87,8 @@ pub struct Running {
     /// The leader in which it believes; 0 if it has none, or its release does not tell.
     pub leader: u64,
     pub is_damaged: bool,
+    /// It has no repairs left.
+    pub is_spent: bool,
     pub intent: Intent,
 }
 
@@ -120,6 +122,11 @@ impl Running {
     pub fn of(config: &MemberConfig, id: u64, history: &History, members: &[StoredMember]) -> Self {
         let (name, flags) = (config.name.clone(), config.initial_cluster.clone());
         Self { id, name, members: members.to_vec(), flags, history: history.encode(), ..Self::default() }
+    }
+
+    /// True if the member `id` leaves before this one when both are damaged. One without repairs left would not come back.
+    pub fn leaves_after(&self, id: u64, is_spent: bool) -> bool {
+        (is_spent, id) < (self.is_spent, self.id)
     }
 
     /// `None` if the text is malformed.
@@ -170,6 +177,9 @@ pub struct RepairRequest {
     /// The member that asks knows that its database is damaged, so its state is no opinion.
     #[serde(default)]
     pub is_damaged: bool,
+    /// The member that asks has no repairs left, and only wants to know that the quorum can spare it.
+    #[serde(default)]
+    pub is_spent: bool,
     /// If set, only the receiver's own hashes at this barrier are wanted. It expects the barrier once it has begun to answer.
     #[serde(default)]
     pub barrier: Option<u64>,
