@@ -17,6 +17,7 @@ use crate::world::cluster::CLIENT_PORT;
 pub async fn sit(bench: &mut Bench) -> Verdict {
     Box::pin(keep_streams_without_a_proof(bench)).await?;
     Box::pin(move_go_clients_with_a_proof(bench)).await?;
+    Box::pin(give_an_old_snapshot_only_without_a_proof(bench)).await?;
     Box::pin(keep_a_watch_that_no_peer_could_resume(bench)).await
 }
 
@@ -130,6 +131,34 @@ async fn move_go_clients_with_a_proof(bench: &mut Bench) -> Verdict {
 
     recover(bench, own).await?;
     same("the events of another client's watch", kept.read::<pb::WatchResponse>().await?.events.len(), 1)
+}
+
+/// etcdctl cannot say whether it wants a backup, or to rescue the data of a survivor.
+async fn give_an_old_snapshot_only_without_a_proof(bench: &mut Bench) -> Verdict {
+    let ranked = bench.by_rank().await?;
+    let own = *bench.dice.pick(&ranked);
+    let save = async |bench: &Bench| -> Verdict {
+        Ok(bench.examiner(own).begin(Method::Snapshot, &json!({})).await?.more().await.map(drop)?)
+    };
+    let others = Vec::from_iter(bench.founders().filter(|host| *host != own));
+    let act = |bench: &Bench, action: fn(u64) -> Action| {
+        others.iter().for_each(|host| _ = action(*host as u64 + 1).perform(&bench.world, &bench.cluster));
+    };
+    bench.world.net.spare_port(bench.founders().map(|host| host as u64 + 1).collect(), CLIENT_PORT);
+    bench.cut(own, bench.founders());
+    // Before and after the proof that ends streams.
+    for ms in [3000, 8000] {
+        wait(ms).await;
+        bench.examiner(others[0]).ask(Method::Put, &json!({"key": base64("b")})).await?;
+        let saved = save(bench).await;
+        let is_refused = saved.as_ref().is_err_and(|why| why.contains("save the snapshot from another member"));
+        demand(is_refused, &format!("a cut-off member answers a call for a snapshot with {saved:?}"))?;
+    }
+    act(bench, Action::Pause);
+    wait(3000).await;
+    save(bench).await?;
+    act(bench, Action::Resume);
+    recover(bench, own).await
 }
 
 /// The others go on, and compact what the cut-off member lacks. As on etcd, its watcher gets all events after the cut.

@@ -32,6 +32,7 @@ const CAUSED: &[(&str, &str, &str)] = &[
     ("failed to find remote peer in cluster", "", "mending"),
     ("ignored streaming request; ID mismatch", "", "mending"),
     ("the cluster goes on without this member", "outage", CLUSTERS),
+    ("its snapshot may lack acknowledged writes", "outage", ""),
     // Power failures.
     ("repaired WAL", "", "failover full_disk"),
     ("the log ended in a write that was never acknowledged", "", "failover full_disk"),

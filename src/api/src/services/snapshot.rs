@@ -28,6 +28,9 @@ const BLOB_BYTES: usize = 32 << 10;
 /// A member that has no leader after this many election timeouts stops waiting for one.
 const ELECTIONS_AWAITED: u32 = 2;
 
+const CUT_OFF: &str = "etcdserver: the cluster goes on without this member, so its snapshot would lack acknowledged \
+    writes; save the snapshot from another member";
+
 /// Which state a client wants in its snapshot.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum WantedState {
@@ -35,8 +38,8 @@ pub enum WantedState {
     Current,
     /// What the member has, at once.
     Rescue,
-    /// All acknowledged writes while there is a leader. etcd's clients cannot say more, and must be able to rescue the data
-    /// of a survivor.
+    /// All acknowledged writes, unless no member in reach has a quorum. etcd's clients cannot say more, and must be able to
+    /// rescue the data of a survivor.
     Unsaid,
 }
 
@@ -74,7 +77,7 @@ impl Api {
     }
 
     /// Waits until the member's state is the `wanted` one.
-    async fn reach(&self, wanted: WantedState) -> Result<(), Error> {
+    async fn reach(&self, wanted: WantedState) -> Result<(), Status> {
         let caught_up = async {
             loop {
                 match self.member.linearize().await {
@@ -97,10 +100,14 @@ impl Api {
         }
         match select! { biased; done = caught_up => done, done = no_election_helps => done } {
             Err(_) if wanted == WantedState::Unsaid && lacks_leader() => {
+                if self.member.is_bypassed() || self.member.finds_current_peer().await {
+                    // etcdctl would repeat the call for ever after `Unavailable`.
+                    return Err(Status::failed_precondition(CUT_OFF));
+                }
                 tracing::warn!("this member has no leader, so its snapshot may lack acknowledged writes");
                 Ok(())
             }
-            done => done,
+            done => done.map_err(status),
         }
     }
 }
@@ -122,7 +129,7 @@ impl WantedState {
 impl OpenSnapshot {
     async fn begin(api: Arc<Api>, wanted: WantedState) -> Result<Self, Status> {
         api.require_admin().await?;
-        Box::pin(api.reach(wanted)).await.map_err(status)?;
+        Box::pin(api.reach(wanted)).await?;
         let username = api.caller().await?.username;
         let begun_at = api.rt.mono_now();
         let saved = api.member.save().await.map_err(|failure| api.read_failed(failure))?;

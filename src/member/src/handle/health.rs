@@ -1,7 +1,10 @@
 //! What calls and streams ask a [`Member`] about its health.
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+
 use crate::Member;
 use crate::health::Health;
+use crate::peers::report::{self, Question};
 
 /// The member's health.
 impl Member {
@@ -18,6 +21,26 @@ impl Member {
     /// True while a peer proves that the cluster goes on without this member.
     pub fn is_bypassed(&self) -> bool {
         self.ends_streams(true)
+    }
+
+    /// Asks the other members at all their URLs. True if one has had all commits within the last election timeout, which
+    /// no survivor of a lost quorum has.
+    pub async fn finds_current_peer(&self) -> bool {
+        let (core, members) = (&self.parts.core, self.view().members().to_vec());
+        let (election, question) = (core.config.election_timeout(), Question::STATE);
+        let mut asking = FuturesUnordered::new();
+        for peer in members.iter().filter(|member| member.id != core.own) {
+            for url in peer.peer_urls.iter().chain(&peer.client_urls) {
+                asking.push(report::ask_at(&core.rt, url, &question, election));
+            }
+        }
+        while let Some(report) = asking.next().await {
+            let told = report.ok().and_then(|report| report.age);
+            if told.is_some_and(|told| told.cluster == core.cluster_id && told.age < election) {
+                return true;
+            }
+        }
+        false
     }
 
     /// True while a stream that waits for commits must end. `client_resumes` is true if its client is known to continue
