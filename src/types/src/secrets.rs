@@ -20,7 +20,7 @@ pub fn shown_value(name: &str, value: &str) -> String {
             // A password may contain a comma, and so does a list of URLs.
             let value = without_url_password(value).unwrap_or_else(|| value.to_owned());
             let urls = value.split(',').map(|url| without_url_password(url).unwrap_or_else(|| url.to_owned()));
-            urls.collect::<Vec<_>>().join(",")
+            without_url_passwords(&urls.collect::<Vec<_>>().join(",")).into_owned()
         }
     }
 }
@@ -39,9 +39,20 @@ pub fn without_url_passwords(text: &str) -> Cow<'_, str> {
     let mut shown = parts.next().unwrap_or_default().to_owned();
     for part in parts {
         let (url, rest) = part.split_at(part.find([' ', '"', '\n']).unwrap_or(part.len()));
-        shown.extend(["://", without_url_password(url).as_deref().unwrap_or(url), rest]);
+        let hidden = without_url_password(url).map(|url| url + rest).or_else(|| without_unescaped_password(part));
+        shown.extend(["://", hidden.as_deref().unwrap_or(part)]);
     }
     Cow::Owned(shown)
+}
+
+/// Hides a password whose slash, space or quote is not escaped. `text` follows a scheme, and has no port after its colon.
+fn without_unescaped_password(text: &str) -> Option<String> {
+    let (user, rest) = text.split_once(':').filter(|(user, _)| !user.contains(['/', ' ', '"', '[', '@']))?;
+    let port = rest.split(|letter: char| !letter.is_alphanumeric()).next()?;
+    if rest.starts_with(' ') || port.parse::<u16>().is_ok() {
+        return None;
+    }
+    Some(format!("{user}:{HIDDEN}{}", &rest[rest.split('\n').next()?.find('@')?..]))
 }
 
 /// Hides the password in `user:password@host`, with or without a scheme. `None` if `url` has no password.
@@ -93,5 +104,9 @@ mod tests {
         let text = r#"Get "http://ann:a@b@host:1/x@y": no http://c:1,https://ben:c@d or http://e:2 for f@g"#;
         let shown = r#"Get "http://ann:***@host:1/x@y": no http://c:1,https://ben:***@d or http://e:2 for f@g"#;
         assert_eq!(without_url_passwords(text), shown);
+        for password in ["a/b", "a b", r#"a\"b"#, "/a", "1,a", "12"] {
+            let text = format!(r#"["http://ann:{password}@h:1", "http://[::1]:2/x@y"]"#);
+            assert_eq!(without_url_passwords(&text), r#"["http://ann:***@h:1", "http://[::1]:2/x@y"]"#);
+        }
     }
 }

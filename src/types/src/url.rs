@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::Quoted;
+use crate::secrets::without_url_passwords;
 
 /// The protocol of a URL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +63,12 @@ impl Url {
     /// Parses a URL. Errors have etcd's texts.
     pub fn parse(text: &str) -> Result<Url, String> {
         let given = text.trim();
-        let parts = split(given).map_err(|why| format!("parse {}: {why}", Quoted(given)))?;
+        let parts = split(given).map_err(|why| {
+            // Go's reason quotes a part of the URL, which may be the beginning of a password.
+            let is_in_password = split(&without_url_passwords(given)).is_ok();
+            let why = if is_in_password { "the password has a character that needs a percent escape" } else { &why };
+            format!("parse {}: {why}", Quoted(given))
+        })?;
         let scheme = match parts.scheme.as_str() {
             "http" => Scheme::Http,
             "https" => Scheme::Https,
@@ -275,6 +281,10 @@ mod tests {
             ("http://%zz:1", "parse \"http://%zz:1\": invalid URL escape \"%zz\""),
             ("http://a%20b:1", "parse \"http://a%20b:1\": invalid URL escape \"%20\""),
             ("http://u:p@h", "URL address does not have the form \"host:port\": http://u:p@h"),
+            (
+                "http://u:p/q@h:1",
+                "parse \"http://u:p/q@h:1\": the password has a character that needs a percent escape",
+            ),
             ("http://a\x01:1", "parse \"http://a\\x01:1\": net/url: invalid control character in URL"),
         ] {
             assert_eq!(Url::parse(text), Err(error.to_owned()), "{text:?}");

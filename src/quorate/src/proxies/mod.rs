@@ -19,6 +19,7 @@ use quorate_cli::words::ParsedWords;
 use quorate_discovery::srv;
 use quorate_runtime::Rt;
 use quorate_types::io_error_text;
+use quorate_types::secrets::without_url_passwords;
 
 use crate::lifecycle::ExitReason;
 use crate::log::{LogConfig, RunningLog};
@@ -54,7 +55,7 @@ pub fn run(words: &[String]) -> Option<ExitReason> {
     let ParsedWords { flags, .. } = match found.parse(PROGRAM) {
         Ok(parsed) => parsed,
         Err(Mistake { what, advice }) => {
-            eprintln!("Error: {what}\n{advice}");
+            eprintln!("Error: {}\n{advice}", without_url_passwords(&what));
             return Some(ExitReason::Status(1));
         }
     };
@@ -66,7 +67,7 @@ pub fn run(words: &[String]) -> Option<ExitReason> {
     let is_gateway = std::ptr::eq(found.path[1], &gateway::GROUP);
     let ending = if is_gateway { gateway::start(&flags, words) } else { grpc_proxy::start(&flags, words) };
     Some(ending.unwrap_or_else(|refusal| {
-        eprintln!("{refusal}");
+        eprintln!("{}", without_url_passwords(&refusal));
         ExitReason::Status(1)
     }))
 }

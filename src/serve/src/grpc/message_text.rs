@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 use prost_reflect::{DynamicMessage, MessageDescriptor, Value};
 use quorate_types::Quoted;
+use quorate_types::secrets::without_url_passwords;
 
 use crate::Method;
 use crate::grpc::descriptors;
@@ -58,7 +59,7 @@ fn show_field(name: &str, value: &Value, field: &prost_reflect::FieldDescriptor,
             write!(text, "> ")
         }
         Value::Bytes(bytes) => write!(text, "{name}:{} ", Quoted(&String::from_utf8_lossy(bytes))),
-        Value::String(string) => write!(text, "{name}:{} ", Quoted(string)),
+        Value::String(string) => write!(text, "{name}:{} ", Quoted(&without_url_passwords(string))),
         Value::EnumNumber(number) => {
             let kind = field.kind();
             match kind.as_enum().and_then(|names| names.get_value(*number)) {
