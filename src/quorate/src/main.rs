@@ -220,7 +220,7 @@ fn configure(settings: &Settings) -> Result<(config::Config, Option<RunningAudit
 
 /// Collects the API's access to this process: its variables, command line, log level and profiler.
 fn process(words: &[String], settings: &Settings, log: Option<&RunningLog>, has_profiles: bool) -> Process {
-    let (command_line, settings) = (words.to_vec(), process::shown_settings(settings));
+    let (command_line, settings) = (process::without_prefixes(words), process::shown_settings(settings));
     Process {
         variables: Some(Arc::new(move || process::variables(&command_line, &settings))),
         set_log_level: log.map(RunningLog::level_setter),

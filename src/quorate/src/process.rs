@@ -182,6 +182,17 @@ pub fn shown_settings(settings: &Settings) -> Value {
     shown.into()
 }
 
+/// The command line for a page that needs no login. The prefixes whose reads are audited are parts of keys.
+pub fn without_prefixes(words: &[String]) -> Vec<String> {
+    let is_flag = |word: &str| word.starts_with('-') && word.trim_start_matches('-') == "audit-read-prefixes";
+    let shown = |(at, word): (usize, &String)| match word.split_once('=') {
+        _ if at > 0 && is_flag(&words[at - 1]) => "***".to_owned(),
+        Some((flag, _)) if is_flag(flag) => format!("{flag}=***"),
+        _ => word.clone(),
+    };
+    words.iter().enumerate().map(shown).collect()
+}
+
 /// The variables of `/debug/vars` that describe this process. `settings` are those of [`shown_settings`].
 pub fn variables(command_line: &[String], settings: &Value) -> Map<String, Value> {
     let usage = ProcessUsage::read();

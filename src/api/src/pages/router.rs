@@ -6,7 +6,7 @@
 //! 2. the JSON gateway,
 //! 3. pages that read a request body, or that exist only if they are configured ([`answer`]),
 //! 4. pages that read no request body ([`answer_page`]),
-//! 5. pages that a listener for metrics has, too ([`answer_monitoring`]).
+//! 5. the health checks, which a listener for metrics has too ([`answer_health`]).
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -89,6 +89,8 @@ pub async fn answer(
         Box::pin(top::page::answer(&api, &certificate, &parts)).await
     } else if matches!(parts.uri.path(), contents::USAGE | contents::HASH) {
         Box::pin(contents::answer(&api, &certificate, &parts)).await
+    } else if parts.uri.path() == scrape::PATH {
+        Box::pin(scrape::answer_client(&api, &remote, &certificate, &parts)).await
     } else if let Some(refused) = debug::refuse_all_but_root(&api, &certificate, &parts).await {
         refused
     } else if api.process.profiler.is_some() && parts.uri.path().starts_with(pprof::PREFIX) {
@@ -138,7 +140,7 @@ pub async fn answer_page(api: &Api, method: &Method, uri: &Uri, headers: &Header
         }
         VARIABLES => debug::variables(api),
         OPENAPI if api.has_gateway => respond(StatusCode::OK, JSON, Bytes::from_static(openapi::DOCUMENT.as_bytes())),
-        _ => answer_monitoring(api, method, uri, headers).await,
+        _ => answer_health(api, method, uri).await,
     }
 }
 
@@ -146,16 +148,17 @@ pub async fn answer_page(api: &Api, method: &Method, uri: &Uri, headers: &Header
 pub async fn answer_metrics_listener(api: &Api, parts: &Parts) -> Response<ApiBody> {
     match clean_path::redirect(&parts.method, &parts.uri, &[]) {
         Some(elsewhere) => elsewhere,
-        None => answer_monitoring(api, &parts.method, &parts.uri, &parts.headers).await,
+        // The operator has opened this port for monitoring, and it knows no logins.
+        None if parts.uri.path() == scrape::PATH => scrape::answer(api, &parts.headers, scrape::Names::Shown),
+        None => answer_health(api, &parts.method, &parts.uri).await,
     }
 }
 
-/// Answers requests for health and metrics, and refuses unknown paths.
-async fn answer_monitoring(api: &Api, method: &Method, uri: &Uri, headers: &HeaderMap) -> Response<ApiBody> {
+/// Answers requests for health, and refuses unknown paths.
+async fn answer_health(api: &Api, method: &Method, uri: &Uri) -> Response<ApiBody> {
     match uri.path() {
         "/health" if method != Method::GET => refuse_method("GET"),
         "/health" => health::answer(api, uri).await,
-        "/metrics" => scrape::answer(api, headers),
         _ => match probes::answer(api, method, uri).await {
             Some(answer) => answer,
             None => error(StatusCode::NOT_FOUND, "404 page not found"),

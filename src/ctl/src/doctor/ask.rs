@@ -107,7 +107,7 @@ impl Asker<'_> {
                 let request = MemberListRequest { linearizable: false };
                 ClusterClient::with_origin(it.clone(), it.origin()).member_list(request).await
             }),
-            self.page(url, PageRequest::of("/metrics"), limit),
+            self.page(url, PageRequest { token: self.token.as_deref(), ..PageRequest::of("/metrics") }, limit),
             timed,
         );
         let about_logins = [Error::UserEmpty, Error::InvalidAuthToken, Error::AuthOldRevision];

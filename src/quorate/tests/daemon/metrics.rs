@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use super::process::{Daemon, FREE_PORTS, PATIENCE, get, quorate, send, serving, start};
+use super::client::{ctl, printed};
+use super::process::{Daemon, FREE_PORTS, PATIENCE, get, quorate, run, send, send_with, serving, start};
 
 /// Metrics of a single member: name, type and labels (`-` for none). A histogram also has its first bucket and the
 /// number of buckets; each bucket is twice the one before.
@@ -326,4 +327,46 @@ fn a_member_with_peers_has_metrics_about_them() {
     let scrape = Scrape::until(&address, &["etcd_network_active_peers{", "etcd_server_has_leader 0"]);
     scrape.assert_has(WITH_OTHERS);
     end(daemon);
+}
+
+#[test]
+fn only_root_and_the_metrics_port_see_the_names_of_tenants() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("limits"), "/t/* bytes=10kB\n/t/acme/ bytes=2kB").unwrap();
+    let flags = "--prefix-limits-file=limits --listen-metrics-urls=http://127.0.0.1:0 --bcrypt-cost=4 \
+        --audit-log-outputs=audit.log --audit-read-prefixes /t/acme/secrets/";
+    let mut daemon = Daemon::start(quorate(dir.path()).args(FREE_PORTS).args(flags.split(' ')));
+    let metrics_port = daemon.wait_for("serving metrics")["address"].as_str().unwrap().to_owned();
+    let address = serving(&mut daemon);
+    let ask = |line: &str| run(ctl(dir.path(), &address).args(line.split(' ')));
+    for (key, bytes, fits) in [("acme", 1800, true), ("acme", 1800, false), ("bolt", 2000, true), ("bolt", 9000, false)]
+    {
+        assert_eq!(ask(&format!("put /t/{key}/k {}", "v".repeat(bytes))).status.success(), fits);
+    }
+    let start = Instant::now();
+    while !get(&address, "/metrics").1.contains(r#"quorate_prefix_bytes{prefix="/t/bolt/"} 2"#) {
+        assert!(start.elapsed() < PATIENCE, "without authentication, all see the names");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    ["user add root:x", "user add ann:x", "auth enable"].into_iter().for_each(|line| drop(printed(ask(line))));
+    let page = |address: &str, path: &str, login: &str| {
+        let header = if login.is_empty() { String::new() } else { format!("Authorization: Basic {login}\r\n") };
+        let (head, body) = send_with(address, "GET", path, &header, "");
+        assert!(head.starts_with("HTTP/1.1 200"), "{head}");
+        String::from_utf8(body).unwrap()
+    };
+    // Nobody, `ann:x` and `root:y`.
+    for login in ["", "YW5uOng=", "cm9vdDp5"] {
+        let text = page(&address, "/metrics", login);
+        assert!(!text.contains("/t/") && !page(&address, "/debug/vars", login).contains("/t/"), "{text}");
+        assert!(text.contains("quorate_prefix_limit_bytes{prefix=\"(hidden)\"} 2000\n"), "the fullest one: {text}");
+        assert!(text.contains("quorate_prefix_refused_total{limit=\"bytes\",rule=\"(hidden)\"} 2\n"), "{text}");
+    }
+    for text in [page(&address, "/metrics", "cm9vdDp4"), page(&metrics_port, "/metrics", "")] {
+        assert!(text.contains("/t/acme/") && text.contains("/t/bolt/"), "{text}");
+    }
+    let said = ask("--user=root:x doctor").stdout;
+    assert!(said.contains("/t/acme/"), "{said}");
+    let audit = std::fs::read_to_string(dir.path().join("audit.log")).unwrap();
+    assert_eq!(audit.matches(r#""request":"/metrics","result":"Unauthorized""#).count(), 1, "{audit}");
 }
