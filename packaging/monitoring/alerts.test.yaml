@@ -220,7 +220,7 @@ tests:
           - exp_labels: {severity: warning, job: etcd, instance: a}
             exp_annotations:
               summary: The audit log of a has lost lines.
-              description: Its output is full, failing or too slow.
+              description: A client floods it, or its output is full, failing or too slow.
       - alertname: QuorateMemberBehind
         eval_time: 5m
       - alertname: QuorateMemberBehind

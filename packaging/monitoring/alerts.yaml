@@ -182,7 +182,7 @@ groups:
           severity: warning
         annotations:
           summary: The audit log of {{ $labels.instance }} has lost lines.
-          description: Its output is full, failing or too slow.
+          description: A client floods it, or its output is full, failing or too slow.
 
       - alert: QuorateHistoryConflict
         expr: quorate_history_conflict == 1

@@ -4,6 +4,7 @@
 //! - An acknowledged write has a line for each key that it has put, or for its deletion, with its revision. So has an
 //!   acknowledged read under the chosen prefix, and a login.
 //! - A line that claims a successful put is true: the replayed history has that key at that revision.
+//! - A member that has come, left or got a vote has a line, whether a client or the cluster itself has caused that.
 
 use std::collections::BTreeSet;
 
@@ -13,6 +14,7 @@ use serde_json::Value;
 use super::replay::{FIRST_WRITE, RevisionMaker};
 use super::{Case, Checker, judges};
 use crate::history::auth::AuthAnswer;
+use crate::history::operator::OperatorAnswer;
 use crate::history::{KvOp, KvRequest, Operation};
 use crate::workloads::auth::PASSWORD;
 
@@ -73,8 +75,37 @@ impl Checker for AuditLogChecker {
         if recorded < logins {
             return Err(format!("clients have logged in {logins} times, and the audit log has {recorded} logins"));
         }
+        check_members(case, &lines)?;
         check_puts(case, &successes)
     }
+}
+
+/// Compares the lists of members that clients have got.
+fn check_members(case: &Case, lines: &[Value]) -> Result<(), String> {
+    // A restore gives all members new ids.
+    if !case.evidence.losses.is_empty() {
+        return Ok(());
+    }
+    let lists = case.evidence.operators.iter().filter_map(|call| match call.answer()? {
+        OperatorAnswer::Members(members) => Some(BTreeSet::from_iter(members.iter().map(|it| (it.id, it.is_learner)))),
+        _ => None,
+    });
+    let lists = BTreeSet::from_iter(lists);
+    let seen = BTreeSet::from_iter(lists.iter().flatten().copied());
+    let changes =
+        lines.iter().filter_map(|line| line["operation"].as_str().zip(line["request"].as_str()?.split(' ').next()));
+    let changes = BTreeSet::from_iter(changes);
+    for (id, is_learner) in seen.iter().copied() {
+        let has = |operation| changes.contains(&(operation, &*format!("ID:{id:x}")));
+        let is_in_all = lists.iter().all(|list| list.iter().any(|member| member.0 == id));
+        if !(is_in_all || has("MemberAdded") || has("MemberRemoved")) {
+            return Err(format!("the member {id:x} has come or left without a line in the audit log"));
+        }
+        if is_learner && seen.contains(&(id, false)) && !has("MemberPromoted") {
+            return Err(format!("the learner {id:x} has got a vote without a line in the audit log"));
+        }
+    }
+    Ok(())
 }
 
 fn check_call(call: &Operation, text: &str, successes: &BTreeSet<Told>, read_prefix: &str) -> Result<(), String> {

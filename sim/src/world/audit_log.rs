@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::sync::Arc;
 
-use quorate_member::audit::{AuditLog, AuditOutput};
+use quorate_member::audit::{AuditLine, AuditLog, AuditOutput};
 
 thread_local! {
     /// Each run has a thread of its own.
@@ -14,7 +14,7 @@ thread_local! {
 struct Kept;
 
 impl AuditOutput for Kept {
-    fn write(&self, line: &[u8]) {
+    fn write(&self, line: &[u8], _: &AuditLine<'_>) {
         // A call may end while its thread does.
         _ = LINES.try_with(|lines| lines.borrow_mut().push(String::from_utf8_lossy(line).into_owned()));
     }

@@ -1,21 +1,38 @@
 //! The audit log: one line of JSON for each call that an operator may have to account for. The API decides which calls
-//! these are, and the program (`quorate`) writes the lines out. docs/audit.md describes the fields.
+//! these are, and the program (`quorate`) writes the lines out. A member also records where data or a vote leaves or changes
+//! without a client's call ([`MemberConfig::audit_own`]). docs/audit.md describes the fields.
 
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 use std::io::Write as _;
 use std::sync::Arc;
 
+use quorate_runtime::Rt;
 use quorate_runtime::clock::WallTime;
 use quorate_runtime::net::Address;
 use quorate_types::escaped_key;
+use quorate_types::secrets::without_url_passwords;
+
+use crate::config::MemberConfig;
 
 /// A longer text is cut, so that a client cannot fill the log with few calls.
 const TEXT_BYTES_MAX: usize = 1024;
 
+/// The results of failed calls that may have taken effect all the same.
+const UNCERTAIN: [&str; 8] = [
+    "Canceled",
+    "DeadlineExceeded",
+    "Unavailable",
+    "Unknown",
+    "Internal",
+    "Internal Server Error",
+    "Service Unavailable",
+    "Gateway Timeout",
+];
+
 /// Takes the lines.
 pub trait AuditOutput: Debug + Send + Sync {
-    /// Takes one line with its end, or drops it. Never waits for a file.
-    fn write(&self, line: &[u8]);
+    /// Takes `json`, which is `line` with its end, or drops it. Never waits for a file.
+    fn write(&self, json: &[u8], line: &AuditLine<'_>);
 }
 
 /// Where calls are recorded, and which reads. Cheap to clone.
@@ -32,6 +49,8 @@ pub struct AuditLog {
 #[expect(missing_docs, reason = "the manual describes each field")]
 pub struct AuditLine<'a> {
     pub user: &'a [u8],
+    /// The name with which a login has failed. It is shown as the user, but that user does not pay for the line.
+    pub tried_user: &'a [u8],
     pub address: Option<&'a Address>,
     pub operation: &'a str,
     pub action: &'a str,
@@ -44,6 +63,34 @@ pub struct AuditLine<'a> {
     /// The name of the failure; `None` for success.
     pub failure: Option<&'a str>,
     pub error: &'a str,
+}
+
+impl AuditLine<'_> {
+    /// True if the call has failed without an effect.
+    pub fn is_refusal(&self) -> bool {
+        self.failure.is_some_and(|failure| !UNCERTAIN.contains(&failure))
+    }
+}
+
+impl MemberConfig {
+    /// Records an `operation` that no client has called.
+    pub fn audit_own(&self, rt: &Rt, operation: &str, request: fmt::Arguments<'_>) {
+        self.audit_outcome(rt, operation, request, None::<(&str, &str)>);
+    }
+
+    /// Like [`audit_own`](Self::audit_own), for an operation that may have ended with a failure's name and text.
+    pub fn audit_outcome(
+        &self,
+        rt: &Rt,
+        operation: &str,
+        request: fmt::Arguments<'_>,
+        failed: Option<(&str, impl fmt::Display)>,
+    ) {
+        let Some(log) = &self.audit else { return };
+        let (failure, error) = failed.map(|(failure, error)| (failure, error.to_string())).unzip();
+        let (request, error) = (&request.to_string(), &error.unwrap_or_default());
+        log.record(rt.wall_now(), &AuditLine { operation, request, failure, error, ..AuditLine::default() });
+    }
 }
 
 impl AuditLog {
@@ -59,7 +106,8 @@ impl AuditLog {
         let mut json = Vec::with_capacity(256);
         let at = jiff::Timestamp::from_nanosecond(at.unix_nanos().into()).unwrap_or_default();
         _ = write!(json, r#"{{"ts":"{at:.6}""#);
-        let mut is_cut = push_text(&mut json, "user", line.user);
+        let user = if line.tried_user.is_empty() { line.user } else { line.tried_user };
+        let mut is_cut = push_text(&mut json, "user", user);
         match line.address {
             Some(Address::Tcp(address)) => _ = write!(json, r#","address":"{address}""#),
             other => {
@@ -71,9 +119,9 @@ impl AuditLog {
             ("action", line.action.as_bytes()),
             ("key", line.key),
             ("range-end", line.range_end),
-            ("request", line.request.as_bytes()),
+            ("request", without_url_passwords(line.request).as_bytes()),
             ("result", line.failure.unwrap_or("OK").as_bytes()),
-            ("error", line.error.as_bytes()),
+            ("error", without_url_passwords(line.error).as_bytes()),
         ] {
             is_cut |= !text.is_empty() && push_text(&mut json, name, text);
         }
@@ -86,7 +134,7 @@ impl AuditLog {
             }
         }
         json.extend_from_slice(if is_cut { b",\"cut\":true}\n" } else { b"}\n" });
-        self.output.write(&json);
+        self.output.write(&json, line);
     }
 }
 
@@ -110,8 +158,8 @@ mod tests {
     use super::*;
 
     impl AuditOutput for Mutex<Vec<u8>> {
-        fn write(&self, line: &[u8]) {
-            self.lock().unwrap().extend(line);
+        fn write(&self, json: &[u8], _: &AuditLine<'_>) {
+            self.lock().unwrap().extend(json);
         }
     }
 

@@ -46,7 +46,6 @@ use crate::raft_loop::{self, RaftContext, RaftInbox, RaftLimits, RecoveredRaft};
 use crate::shared::Core;
 use crate::status::PublishedStatus;
 use crate::stopping::spawn_stopping_on_panic;
-use crate::version::Version;
 
 /// Requests that may wait for the raft loop. Further callers wait until the queue has room.
 const PROPOSAL_QUEUE: usize = 8192;
@@ -342,7 +341,7 @@ fn make_peer_outbox(
         reports,
         metrics: core.metrics.database.clone(),
         stopping: Arc::clone(&core.stopping),
-        are_ahead: core.config.snapshots_are_ahead,
+        config: Arc::clone(&core.config),
     };
     let heartbeat = Duration::from_millis(core.config.heartbeat_ms);
     let heartbeat_failures = core.metrics.heartbeat_failures.clone();
@@ -357,9 +356,8 @@ fn follow_membership(
     others: Vec<StoredMember>,
     dropped: Vec<MemberId>,
 ) -> MembershipFollower {
-    let own = (core.own, Version::of_release(core.config.server_version));
     MembershipFollower {
-        reporter: MembershipReporter::begin(own, core.cluster_id, core.metrics.clone(), &core.reader.view()),
+        reporter: MembershipReporter::begin(core),
         peers: Peers::new(core.rt.clone(), Arc::clone(transport), core.own, others, dropped),
         rt: core.rt.clone(),
         own: core.own,

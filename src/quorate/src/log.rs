@@ -9,32 +9,30 @@
 //! name becomes a dash, as in etcd's log. If a field's `Debug` text is a JSON array, it is written as an array, so a
 //! list of URLs needs no special type. Lines never contain colour codes, not even on a terminal.
 //!
-//! The thread that logs formats the line, and a separate thread writes it. So a slow terminal never holds up the
-//! member. If too many lines wait, new lines are dropped, and a warning at the end of the log says how many. Dropping
-//! the [`RunningLog`] writes all waiting lines.
+//! The thread that logs formats the line, and `output` writes it, or counts it as dropped. Dropping the [`RunningLog`]
+//! writes all waiting lines.
 //!
 //! With `GODEBUG=http2debug=2` in the environment, the log also has a line of plain text with the authority of each
 //! HTTP/2 request. Some tools look for it.
 
 use std::fmt::{self, Write as _};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt as _;
-use std::path::Path;
+use std::panic;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::{fs, panic};
+use std::time::Duration;
 
 use jiff::Zoned;
+use prometheus::{IntCounter, Registry};
 use quorate_serve::SetLogLevel;
 use quorate_serve::server::AUTHORITIES;
-use quorate_types::io_error_text;
 use quorate_types::secrets::without_url_passwords;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
-use tracing_appender::non_blocking::{ErrorCounter, NonBlockingBuilder, WorkerGuard};
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::fmt::format::Writer;
-use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter};
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -42,21 +40,20 @@ use tracing_subscriber::util::SubscriberInitExt as _;
 use crate::flags::Settings;
 
 pub mod audit;
+mod file;
 mod journal;
+mod output;
 mod rotation;
+mod shares;
 
-use journal::Journal;
-use rotation::{RotatingFile, RotationConfig};
-
-/// Number of lines that may wait to be written.
-const QUEUE_LINES: usize = 16 * 1024;
+use output::{Gap, JOURNAL, Output, OutputConfig, Queue};
+use rotation::RotationConfig;
+use shares::Owner;
 
 /// The target of events that end the program. Their level is shown as `fatal`.
 pub const FATAL: &str = "fatal";
 /// The target of panics.
 const PANIC: &str = "panic";
-/// The name of systemd's journal in `--log-outputs`.
-const JOURNAL: &str = "systemd/journal";
 /// A field whose JSON value is inserted into the line as further fields. tracing allows only 32 fields per event.
 const SPREAD: &str = "spread";
 
@@ -138,11 +135,19 @@ pub struct LogConfig {
     outputs: Vec<String>,
     /// If given, the log file is rotated.
     rotation: Option<RotationConfig>,
+    /// The folders of the member's data, whose volumes a log must not fill.
+    data: Vec<PathBuf>,
 }
 
 impl Default for LogConfig {
     fn default() -> Self {
-        LogConfig { least: Severity::Info, form: LineFormat::Json, outputs: vec!["stderr".into()], rotation: None }
+        LogConfig {
+            least: Severity::Info,
+            form: LineFormat::Json,
+            outputs: vec!["stderr".into()],
+            rotation: None,
+            data: vec![PathBuf::new()],
+        }
     }
 }
 
@@ -200,7 +205,10 @@ impl LogConfig {
                 shown.join(" ")
             ));
         }
-        Ok(LogConfig { least, form, outputs, rotation })
+        // Without --data-dir, the data is in the working directory.
+        let wal_dir = Some(settings.text("wal-dir")).filter(|dir| !dir.is_empty());
+        let data = [settings.text("data-dir")].into_iter().chain(wal_dir).map(PathBuf::from).collect();
+        Ok(LogConfig { least, form, outputs, rotation, data })
     }
 }
 
@@ -255,22 +263,28 @@ impl LogFilter {
 
 /// The running log. Dropping it writes all waiting lines.
 pub struct RunningLog {
-    dropped: ErrorCounter,
+    dropped: IntCounter,
     shown: Arc<LogFilter>,
-    _guard: WorkerGuard,
+    _outputs: Vec<Output>,
 }
 
 impl RunningLog {
     /// Opens the outputs. From then on, all events and panics of the process are logged.
     pub fn start(config: LogConfig) -> Result<RunningLog, String> {
-        let outputs = Outputs::open("log-outputs", &config.outputs, config.rotation.as_ref(), 0o666)?;
-        let (writer, guard) = NonBlockingBuilder::default()
-            .buffered_lines_limit(QUEUE_LINES)
-            .lossy(true)
-            .thread_name("log")
-            .finish(outputs);
-        let dropped = writer.error_counter();
         let form = config.form;
+        let outputs = OutputConfig {
+            flag: "log-outputs",
+            mode: 0o666,
+            rotation: config.rotation.clone(),
+            data: config.data,
+            gather: Duration::ZERO,
+            write_bytes: 0,
+            describe: Arc::new(move |gap| describe(form, gap)),
+            dropped: IntCounter::new("quorate_log_dropped_total", "Lines that the log output has lost.")
+                .expect("the name is valid"),
+        };
+        let (dropped, outputs) = (outputs.dropped.clone(), Output::open_all(&config.outputs, &outputs)?);
+        let writer = Queues(outputs.iter().map(|output| Arc::clone(&output.queue)).collect());
         let shown = Arc::new(LogFilter::new(config.least));
         let filter = Arc::clone(&shown);
         let lines =
@@ -284,22 +298,20 @@ impl RunningLog {
         for name in config.rotation.iter().flat_map(|rotation| &rotation.unknown) {
             tracing::warn!(name, "--log-rotation-config-json has an unknown name; it is ignored");
         }
-        Ok(RunningLog { dropped, shown, _guard: guard })
+        Ok(RunningLog { dropped, shown, _outputs: outputs })
+    }
+
+    /// The metrics of the log.
+    pub fn registry(&self) -> Registry {
+        let registry = Registry::new();
+        registry.register(Box::new(self.dropped.clone())).expect("the registry is empty");
+        registry
     }
 
     /// Returns a function that changes the lowest severity.
     pub fn level_setter(&self) -> SetLogLevel {
         let shown = Arc::clone(&self.shown);
         Arc::new(move |level| shown.set(level))
-    }
-}
-
-impl Drop for RunningLog {
-    fn drop(&mut self) {
-        let dropped = self.dropped.dropped_lines();
-        if dropped > 0 {
-            tracing::warn!(lines = dropped, "log lines were dropped because the log's outputs were too slow");
-        }
     }
 }
 
@@ -317,59 +329,58 @@ fn log_panic(info: &panic::PanicHookInfo<'_>) {
     tracing::error!(target: PANIC, at, thread = thread.name().unwrap_or("unnamed"), stacktrace, "{text}");
 }
 
-/// Writes each line to all outputs.
-struct Outputs(Vec<Box<dyn Write + Send>>);
+/// Hands each line to all outputs. Its owner is the place in the code that logs it.
+struct Queues(Vec<Arc<Queue>>);
 
-impl Outputs {
-    /// Opens the `names` that `flag` has given. A new file that is not rotated gets `mode`.
-    fn open(flag: &str, names: &[String], rotation: Option<&RotationConfig>, mode: u32) -> Result<Outputs, String> {
-        let open_file = |path: &str| -> io::Result<Box<dyn Write + Send>> {
-            Ok(match rotation {
-                Some(rotation) if path != "/dev/null" => {
-                    Box::new(RotatingFile::open(Path::new(path), rotation.clone())?)
-                }
-                _ => Box::new(fs::OpenOptions::new().append(true).create(true).mode(mode).open(path)?),
-            })
-        };
-        let open = |name: &String| -> Result<Box<dyn Write + Send>, String> {
-            match name.as_str() {
-                "stderr" => Ok(Box::new(io::stderr())),
-                "stdout" => Ok(Box::new(io::stdout())),
-                JOURNAL => match Journal::open(Path::new(journal::SOCKET), &program()) {
-                    Ok(journal) => Ok(Box::new(journal)),
-                    Err(error) => {
-                        let (socket, error) = (journal::SOCKET, io_error_text(&error));
-                        Err(format!("can't find journal (dial unixgram {socket}: connect: {error})"))
-                    }
-                },
-                path => open_file(path).map_err(|error| format!("--{flag}: cannot open {path:?}: {error}")),
-            }
-        };
-        Ok(Outputs(names.iter().map(open).collect::<Result<_, _>>()?))
+struct LineWriter<'a> {
+    queues: &'a Queues,
+    owner: Owner,
+    /// Clients can cause warnings at any rate, for example by failed logins.
+    is_warning: bool,
+}
+
+impl<'a> MakeWriter<'a> for Queues {
+    type Writer = LineWriter<'a>;
+
+    fn make_writer(&'a self) -> LineWriter<'a> {
+        LineWriter { queues: self, owner: Owner::Others, is_warning: false }
+    }
+
+    fn make_writer_for(&'a self, metadata: &Metadata<'_>) -> LineWriter<'a> {
+        let owner = Owner::Source(SourceLocation::of(metadata).to_string());
+        LineWriter { queues: self, owner, is_warning: Severity::of(metadata) == Severity::Warn }
     }
 }
 
-/// The name under which this program was started.
-fn program() -> String {
-    let path = std::env::args_os().next().unwrap_or_default();
-    Path::new(&path).file_name().unwrap_or(path.as_os_str()).to_string_lossy().into_owned()
-}
-
-impl Write for Outputs {
+impl Write for LineWriter<'_> {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        // If an output fails, the others still get the line. There is no place to report the error.
-        for output in &mut self.0 {
-            let _ = output.write_all(line);
-        }
+        self.queues.0.iter().for_each(|queue| queue.push(line, &self.owner, self.is_warning));
         Ok(line.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
-        for output in &mut self.0 {
-            let _ = output.flush();
-        }
         Ok(())
     }
+}
+
+/// The warning of a gap. It is no event, because it belongs into only one output.
+fn describe(form: LineFormat, gap: Gap<'_>) -> String {
+    let mut fields = EventFields::new(form);
+    match gap {
+        Gap::Truncated => fields.message = "another program has truncated this log".to_owned(),
+        Gap::Dropped(owner, lines) => {
+            fields.message =
+                "log lines were dropped, because they were too many, or the output was slow or full".to_owned();
+            fields.push("lines", format_args!("{lines}"));
+            if let Owner::Source(caller) = owner {
+                fields.push("of-caller", format_args!("{}", json(caller)));
+            }
+        }
+    }
+    let mut line = String::new();
+    // Writing to a string cannot fail.
+    let _ = fields.write_line(&mut line, Severity::Warn, &SourceLocation { file: file!(), line: line!() });
+    line
 }
 
 /// Formats an event as a line.
@@ -389,23 +400,7 @@ where
         if metadata.target() == AUTHORITIES {
             return writeln!(line, "{} {}", Zoned::now().strftime("%Y/%m/%d %H:%M:%S"), fields.message);
         }
-        let level = Severity::of(metadata).name();
-        let ts = timestamp(&Zoned::now());
-        let caller = SourceLocation { file: metadata.file().unwrap_or("?"), line: metadata.line().unwrap_or(0) };
-        let EventFields { message, rest, .. } = fields;
-        match self.form {
-            LineFormat::Json => {
-                let message = json(&message);
-                writeln!(line, r#"{{"level":"{level}","ts":"{ts}","caller":"{caller}","msg":{message}{rest}}}"#)
-            }
-            LineFormat::Console => {
-                write!(line, "{ts}\t{level}\t{caller}\t{}", message.replace('\n', "\\n"))?;
-                match rest.strip_prefix(", ") {
-                    Some(fields) => writeln!(line, "\t{{{fields}}}"),
-                    None => writeln!(line),
-                }
-            }
-        }
+        fields.write_line(&mut line, Severity::of(metadata), &SourceLocation::of(metadata))
     }
 }
 
@@ -420,6 +415,12 @@ fn timestamp(now: &Zoned) -> String {
 struct SourceLocation<'a> {
     file: &'a str,
     line: u32,
+}
+
+impl<'a> SourceLocation<'a> {
+    fn of(metadata: &'a Metadata<'_>) -> Self {
+        Self { file: metadata.file().unwrap_or("?"), line: metadata.line().unwrap_or(0) }
+    }
 }
 
 impl fmt::Display for SourceLocation<'_> {
@@ -444,6 +445,24 @@ struct EventFields {
 impl EventFields {
     fn new(form: LineFormat) -> Self {
         EventFields { form, message: String::new(), rest: String::new() }
+    }
+
+    fn write_line(self, line: &mut impl fmt::Write, severity: Severity, caller: &SourceLocation<'_>) -> fmt::Result {
+        let (level, ts) = (severity.name(), timestamp(&Zoned::now()));
+        let EventFields { form, message, rest } = self;
+        match form {
+            LineFormat::Json => {
+                let message = json(&message);
+                writeln!(line, r#"{{"level":"{level}","ts":"{ts}","caller":"{caller}","msg":{message}{rest}}}"#)
+            }
+            LineFormat::Console => {
+                write!(line, "{ts}\t{level}\t{caller}\t{}", message.replace('\n', "\\n"))?;
+                match rest.strip_prefix(", ") {
+                    Some(fields) => writeln!(line, "\t{{{fields}}}"),
+                    None => writeln!(line),
+                }
+            }
+        }
     }
 
     fn push(&mut self, name: &str, value: fmt::Arguments<'_>) {
@@ -656,12 +675,5 @@ mod tests {
         assert_eq!(rotating("/tmp/x,/tmp/y"), Err(refused.to_owned()));
         let bad = config(&["--enable-log-rotation", "--log-outputs=/tmp/x", "--log-rotation-config-json={maxsize}"]);
         assert!(bad.unwrap_err().contains("improperly formatted"));
-    }
-
-    #[test]
-    fn a_file_that_cannot_be_opened_is_named() {
-        let outputs = ["/nonexistent/dir/log".to_owned()];
-        let error = Outputs::open("log-outputs", &outputs, None, 0o666).err().unwrap();
-        assert!(error.contains("/nonexistent/dir/log"), "{error}");
     }
 }

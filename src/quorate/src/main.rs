@@ -201,6 +201,7 @@ fn member(words: &[String], mut settings: Settings) -> ExitReason {
                 tracing::info!(args = ?words, "Running: ");
                 version::warn_if_no_release();
                 config.server.api.process = process(words, &settings, log.as_ref(), config.has_profiles);
+                config.server.api.registries.extend(log.as_ref().map(RunningLog::registry));
                 start(config)
             }
             Err(error) => refuse(words, &error),

@@ -16,6 +16,17 @@ use crate::parts::Parts;
 /// Answers the request in `body`.
 pub async fn answer(parts: &Parts, body: &[u8]) -> Result<Admission, Refusal> {
     let request = wire::decode::<JoinRequest>(body);
+    let asker = request.as_ref().map_or_else(
+        |_| String::new(),
+        |it| format!("name:{:?} peerURLs:{:?} isTrial:{}", it.name, it.peer_urls, it.is_trial),
+    );
+    let admitted = admit(parts, request).await;
+    let refused = admitted.as_ref().err().map(|refusal| ("Failed", refusal));
+    parts.core.config.audit_outcome(&parts.core.rt, "PeerJoin", format_args!("{asker}"), refused);
+    admitted
+}
+
+async fn admit(parts: &Parts, request: Result<JoinRequest, Refusal>) -> Result<Admission, Refusal> {
     trust::check(parts, request.as_ref().ok().and_then(|request| request.proof))?;
     let (core, request) = (&parts.core, request?);
     let (config, JoinRequest { name, peer_urls, volume, .. }) = (&core.config, &request);

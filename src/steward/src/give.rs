@@ -47,6 +47,8 @@ pub fn hashing_time(view: &View) -> Duration {
 pub fn answer(parts: &Arc<Parts>, body: Bytes) -> mpsc::Receiver<Bytes> {
     let ((sender, pieces), parts) = (mpsc::channel(1), Arc::clone(parts));
     let request = wire::decode::<RepairRequest>(&body);
+    let fetcher = request.as_ref().ok().filter(|request| request.wants_state && request.barrier.is_none());
+    let fetcher = fetcher.map(|request| MemberId(request.id));
     let request = match request {
         // Hashes are as open as those of etcd's `/members/hashkv`.
         Ok(RepairRequest { barrier: Some(_), is_routine: true, .. }) => request,
@@ -54,7 +56,15 @@ pub fn answer(parts: &Arc<Parts>, body: Bytes) -> mpsc::Receiver<Bytes> {
     };
     let barrier = request.as_ref().ok().and_then(|request| Some(parts.core.barriers.expect(request.barrier?)));
     parts.core.rt.clone().spawn(Box::pin(async move {
-        send(&parts, Box::pin(async { prepare(&parts, request?, barrier).await }), &sender).await;
+        let preparing = async {
+            let prepared = async { prepare(&parts, request?, barrier).await }.await;
+            if let Some(id) = fetcher {
+                let refused = prepared.as_ref().err().map(|refusal| ("Failed", refusal));
+                parts.core.config.audit_outcome(&parts.core.rt, "PeerRepair", format_args!("ID:{id}"), refused);
+            }
+            prepared
+        };
+        send(&parts, Box::pin(preparing), &sender).await;
     }));
     pieces
 }

@@ -172,6 +172,7 @@ pub async fn repair(mender: &Mender<'_>, log: WholeLog, known: &[String]) -> Res
                     let (revision, index) = (state.revision.0, state.index.0);
                     mender.on_disk(move |rt, config| install(rt, config, state)).await.map_err(Refusal::Never)?;
                     mark!("database_repaired");
+                    mender.config.audit_own(rt, "Repaired", format_args!("from:{url:?} revision:{revision}"));
                     let took = GoDuration::from(rt.mono_now() - began_at);
                     tracing::info!(from = url, revision, index, %took, "repaired the database with a peer's state");
                     return Ok(());

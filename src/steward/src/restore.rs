@@ -65,10 +65,9 @@ pub async fn restore(mender: &Mender<'_>, from: Restore, volume: u64) -> Result<
         // New ids keep out the members of every earlier cluster.
         format!("--initial-cluster-token={volume}"),
     ];
-    match from.snapshot {
-        Some(file) => words.push(file),
-        None => words.push(format!("--archive={}", from.archive.unwrap_or_else(|| source.archive()))),
-    }
+    let backup =
+        from.snapshot.unwrap_or_else(|| format!("--archive={}", from.archive.unwrap_or_else(|| source.archive())));
+    words.push(backup.clone());
     words.extend(from.identity.map(|file| format!("--identity={file}")).into_iter().chain(from.flags));
     mender
         .on_disk(|rt, config| clear(rt, config).and_then(|()| rt.create_dir_all(&config.wal_path())))
@@ -77,6 +76,7 @@ pub async fn restore(mender: &Mender<'_>, from: Restore, volume: u64) -> Result<
     tracing::info!("all volumes are empty; restoring the cluster");
     let said = source.run_tool(mender.rt, words).await?;
     mender.on_disk(move_in).await.map_err(io)?;
+    config.audit_own(mender.rt, "Restore", format_args!("{backup}"));
     tracing::info!(result = said.split("Then start").next(), "restored the cluster; the other members will join");
     Ok(())
 }

@@ -91,7 +91,11 @@ impl AuditedCall {
                 lines.add(AuditLine { lease: decoded::<LeaseRevokeRequest>(&self.request).id, ..line })
             }
             Method::Authenticate => {
-                lines.add(AuditLine { user: decoded::<AuthenticateRequest>(&self.request).name.as_bytes(), ..line });
+                let name = decoded::<AuthenticateRequest>(&self.request).name;
+                lines.add(match line.failure {
+                    None => AuditLine { user: name.as_bytes(), ..line },
+                    Some(_) => AuditLine { tried_user: name.as_bytes(), ..line },
+                });
             }
             Method::Alarm if decoded::<AlarmRequest>(&self.request).action == AlarmAction::Get as i32 => {}
             Method::Status
@@ -135,6 +139,13 @@ impl Api {
     pub(crate) fn audit_watch(&self, remote: &ClientAddress, create: &WatchCreateRequest, refusal: Option<&Status>) {
         if let Some(mut lines) = Lines::of(self, Method::Watch, remote, refusal) {
             lines.read(&create.key, &create.range_end, "");
+        }
+    }
+
+    /// Records that a peer has had the `key` of a waiting client deleted.
+    pub(crate) fn audit_leave(&self, key: &[u8], failure: Option<&Status>) {
+        if let Some(mut lines) = Lines::of(self, Method::Unlock, &None, failure) {
+            lines.add(AuditLine { action: "delete", key, ..lines.common });
         }
     }
 

@@ -78,7 +78,7 @@ impl Drop for AuditedPage {
             Some(status) => (!status.is_success()).then(|| status.canonical_reason().unwrap_or("Unknown")),
         };
         let line = AuditLine {
-            user: claimed.map_or(caller.user, String::as_bytes),
+            tried_user: claimed.map_or(&[], String::as_bytes),
             operation: &format!("{} {}", if key.is_some() { "v2" } else { "HTTP" }, self.method),
             key: key.unwrap_or_default().as_bytes(),
             request: if key.is_some() { "" } else { &self.path },

@@ -61,6 +61,10 @@ pub async fn promote(member: &Member, token: Option<String>, is_own: bool, id: &
         Ok(()) => member.promote_member(&credentials, id).await,
         Err(refused) => Err(refused),
     };
+    // Each member records the promotion itself. This line tells who has asked.
+    let (by, failed) =
+        (if is_own { "a learner" } else { "a peer" }, promoted.as_ref().err().map(|error| ("Failed", error)));
+    member.config().audit_outcome(member.runtime(), "PeerPromote", format_args!("ID:{id} asked by {by}"), failed);
     let failure = match promoted {
         Ok(members) => return answer(&members),
         Err(failure) => failure,

@@ -72,7 +72,9 @@ impl BackupResponder {
             )
         })?;
         self.disk_room.check_copy(&self.reader).await?;
-        let saving = save::save(&self.disk_room.rt, self.reader.view(), &self.metrics, &self.stopping);
+        let (DiskRoom { rt, config, .. }, view) = (&self.disk_room, self.reader.view());
+        config.audit_own(rt, "Backup", format_args!("revision:{}", view.revision().0));
+        let saving = save::save(rt, view, &self.metrics, &self.stopping);
         let mut snapshot = saving.await.map_err(|error| error.to_string())?;
         let mut offset = CONTENT_OFFSET;
         while let Some(piece) = snapshot.next().await {

@@ -133,6 +133,7 @@ pub fn force(
         commit_index = log.hard_state.commit(),
         "forcing restart member"
     );
+    config.audit_own(rt, "ForceNewCluster", format_args!("ID:{own} index:{commit}"));
     Ok(dropped)
 }
 

@@ -144,6 +144,7 @@ pub(super) async fn compact(proposer: &Proposer, revision: i64) -> Result<(), Er
     match proposer.propose(request).await {
         Ok(_) => {
             mark!("compacted_by_itself");
+            proposer.config.audit_own(&proposer.rt, "AutoCompact", format_args!("revision:{revision}"));
             Ok(())
         }
         Err(Error::Compacted) => Ok(()),

@@ -1,17 +1,24 @@
-//! Reports changes of the membership and of the cluster's version, in etcd's log lines and metrics. `follow` calls it
-//! with each new membership.
+//! Reports changes of the membership and of the cluster's version, in etcd's log lines and metrics, and in the audit
+//! log. `follow` calls it with each new membership.
 //!
 //! The reporter finds changes by comparing each membership with the last one that it has seen. So it also reports
 //! changes that came with a snapshot.
 
+use std::sync::Arc;
+
+use quorate_runtime::Rt;
 use quorate_store::{Member as StoredMember, View};
 use quorate_types::{ClusterId, MemberId};
 
+use crate::config::MemberConfig;
 use crate::metrics::Metrics;
+use crate::shared::Core;
 use crate::version::Version;
 
 /// Reports each difference from the last membership and cluster version that it has seen.
 pub struct MembershipReporter {
+    rt: Rt,
+    config: Arc<MemberConfig>,
     own: MemberId,
     cluster_id: ClusterId,
     metrics: Metrics,
@@ -22,10 +29,12 @@ pub struct MembershipReporter {
 
 impl MembershipReporter {
     /// Reports the membership that the database had at the start.
-    pub fn begin(own: (MemberId, Version), cluster_id: ClusterId, metrics: Metrics, view: &View) -> Self {
-        let (own, own_version) = own;
+    pub fn begin(core: &Core) -> Self {
+        let Core { rt, config, own, cluster_id, metrics, .. } = core.clone();
+        let (own_version, view) = (Version::of_release(config.server_version), core.reader.view());
         let version = view.cluster_version().and_then(Version::parse);
-        let reporter = Self { own, cluster_id, metrics, own_version, members: view.members().to_vec(), version };
+        let reporter =
+            Self { rt, config, own, cluster_id, metrics, own_version, members: view.members().to_vec(), version };
         for member in &reporter.members {
             tracing::info!(
                 %cluster_id,
@@ -89,6 +98,7 @@ impl MembershipReporter {
             "added member"
         );
         self.metrics.set_known(self.own, member.id, true);
+        self.audit("MemberAdded", member);
     }
 
     fn tell_removed(&self, member: &StoredMember) {
@@ -101,6 +111,7 @@ impl MembershipReporter {
             "removed member"
         );
         self.metrics.set_known(self.own, member.id, false);
+        self.audit("MemberRemoved", member);
     }
 
     fn tell_changed(&self, before: &StoredMember, now: &StoredMember) {
@@ -111,6 +122,7 @@ impl MembershipReporter {
                 promoted_member_id = %now.id,
                 "promote member"
             );
+            self.audit("MemberPromoted", now);
         }
         if before.peer_urls != now.peer_urls {
             tracing::info!(
@@ -121,7 +133,15 @@ impl MembershipReporter {
                 updated_remote_peer_is_learner = now.is_learner,
                 "updated member"
             );
+            self.audit("MemberUpdated", now);
         }
+    }
+
+    /// Each member records each change, because its cause may be a member that runs etcd, or one that has crashed since.
+    fn audit(&self, operation: &str, member: &StoredMember) {
+        let StoredMember { id, name, peer_urls, is_learner, .. } = member;
+        let request = format_args!("ID:{id} name:{name:?} peerURLs:{peer_urls:?} isLearner:{is_learner}");
+        self.config.audit_own(&self.rt, operation, request);
     }
 
     fn tell_version(&mut self, version: Version) {

@@ -13,6 +13,7 @@ use quorate_runtime::{Rt, tunable};
 use quorate_store::{SnapshotExport, StoreReader};
 use quorate_types::MemberId;
 
+use crate::config::MemberConfig;
 use crate::metrics::{DatabaseMetrics, SnapshotTimer};
 use crate::peers::peer_inbox::PeerReport;
 use crate::stopping::StopSignal;
@@ -28,8 +29,7 @@ pub struct SnapshotSender {
     pub metrics: DatabaseMetrics,
     /// Is told of damage that a snapshot meets.
     pub stopping: Arc<StopSignal>,
-    /// See [`MemberConfig::snapshots_are_ahead`](crate::MemberConfig::snapshots_are_ahead).
-    pub are_ahead: bool,
+    pub config: Arc<MemberConfig>,
 }
 
 impl SnapshotSender {
@@ -38,11 +38,13 @@ impl SnapshotSender {
     pub fn send(&self, mut message: raftpb::Message) {
         let view = self.reader.view();
         let peer = MemberId(message.to());
+        self.config.audit_own(&self.rt, "PeerSnapshot", format_args!("ID:{peer} revision:{}", view.revision().0));
         testify::of_state(MemberId(message.from()), view.applied().0, || view.replicated());
         let (worker, transport, reports) =
             (Arc::clone(&self.worker), Arc::clone(&self.transport), self.reports.clone());
         let timer = self.metrics.snapshot_begins(&self.rt);
-        let kept = message.snapshot.take().and_then(|snapshot| snapshot.metadata).filter(|_| self.are_ahead);
+        let kept =
+            message.snapshot.take().and_then(|snapshot| snapshot.metadata).filter(|_| self.config.snapshots_are_ahead);
         let is_packed = self.transport.reads_packed_snapshots(peer) && tunable!("packed-snapshots", 1_u64) > 0;
         let stopping = Arc::clone(&self.stopping);
         self.rt.spawn(Box::pin(async move {

@@ -1,4 +1,4 @@
-//! Rotates the log file. `log` writes its file through this module if `--enable-log-rotation` is set.
+//! Rotates the log file. `file` uses this module if `--enable-log-rotation` is set.
 //!
 //! The file names are those of etcd (lumberjack), because operators' scripts know them. `etcd.log` is the current file.
 //! When it is full, it is renamed to `etcd-2026-11-23T01-02-03.456.log`, and gets the suffix `.gz` when it is
@@ -10,11 +10,12 @@
 
 use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Write};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread;
+use std::time::Duration;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
@@ -34,6 +35,9 @@ const FOLDER_MODE: u32 = 0o755;
 /// The format of the time in a file name. [`READ_FORM`] parses it.
 const WRITE_FORM: &str = "%Y-%m-%dT%H-%M-%S.%3f";
 const READ_FORM: &str = "%Y-%m-%dT%H-%M-%S%.f";
+
+/// A log that has no room is not rotated, but its files must still age.
+const CLEAN_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The suffix of compressed files.
 const COMPRESSED: &str = ".gz";
@@ -123,70 +127,54 @@ impl RotationConfig {
     }
 }
 
-/// The current log file. It rotates itself.
-pub struct RotatingFile {
+/// Rotates one log file.
+pub struct Rotation {
     names: LogFileNames,
     config: RotationConfig,
-    max_bytes: u64,
-    file: File,
-    bytes: u64,
+    /// The largest size of a file.
+    pub max_bytes: u64,
     /// Wakes the thread that removes and compresses rotated files.
     cleaner: mpsc::Sender<()>,
 }
 
-impl RotatingFile {
-    /// Opens the file at `path` to append to it. The file and its folders are created if they are missing.
-    pub fn open(path: &Path, config: RotationConfig) -> io::Result<Self> {
+impl Rotation {
+    /// Begins to clean up the rotated files of `path`, whose folders are created if they are missing.
+    pub fn start(path: &Path, config: RotationConfig) -> io::Result<Self> {
         let names = LogFileNames::of(path);
-        let file = names.open(MODE)?;
-        let bytes = file.metadata()?.len();
+        names.open(MODE)?;
         let (cleaner, wanted) = mpsc::channel();
         let (its_names, its_config) = (names.clone(), config.clone());
         thread::Builder::new().name("log-files".to_owned()).spawn(move || {
-            while wanted.recv().is_ok() {
+            loop {
                 if let Err(error) = its_names.clean(&its_config, its_config.now()) {
                     tracing::warn!(%error, "cannot remove or compress rotated log files");
                 }
+                if wanted.recv_timeout(CLEAN_INTERVAL) == Err(mpsc::RecvTimeoutError::Disconnected) {
+                    return;
+                }
             }
         })?;
-        let max_bytes = config.max_bytes();
-        let rotating = Self { names, config, max_bytes, file, bytes, cleaner };
-        rotating.want_cleaning();
-        Ok(rotating)
+        Ok(Self { names, max_bytes: config.max_bytes(), config, cleaner })
     }
 
-    fn want_cleaning(&self) {
+    /// Opens the current file to append to it.
+    pub fn open(&self) -> io::Result<File> {
+        self.names.open(MODE)
+    }
+
+    /// Renames the `current` file, and returns the next one.
+    pub fn rotate(&self, current: &File) -> io::Result<File> {
+        let mode = current.metadata()?.permissions().mode();
+        fs::rename(&self.names.path, self.names.free_name(self.config.now()))?;
         // Cannot fail: the thread runs until this sender is dropped.
         let _ = self.cleaner.send(());
+        self.names.open(mode)
     }
 
-    fn rotate(&mut self) -> io::Result<()> {
-        let mode = self.file.metadata()?.permissions().mode();
-        match fs::rename(&self.names.path, self.names.free_name(self.config.now())) {
-            // The file is missing: someone removed it, or the last rotation renamed it but could not open a new one.
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            renamed => renamed?,
-        }
-        self.file = self.names.open(mode)?;
-        self.bytes = 0;
-        self.want_cleaning();
-        Ok(())
-    }
-}
-
-impl Write for RotatingFile {
-    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        if self.bytes > 0 && self.bytes + line.len() as u64 > self.max_bytes {
-            // If the rotation fails, the line goes to the old file: a file that is too long is better than a lost line.
-            let _ = self.rotate();
-        }
-        let written = self.file.write(line)?;
-        self.bytes += written as u64;
-        Ok(written)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.file.flush()
+    /// The size of all rotated files. One that is removed meanwhile counts as empty.
+    pub fn rotated_bytes(&self) -> io::Result<u64> {
+        let bytes = |file: RotatedFile| fs::metadata(self.names.folder().join(file.name)).map_or(0, |it| it.len());
+        Ok(self.names.rotated_files()?.into_iter().map(bytes).sum())
     }
 }
 
@@ -301,11 +289,17 @@ fn compress(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use std::io::Read as _;
-    use std::time::Duration;
 
     use flate2::read::GzDecoder;
 
+    use super::super::file::LogFile;
     use super::*;
+
+    fn rotating(path: &Path, config: &RotationConfig, max_bytes: u64) -> LogFile {
+        let mut file = LogFile::open(path, MODE, Some(config)).unwrap();
+        file.rotation.as_mut().unwrap().max_bytes = max_bytes;
+        file
+    }
 
     fn config(json: &str) -> RotationConfig {
         RotationConfig::parse(json).unwrap()
@@ -328,11 +322,10 @@ mod tests {
         let path = folder.path().join("etcd.log");
         fs::write(&path, "from before\n").unwrap();
         fs::set_permissions(&path, fs::Permissions::from_mode(0o640)).unwrap();
-        let mut file = RotatingFile::open(&path, RotationConfig::default()).unwrap();
-        file.max_bytes = 100;
+        let mut file = rotating(&path, &RotationConfig::default(), 100);
         let lines: Vec<String> = (0..30).map(|number| format!("line number {number:04}\n")).collect();
         for line in &lines {
-            file.write_all(line.as_bytes()).unwrap();
+            file.write(line.as_bytes()).unwrap();
         }
         let names = listed(folder.path());
         assert_eq!(names.len(), 6, "{names:?}: each takes five lines");
@@ -381,14 +374,13 @@ mod tests {
     fn folders_are_made_for_a_new_file() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("var/log/etcd.log");
-        let mut file = RotatingFile::open(&path, RotationConfig::default()).unwrap();
-        file.write_all(b"first\n").unwrap();
+        let mut file = rotating(&path, &RotationConfig::default(), 1);
+        file.write(b"first\n").unwrap();
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(path.parent().unwrap()), mode(&path)), (0o755, 0o600));
         // Someone removes the folder with all its files.
         fs::remove_dir_all(folder.path().join("var")).unwrap();
-        file.max_bytes = 1;
-        file.write_all(b"second\n").unwrap();
+        file.write(b"second\n").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"second\n");
     }
 
@@ -396,11 +388,10 @@ mod tests {
     fn a_removed_file_is_created_again() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log");
-        let mut file = RotatingFile::open(&path, RotationConfig::default()).unwrap();
-        file.max_bytes = 10;
-        file.write_all(b"123456789\n").unwrap();
+        let mut file = rotating(&path, &RotationConfig::default(), 10);
+        file.write(b"123456789\n").unwrap();
         fs::remove_file(&path).unwrap();
-        file.write_all(b"next\n").unwrap();
+        file.write(b"next\n").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"next\n");
         assert_eq!(listed(folder.path()), ["log"]);
     }
@@ -409,10 +400,9 @@ mod tests {
     fn a_line_longer_than_a_file_may_be_is_written_whole() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("log");
-        let mut file = RotatingFile::open(&path, RotationConfig::default()).unwrap();
-        file.max_bytes = 10;
-        file.write_all(&[b'x'; 50]).unwrap();
-        file.write_all(b"short").unwrap();
+        let mut file = rotating(&path, &RotationConfig::default(), 10);
+        file.write(&[b'x'; 50]).unwrap();
+        file.write(b"short").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"short");
         assert_eq!(listed(folder.path()).len(), 2);
     }
@@ -473,10 +463,9 @@ mod tests {
         for hour in 1..4 {
             fs::write(LogFileNames::of(&path).free_name(at(hour)), "").unwrap();
         }
-        let mut file = RotatingFile::open(&path, config(r#"{"maxbackups": 1, "compress": true}"#)).unwrap();
-        file.max_bytes = 10;
-        file.write_all(b"123456789\n").unwrap();
-        file.write_all(b"next\n").unwrap();
+        let mut file = rotating(&path, &config(r#"{"maxbackups": 1, "compress": true}"#), 10);
+        file.write(b"123456789\n").unwrap();
+        file.write(b"next\n").unwrap();
         for _ in 0..500 {
             let names = listed(folder.path());
             if names.len() == 2 && names[0].ends_with(".log.gz") {

@@ -15,6 +15,7 @@ use std::time::Duration;
 use quorate_member::DesiredState;
 use quorate_runtime::sync::watch;
 use quorate_runtime::{join, spawn, tunable};
+use quorate_types::Error;
 
 use self::passwords::Passwords;
 use self::poll::{Poll, digests};
@@ -73,6 +74,12 @@ pub(crate) fn tell(message: &str, reason: Option<&String>, told: &mut Option<Str
     *told = reason.cloned();
 }
 
+/// Records a step in the audit log.
+fn audit(parts: &Parts, step: &str, error: Option<&Error>) {
+    let failed = error.map(|error| ("Failed", error));
+    parts.core.config.audit_outcome(&parts.core.rt, "DesiredState", format_args!("{step}"), failed);
+}
+
 async fn shrink(parts: &Parts, state: &DesiredState) -> Result<(), String> {
     let now = || parts.core.reader.view().members().to_vec();
     let before = now();
@@ -84,7 +91,9 @@ async fn shrink(parts: &Parts, state: &DesiredState) -> Result<(), String> {
     let Some(surplus) = members::surplus(&before, &state.members, &running)?.filter(|_| before == now()) else {
         return Ok(());
     };
-    parts.members.remove(surplus.id).await.map_err(|error| format!("cannot remove {}: {error}", surplus.id))?;
+    let removed = parts.members.remove(surplus.id).await;
+    audit(parts, &format!("MemberRemove ID:{} name:{:?}", surplus.id, surplus.name), removed.as_ref().err());
+    removed.map_err(|error| format!("cannot remove {}: {error}", surplus.id))?;
     tracing::warn!(name = surplus.name, removed_member_id = %surplus.id, "removed a member that is not in the desired state");
     Ok(())
 }

@@ -7,6 +7,7 @@ use quorate_member::{Access, DesiredState};
 use quorate_proto::authpb::{Permission, permission};
 use quorate_proto::etcdserverpb::{self as pb, InternalRaftRequest};
 use quorate_store::Auth;
+use quorate_types::escaped_key;
 
 use super::passwords::{self, Change, Passwords};
 use super::poll::Poll;
@@ -52,14 +53,44 @@ pub async fn change(parts: &Parts, state: &DesiredState, passwords: &mut Passwor
         };
         // bcrypt takes long, and another member may have taken the step meanwhile.
         if parts.core.reader.auth().revision() == auth.revision() {
-            parts
-                .proposer
-                .propose(InternalRaftRequest { header, ..request })
-                .await
-                .map_err(|error| error.to_string())?;
+            let step = described(&request);
+            let proposed = parts.proposer.propose(InternalRaftRequest { header, ..request }).await;
+            super::audit(parts, &step, proposed.as_ref().err());
+            proposed.map_err(|error| error.to_string())?;
         }
     }
     Ok(())
+}
+
+/// A step for the audit log, without a password's hash.
+fn described(request: &InternalRaftRequest) -> String {
+    let keys = |role: &str, key: &[u8], end: &[u8]| match role.starts_with(OWN_ROLES) {
+        true => format!(" key:{:?} range_end:{:?}", escaped_key(key), escaped_key(end)),
+        // The permissions of the role in `passwords` have the hashes of earlier passwords.
+        false => String::new(),
+    };
+    match request {
+        InternalRaftRequest { auth_user_add: Some(it), .. } => format!("UserAdd name:{:?}", it.name),
+        InternalRaftRequest { auth_user_delete: Some(it), .. } => format!("UserDelete name:{:?}", it.name),
+        InternalRaftRequest { auth_user_change_password: Some(it), .. } => {
+            format!("UserChangePassword name:{:?}", it.name)
+        }
+        InternalRaftRequest { auth_user_grant_role: Some(it), .. } => {
+            format!("UserGrantRole user:{:?} role:{:?}", it.user, it.role)
+        }
+        InternalRaftRequest { auth_role_add: Some(it), .. } => format!("RoleAdd name:{:?}", it.name),
+        InternalRaftRequest { auth_role_delete: Some(it), .. } => format!("RoleDelete role:{:?}", it.role),
+        InternalRaftRequest { auth_role_grant_permission: Some(it), .. } => {
+            let perm = it.perm.clone().unwrap_or_default();
+            let (kind, keys) = (perm.perm_type().as_str_name(), keys(&it.name, &perm.key, &perm.range_end));
+            format!("RoleGrantPermission name:{:?} permType:{kind}{keys}", it.name)
+        }
+        InternalRaftRequest { auth_role_revoke_permission: Some(it), .. } => {
+            format!("RoleRevokePermission role:{:?}{}", it.role, keys(&it.role, &it.key, &it.range_end))
+        }
+        InternalRaftRequest { auth_enable: Some(_), .. } => "AuthEnable".to_owned(),
+        _ => unreachable!("the desired state takes no other step"),
+    }
 }
 
 /// The next change; `None` if all is as desired. `check` says why a password must wait.

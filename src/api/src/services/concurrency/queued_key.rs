@@ -147,7 +147,9 @@ pub async fn answer_leave(api: Arc<Api>, request: Request<RequestBody>) -> Respo
     let Some(key) = body.ok().and_then(|body| LeaderKey::decode(body).ok()) else {
         return response::error(StatusCode::BAD_REQUEST, "error unmarshalling request");
     };
-    match api.txn(delete_if_created_at(&key.key, key.rev)).await {
+    let deleted = Arc::clone(&api).txn(delete_if_created_at(&key.key, key.rev)).await;
+    api.audit_leave(&key.key, deleted.as_ref().err());
+    match deleted {
         Ok(_) => {
             let mut response = Response::new(ApiBody::Empty);
             *response.status_mut() = StatusCode::NO_CONTENT;
