@@ -27,7 +27,7 @@ use jiff::Zoned;
 use prometheus::{IntCounter, Registry};
 use quorate_serve::SetLogLevel;
 use quorate_serve::server::AUTHORITIES;
-use quorate_types::secrets::without_url_passwords;
+use quorate_types::secrets::{shown_value, without_url_passwords};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::filter::filter_fn;
@@ -496,6 +496,8 @@ impl Visit for EventFields {
         let value = &*without_url_passwords(value);
         match field.name() {
             "message" => value.clone_into(&mut self.message),
+            // It may have a login without a scheme.
+            "address" => self.push("address", format_args!("{}", json(&shown_value("", value)))),
             name => self.push(name, format_args!("{}", json(value))),
         }
     }

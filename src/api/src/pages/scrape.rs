@@ -14,6 +14,7 @@ use quorate_runtime::clock::timeout;
 use quorate_runtime::net::ClientCertificate;
 use quorate_serve::pages::metrics::metrics_response;
 use quorate_serve::pages::response::error;
+use quorate_types::secrets::without_url_passwords;
 
 use crate::audit::pages::AuditedPage;
 use crate::body::ApiBody;
@@ -69,7 +70,7 @@ pub fn answer(api: &Api, headers: &HeaderMap, names: Names) -> Response<ApiBody>
         TextEncoder::new().encode_to_string(&families)
     });
     match text {
-        Ok(text) => metrics_response(text.into(), headers),
+        Ok(text) => metrics_response(without_url_passwords(&text).into_owned().into(), headers),
         Err(failure) => {
             tracing::error!(error = %failure, "failed to print the metrics");
             error(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed to print the metrics: {failure}"))

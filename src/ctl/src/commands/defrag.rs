@@ -3,6 +3,7 @@
 
 use quorate_proto::etcdserverpb::DefragmentRequest;
 use quorate_types::GoDuration;
+use quorate_types::secrets::shown_value;
 
 use super::endpoint::{CLUSTER, endpoints};
 use crate::cli::{Body, Command, Invocation};
@@ -27,6 +28,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     with_runtime(async |rt| {
         for endpoint in endpoints(&rt, &options).await? {
             let client = GrpcClient::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
+            let endpoint = shown_value("", &endpoint);
             let started = rt.mono_now();
             let done = client.write(async |link| link.maintenance().defragment(DefragmentRequest {}).await).await;
             let took = GoDuration::from(rt.mono_now().since(started));

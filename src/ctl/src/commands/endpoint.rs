@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 use quorate_cli::flag::Flag;
 use quorate_proto::etcdserverpb::{HashKvRequest, MemberListRequest, RangeRequest, StatusRequest, StatusResponse};
 use quorate_runtime::Rt;
+use quorate_types::secrets::{shown_value, without_url_passwords};
 use quorate_types::{Error, GoDuration};
 
 use super::AVAILABLE;
@@ -93,6 +94,7 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
     with_runtime(async |rt| {
         for endpoint in endpoints(&rt, &options).await? {
             let client = GrpcClient::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
+            let endpoint = shown_value("", &endpoint);
             match status_of(&client).await {
                 Ok(answer) => found.push(EndpointStatus { endpoint, answer }),
                 Err(error) => {
@@ -115,6 +117,7 @@ fn hashkv(invocation: &Invocation) -> Result<(), Failure> {
     with_runtime(async |rt| {
         for endpoint in endpoints(&rt, &options).await? {
             let client = GrpcClient::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
+            let endpoint = shown_value("", &endpoint);
             match client.read(async |link| link.maintenance().hash_kv(request).await).await {
                 Ok(answer) => found.push(EndpointHash { endpoint, answer }),
                 Err(error) => {
@@ -143,11 +146,16 @@ fn health(invocation: &Invocation) -> Result<(), Failure> {
 
 /// An endpoint is healthy if it answers a linearizable read, and no member has an alarm.
 async fn health_of(rt: &Rt, options: &GlobalOptions, endpoint: String) -> EndpointHealth {
-    let mut health = EndpointHealth { endpoint, is_healthy: false, took: String::new(), error: String::new() };
-    let client = match GrpcClient::start(rt, options, std::slice::from_ref(&health.endpoint)).await {
+    let mut health = EndpointHealth {
+        endpoint: shown_value("", &endpoint),
+        is_healthy: false,
+        took: String::new(),
+        error: String::new(),
+    };
+    let client = match GrpcClient::start(rt, options, std::slice::from_ref(&endpoint)).await {
         Ok(client) => client,
         Err(failure) => {
-            failure.text().clone_into(&mut health.error);
+            health.error = without_url_passwords(failure.text()).into_owned();
             return health;
         }
     };

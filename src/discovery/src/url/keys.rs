@@ -8,7 +8,7 @@ use std::time::Duration;
 use http::{Method, StatusCode, Uri};
 use serde::Deserialize;
 
-use super::requests::{HttpAnswer, HttpClient};
+use super::requests::{HttpAnswer, HttpClient, parse_url};
 use crate::form;
 
 /// How long a request may take, as in etcd's client.
@@ -80,7 +80,7 @@ pub struct TokenDirectory {
 impl TokenDirectory {
     /// The directory at `url`. Its query is ignored.
     pub fn new(http: HttpClient, url: &str) -> Result<Self, String> {
-        let parsed: Uri = url.trim().parse().map_err(|error| format!("parse \"{url}\": {error}"))?;
+        let parsed = parse_url(url.trim()).map_err(|error| format!("parse \"{url}\": {error}"))?;
         match (parsed.scheme_str(), parsed.authority()) {
             (Some(scheme @ ("http" | "https")), Some(authority)) => Ok(Self {
                 http,

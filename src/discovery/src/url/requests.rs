@@ -15,6 +15,7 @@ use quorate_runtime::Rt;
 use quorate_runtime::clock::timeout;
 use quorate_tls::{TlsDialer, TlsSettings};
 use quorate_types::io_error_text;
+use quorate_types::secrets::without_url_passwords;
 
 /// The longest answer that is read.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -82,8 +83,17 @@ fn invalid_proxy(proxy: &str, why: &str) -> String {
 fn parse_proxy(text: &str) -> Result<Proxy, String> {
     let text =
         if text.starts_with("http") && text.contains("://") { text.to_owned() } else { format!("http://{text}") };
-    let url: Uri = text.parse().map_err(|error: http::uri::InvalidUri| error.to_string())?;
+    let url = parse_url(&text)?;
     Ok(Proxy { login: login(&url), url })
+}
+
+/// Refuses a password with a slash, whose parts would be sent and logged as a port and a path.
+pub fn parse_url(text: &str) -> Result<Uri, String> {
+    let url: Uri = text.parse().map_err(|error: http::uri::InvalidUri| error.to_string())?;
+    if login(&url).is_none() && without_url_passwords(text) != text {
+        return Err("the password has a character that needs a percent escape".to_owned());
+    }
+    Ok(url)
 }
 
 fn request(method: &Method, url: &Uri, form: &str) -> Result<Request<Bytes>, String> {
@@ -129,6 +139,7 @@ mod tests {
             ("http://ann:secret@p:1/", "Basic YW5uOnNlY3JldA==")
         );
         assert_eq!(proxy("http://a b").unwrap_err(), "invalid uri character");
+        assert!(proxy("http://ann:a/b@p:1").unwrap_err().contains("percent escape"));
     }
 
     #[test]

@@ -11,6 +11,7 @@ use quorate_runtime::net::{Address, ListenOptions, SrvRecord};
 use quorate_runtime::{Rt, clock, select};
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
 use quorate_tls::{HANDSHAKE_LIMIT, TlsDialer, TlsSettings};
+use quorate_types::secrets::shown_value;
 use quorate_types::{GoDuration, io_error_text};
 
 use super::{DISCOVERY, DISCOVERY_SRV, Refusal, find_endpoints, host_port, start_log};
@@ -118,6 +119,8 @@ fn parse(endpoints: &[String]) -> Result<Vec<SrvRecord>, Refusal> {
 
 /// Reads `host:port`, also as part of a URL.
 fn endpoint(text: &str) -> Result<SrvRecord, Refusal> {
+    // A password has no use here, and must not reach an error.
+    let text = &*shown_value("", text);
     let authority = text.split_once("://").map_or(text, |(_, rest)| rest.split('/').next().unwrap_or_default());
     let (host, port) = host_port(authority).ok_or_else(|| format!("error parsing endpoint {authority:?}"))?;
     Ok(SrvRecord { target: host.to_owned(), port, priority: 0, weight: 0 })
@@ -165,6 +168,7 @@ mod tests {
         for text in ["127.0.0.1", "::1:2379", "host:port", ""] {
             assert_eq!(endpoint(text).unwrap_err(), format!("error parsing endpoint {text:?}"));
         }
+        assert_eq!(endpoint("http://u:a/b@h:1").unwrap_err(), r#"error parsing endpoint "u:***@h:1""#);
     }
 
     #[test]

@@ -148,6 +148,10 @@ fn debugging_shows_no_secrets() {
             run(command.args(["--debug", "get", "a"]).args(login.split(' ')).env("ETCDCTL_USERNAME", "a:secret"));
         assert!(said.stderr.contains("ETCDCTL_USER=") && !said.stderr.contains("secret"), "{}", said.stderr);
     }
+    for line in ["endpoint health", "endpoint status", "endpoint hashkv", "defrag"] {
+        let said = printed(run(ctl(dir.path(), &endpoint).args(line.split(' '))));
+        assert!(said.contains("http://ann:***@"), "{said}");
+    }
 }
 
 #[test]
