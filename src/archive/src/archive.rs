@@ -102,7 +102,7 @@ impl Archive {
     }
 
     /// All names in `folder` after `after` that `parse` accepts, in the order of `T`.
-    async fn list<T: Ord>(
+    pub(crate) async fn list<T: Ord>(
         &self,
         folder: &str,
         after: String,

@@ -3,10 +3,12 @@
 use std::fmt;
 
 use quorate_types::ClusterId;
+use quorate_types::history::History;
 
 use crate::archive::Archive;
 use crate::error::ArchiveError;
-use crate::names::{PieceName, SeriesId, SeriesName, Stamp};
+use crate::names::{PieceName, SeriesId, SeriesName, Stamp, Turn};
+use crate::order::Order;
 use crate::times::Utc;
 
 /// Stands for the cluster of a series whose name in `series/` is lost.
@@ -18,7 +20,7 @@ const CLOCK_SLACK_MS: u64 = 1000;
 /// All series of an archive.
 #[derive(Clone, Debug)]
 pub struct Catalog {
-    /// The series, the oldest first.
+    /// The series, by their turns.
     pub series: Vec<Series>,
 }
 
@@ -29,6 +31,8 @@ pub struct Series {
     pub id: SeriesId,
     /// The cluster that has written it; 0 unless the series [is named](Series::is_named).
     pub cluster: ClusterId,
+    /// When it was last written.
+    pub turn: Turn,
     /// The complete snapshots, by their entries. Without one, nothing can be restored.
     pub snapshots: Vec<Stamp>,
     /// The pieces, by their last entries. They may overlap.
@@ -65,30 +69,35 @@ impl Catalog {
     pub async fn read(archive: &Archive) -> Result<Self, ArchiveError> {
         // In this order, because a series gets its name before its folder.
         let (mut series, mut folders, names) = (Vec::new(), archive.folders().await?, archive.series().await?);
+        let order = Order::read(archive).await?;
         for name in &names {
             folders.remove(&name.id);
-            series.push(Series::read(archive, *name).await?);
+            series.push(Series::read(archive, *name, &order).await?);
         }
         for id in folders {
-            let unnamed = Series::read(archive, SeriesName { id, cluster: UNKNOWN }).await?;
+            let unnamed = Series::read(archive, SeriesName { id, cluster: UNKNOWN }, &order).await?;
             // A late upload can leave a piece in a series that the retention has removed.
-            let is_newest = names.last().is_none_or(|newest| newest.id < id);
+            let is_newest = names.iter().all(|name| order.turn(name.id) <= unnamed.turn);
             if !unnamed.snapshots.is_empty() || (is_newest && !unnamed.pieces.is_empty()) {
                 series.push(unnamed);
             }
         }
-        series.sort_by_key(|series| series.id);
+        series.sort_by_key(|series| (series.turn, series.last_stamp().map(|last| last.index)));
         Ok(Self { series })
     }
 }
 
 impl Series {
-    async fn read(archive: &Archive, SeriesName { id, cluster }: SeriesName) -> Result<Self, ArchiveError> {
+    async fn read(
+        archive: &Archive,
+        SeriesName { id, cluster }: SeriesName,
+        order: &Order,
+    ) -> Result<Self, ArchiveError> {
         // In this order, because the pieces up to a head or a snapshot are written before it.
         let (head, snapshots) = (archive.head(id).await?, archive.snapshots(id).await?);
         // A bucket with versions keeps a marker for each piece that the retention has removed. Some servers give up on them.
         let pieces = archive.pieces(id, snapshots.first().map_or(0, |first| first.index)).await?;
-        let mut series = Self { id, cluster, snapshots, pieces, head };
+        let mut series = Self { id, cluster, turn: order.turn(id), snapshots, pieces, head };
         let promised: Vec<_> = series.snapshots.iter().skip(1).chain(&head).map(|stamp| stamp.index).collect();
         for index in promised {
             if series.pieces.last().is_none_or(|piece| piece.last.index < index) {
@@ -162,31 +171,58 @@ impl Series {
         holes
     }
 
-    /// True if the two series are certainly of different histories.
+    /// The last piece's end. A series that has lost its pieces ends with its snapshot.
+    fn last_stamp(&self) -> Option<Stamp> {
+        self.pieces.last().map(|piece| piece.last).or(self.snapshots.last().copied())
+    }
+
+    /// The history up to the last piece. A stored history ends where its last term begins, so that term is taken to go on.
+    async fn whole_history(&self, archive: &Archive) -> Result<History, ArchiveError> {
+        let mut history = archive.history(self.id).await?;
+        history.reach(self.last_stamp().map_or(0, |last| last.index), history.end().1);
+        Ok(history)
+    }
+
+    /// The same with the term that the last piece has, if that can be read. The store may have lost the history of that term.
+    async fn checked_history(&self, archive: &Archive) -> Result<History, ArchiveError> {
+        let Some(name) = self.pieces.last() else { return self.whole_history(archive).await };
+        let Some((last, _)) = readable(archive.piece(self.id, *name).await)?.and_then(|mut piece| piece.records.pop())
+        else {
+            return self.whole_history(archive).await;
+        };
+        let mut history = archive.history(self.id).await?;
+        history.reach(last.index, last.term);
+        Ok(history)
+    }
+
+    /// True if the histories of the two series conflict.
     pub(crate) async fn conflicts_with(&self, other: &Series, archive: &Archive) -> Result<bool, ArchiveError> {
-        Ok(archive.history(self.id).await?.conflict(&archive.history(other.id).await?).is_some())
+        Ok(self.whole_history(archive).await?.conflict(&other.whole_history(archive).await?).is_some()
+            && self.checked_history(archive).await?.conflict(&other.checked_history(archive).await?).is_some())
     }
 
-    /// True if this series was written after `other`. Salts are random, so the times order two series with one number.
-    pub(crate) fn is_after(&self, other: &Series) -> bool {
-        match self.reached().zip(other.reached()).filter(|_| self.id.number == other.id.number) {
-            Some((own, others)) => own.time_ms > others.time_ms,
-            None => self.id > other.id,
+    /// True if the two series are certainly of different logs.
+    pub(crate) async fn differs_from(&self, other: &Series, archive: &Archive) -> Result<bool, ArchiveError> {
+        for (one, other) in [(self, other), (other, self)] {
+            if let Some(end) = one.last_stamp()
+                && readable(other.agrees_with(end, archive).await)?.flatten() == Some(false)
+            {
+                return Ok(true);
+            }
         }
+        self.conflicts_with(other, archive).await
     }
 
-    /// True if this series has left the history of `earlier`, as after a rollback of all volumes, and has no snapshot yet.
-    pub(crate) async fn is_bare_fork_of(&self, earlier: &Series, archive: &Archive) -> Result<bool, ArchiveError> {
-        let (Some(own), Some(others)) = (self.reached(), earlier.reached()) else { return Ok(false) };
-        let is_bare = self.snapshots.is_empty() && !self.pieces.is_empty();
-        // The original volumes have returned, and have continued their series.
-        let is_undone = own.time_ms + CLOCK_SLACK_MS < others.time_ms;
-        if !is_bare || is_undone || self.cluster != earlier.cluster || !self.is_after(earlier) {
-            return Ok(false);
-        }
-        // A stored history ends where its last term begins.
-        let abandoned = archive.history_up_to(earlier.id, earlier.pieces.last().map_or(0, |it| it.last.index)).await?;
-        Ok(archive.history(self.id).await?.conflict(&abandoned).is_some())
+    /// The last state of this series of which a name tells, and which `other` is proven to have had too.
+    pub(crate) async fn last_shared(&self, other: &Series, archive: &Archive) -> Result<Option<Moment>, ArchiveError> {
+        let common_end = self.whole_history(archive).await?.common_end(&other.whole_history(archive).await?);
+        let shared = self.stamps().filter(|stamp| Some(stamp.index) <= common_end);
+        Ok(shared.max_by_key(|stamp| stamp.index).map(Moment::from))
+    }
+
+    /// True if this series is known to have been written after `other`.
+    pub fn is_after(&self, other: &Series) -> bool {
+        self.turn > other.turn
     }
 
     /// The states that names tell of, by their entries.
@@ -221,10 +257,7 @@ impl Series {
 
     /// True if both series are of one log, as far as the archive can tell.
     pub async fn shares_log_with(&self, other: &Series, archive: &Archive) -> Result<bool, ArchiveError> {
-        // A series that has lost its pieces ends with its snapshot.
-        let end_of =
-            |series: &Series| series.pieces.last().map(|piece| piece.last).or(series.snapshots.last().copied());
-        let (Some(own_end), Some(other_end)) = (end_of(self), end_of(other)) else { return Ok(false) };
+        let (Some(own_end), Some(other_end)) = (self.last_stamp(), other.last_stamp()) else { return Ok(false) };
         if self.cluster != other.cluster || self.conflicts_with(other, archive).await? {
             return Ok(false);
         }
@@ -234,17 +267,10 @@ impl Series {
             return Ok(agrees);
         }
         // A log that began anew would have lower indexes in the later series.
-        let (mut is_earlier, has_one_number) = (shorter.id < longer.id, shorter.id.number == longer.id.number);
-        // A writer that did not find the name of its series has used the number again.
-        if !is_earlier && has_one_number {
-            let lineage = archive.history(shorter.id).await?.id();
-            is_earlier = lineage != 0 && lineage == archive.history(longer.id).await?.id();
-        }
-        // Then only the times show which is earlier: a rollback of all volumes keeps the lineage.
-        let is_in_time = |next: Stamp| !has_one_number || end.time_ms <= next.time_ms + CLOCK_SLACK_MS;
-        let goes_on_with = |next: Option<Stamp>| {
-            is_earlier && next.is_some_and(|next| end.revision <= next.revision && is_in_time(next))
-        };
+        let is_earlier = shorter.id.number < longer.id.number
+            || longer.is_after(shorter)
+            || (longer.id.number == shorter.id.number && longer.is_proven_to_contain(shorter, archive).await?);
+        let goes_on_with = |next: Option<Stamp>| is_earlier && next.is_some_and(|next| end.revision <= next.revision);
         // If the shorter series ends in a hole of the longer one, go back to the last entry that both have.
         let (mut lacking, mut having, mut index) = (longer, shorter, end.index);
         while let Some(before) = lacking.stamps().filter(|it| it.index < index).max_by_key(|it| it.index) {
@@ -263,8 +289,13 @@ impl Series {
         Ok(goes_on_with(longer.stamps().next()))
     }
 
+    async fn is_proven_to_contain(&self, other: &Series, archive: &Archive) -> Result<bool, ArchiveError> {
+        let others = other.whole_history(archive).await?;
+        Ok(others.id() != 0 && self.whole_history(archive).await?.contains(&others))
+    }
+
     /// The entries that names tell of: the ends of the pieces, and then the snapshots.
-    fn stamps(&self) -> impl Iterator<Item = Stamp> {
+    pub(crate) fn stamps(&self) -> impl Iterator<Item = Stamp> {
         self.pieces.iter().map(|piece| piece.last).chain(self.snapshots.iter().copied())
     }
 
@@ -277,5 +308,13 @@ impl Series {
         let Some(name) = name else { return Ok(None) };
         let records = archive.piece(self.id, *name).await?.records;
         Ok(Some(records.iter().any(|(record, found)| (record.index, *found) == (entry.index, entry.fingerprint))))
+    }
+}
+
+/// `None` for a piece that is damaged or needs a key, which proves nothing.
+fn readable<T>(read: Result<T, ArchiveError>) -> Result<Option<T>, ArchiveError> {
+    match read {
+        Err(error @ ArchiveError::Store { .. }) => Err(error),
+        read => Ok(read.ok()),
     }
 }

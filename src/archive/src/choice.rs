@@ -64,13 +64,15 @@ struct Candidate<'a> {
 impl Catalog {
     /// The series that has `point`. `named` is the id or the number of the only series to consider, or the id of a cluster.
     /// If it is empty and there is a `cluster`, only the series of that cluster are considered.
+    ///
+    /// Also returns the point to replay to. That is `point`, unless abandoned entries have its revision too.
     pub async fn choose(
         &self,
         archive: &Archive,
         point: Point,
         named: &str,
         cluster: Option<ClusterId>,
-    ) -> Result<&Series, ArchiveError> {
+    ) -> Result<(&Series, Point), ArchiveError> {
         let mut wanted = self.wanted(named, cluster).map_err(ArchiveError::Refused)?;
         let unnamed = || self.series.iter().filter(|series| !series.is_named());
         let refusal = |series: &Series| ArchiveError::Refused(Flaw::Unnamed { series: series.id }.to_string());
@@ -79,6 +81,7 @@ impl Catalog {
         if wanted.is_empty() {
             return Err(refusal(unnamed().next_back().expect("only such series were left out")));
         }
+        wanted = flaws::without_undone(archive, wanted).await?;
         let is_by_time = !matches!(point, Point::Revision(_) | Point::Index(_));
         if is_by_time && wanted.len() > 1 {
             keep_the_owners(archive, &mut wanted, point).await?;
@@ -115,7 +118,7 @@ impl Catalog {
             }
         }
         let is_later = |series: &&Series| {
-            series.reached().is_some_and(|end| end.index > chosen.end.index || series.is_after(chosen.series))
+            series.reached().is_some_and(|end| end.index > chosen.end.index || !chosen.series.is_after(series))
         };
         let is_of_a_cluster =
             chosen.series.is_named() && (named.is_empty() || named == chosen.series.cluster.to_string());
@@ -124,23 +127,21 @@ impl Catalog {
         {
             return Err(refusal(later));
         }
-        for newer in wanted.iter().filter(|_| matches!(point, Point::Latest | Point::LastWhole)) {
-            if newer.is_bare_fork_of(chosen.series, archive).await? {
-                return Err(ArchiveError::Refused(format!(
-                    "series {} has left the history of series {old}, as after a rollback, and has no complete snapshot yet: to \
-                     take the abandoned history, which ends with {}, add --series {old}",
-                    newer.id,
-                    chosen.end,
-                    old = chosen.series.id
-                )));
+        let mut ends = Vec::new();
+        for newer in wanted.iter().copied().chain(unnamed().filter(|_| is_of_a_cluster)) {
+            let may_be_newer = newer.id != chosen.series.id && !chosen.series.is_after(newer);
+            let may_be_own = newer.cluster == chosen.series.cluster || !newer.is_named();
+            if may_be_newer && may_be_own && newer.differs_from(chosen.series, archive).await? {
+                ends.extend(refuse_abandoned(archive, chosen, newer, point).await?);
             }
         }
+        let exact = ends.into_iter().min().map_or(point, Point::Index);
         if point == Point::Latest {
             let flaws = flaws::of_cluster(wanted.iter().copied().filter(|one| one.cluster == chosen.series.cluster));
             if let Some(flaw) = flaws.iter().find(|flaw| matches!(flaw, Flaw::LostEnd { .. } | Flaw::Cut { .. })) {
                 return Err(ArchiveError::Refused(format!("{flaw}: to take that state, ask for its revision")));
             }
-            for newer in wanted.iter().filter(|series| series.is_after(chosen.series)) {
+            for newer in wanted.iter().filter(|series| !chosen.series.is_after(series)) {
                 let flaw = Flaw::Useless { series: newer.id };
                 if flaws.contains(&flaw) {
                     return Err(ArchiveError::Refused(format!(
@@ -150,7 +151,7 @@ impl Catalog {
                 }
             }
         }
-        Ok(chosen.series)
+        Ok((chosen.series, exact))
     }
 
     /// Only the series that `named` means, as in [`Catalog::choose`].
@@ -182,6 +183,48 @@ impl Catalog {
     }
 }
 
+/// Fails if `newer`, which is of another log, has abandoned the state that `chosen` has at `point`. Returns the last entry
+/// that may be replayed, if the point must end there.
+async fn refuse_abandoned(
+    archive: &Archive,
+    chosen: &Candidate<'_>,
+    newer: &Series,
+    point: Point,
+) -> Result<Option<u64>, ArchiveError> {
+    let has_begun = newer.stamps().any(|stamp| point.includes(stamp.into()));
+    let is_abandoned = match point {
+        Point::Latest | Point::LastWhole => true,
+        // Before the rollback, that was the cluster's state.
+        Point::Time(_) => has_begun,
+        Point::Revision(_) | Point::Index(_) => {
+            let shared = chosen.series.last_shared(newer, archive).await?;
+            match shared.filter(|shared| shared.index >= chosen.start.index) {
+                Some(shared) if !point.includes(shared) => return Ok(None),
+                // Abandoned changes of users, leases or v2 keys may follow.
+                Some(shared) if point.is_at(shared) => return Ok(Some(shared.index)),
+                _ => {}
+            }
+            // After a rollback the cluster uses each later revision again, whether the archive has seen that or not.
+            let lineage = archive.history(newer.id).await?.id();
+            let is_rollback =
+                lineage == archive.history(chosen.series.id).await?.id() && (lineage != 0 || shared.is_some());
+            is_rollback || (has_begun && newer.reached().is_some_and(|end| !point.includes(end) || point.is_at(end)))
+        }
+    };
+    if !is_abandoned {
+        return Ok(None);
+    }
+    let (old, bare) =
+        (chosen.series.id, if newer.snapshots.is_empty() { ", and has no complete snapshot yet" } else { "" });
+    Err(ArchiveError::Refused(format!(
+        "series {} has left the history of series {old}, as after a rollback{bare}: to take {} from the abandoned history, \
+         which ends with {}, add --series {old}",
+        newer.id,
+        point.text(),
+        chosen.end
+    )))
+}
+
 /// True if the cluster of `later` was forced from that of `earlier`, after that had ended, and has gone beyond it.
 async fn was_forced_from(
     archive: &Archive,
@@ -192,8 +235,10 @@ async fn was_forced_from(
     let (child, parent) = (archive.history(later.series.id).await?, archive.history(earlier.series.id).await?.id());
     let is_child = if parent == 0 { child.id() == 0 } else { child.parent() == parent };
     Ok(is_child
+        && later.series.is_after(earlier.series)
         && earlier.end.index <= later.end.index
         && earlier.end.revision <= later.end.revision
+        // Before there were owners, both could go on writing, and nothing recorded that. A wrong clock costs only a refusal.
         && earlier.end.time_ms <= later.start.time_ms)
 }
 
@@ -211,7 +256,7 @@ async fn keep_the_owners(archive: &Archive, all: &mut Vec<&Series>, point: Point
         let has_begun = |series: &Series| series.span().is_some_and(|(start, _)| point.includes(start));
         if let Some(first) = all.iter().copied().find(|series| is_of(&owner, series) && has_begun(series)) {
             // A later series of an unknown cluster stays, so that the operator chooses.
-            let is_superseded = |series: &Series| series.id < first.id || former.iter().any(|it| is_of(it, series));
+            let is_superseded = |series: &Series| first.is_after(series) || former.iter().any(|it| is_of(it, series));
             all.retain(|series| is_of(&owner, series) || !is_superseded(series));
             break;
         }
@@ -227,7 +272,7 @@ fn refuse_several_clusters(all: &[&Series], point: Point) -> Result<(), ArchiveE
     };
     let newest: BTreeMap<_, _> = all.iter().filter(has_begun).map(|series| (series.cluster, *series)).collect();
     let mut newest: Vec<_> = newest.into_values().collect();
-    newest.sort_by_key(|series| series.id);
+    newest.sort_by_key(|series| series.turn);
     if newest.len() > 1 { Err(several_clusters(&newest, " and the cluster's id")) } else { Ok(()) }
 }
 
@@ -236,10 +281,12 @@ fn several_clusters(all: &[&Series], how: &str) -> ArchiveError {
         let end = series.reached().map(|end| format!(", up to {end}")).unwrap_or_default();
         format!("series {} (cluster {}{end})", series.id, series.cluster)
     };
+    let last = all.iter().find(|last| all.iter().all(|other| other.id == last.id || last.is_after(other)));
+    let last = last.map(|last| format!(". Series {} was written last", last.id)).unwrap_or_default();
     let (count, all) = (if all.len() == 2 { "two" } else { "several" }, all.iter().map(shown).collect::<Vec<_>>());
     let all = all.join(" and ");
     ArchiveError::Refused(format!(
-        "{count} clusters have written to this archive, {all}: choose one with --series{how}"
+        "{count} clusters have written to this archive, {all}: choose one with --series{how}{last}"
     ))
 }
 

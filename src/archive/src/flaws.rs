@@ -120,7 +120,7 @@ impl fmt::Display for Flaw {
             Self::Fork { earlier, end, later, start } => write!(
                 f,
                 "the history forks: series {earlier} reached {end}, and series {later} went on from {start} with other \
-                 changes. Where both have a revision, choose one with --series"
+                 changes. For a state after the fork, choose one with --series"
             ),
         }
     }
@@ -138,26 +138,34 @@ impl Catalog {
 
     /// The flaws of [`Catalog::flaws`], and those that only objects show: damaged heads and forks.
     pub async fn all_flaws(&self, archive: &Archive, cluster: Option<ClusterId>) -> Result<Vec<Flaw>, ArchiveError> {
-        let mut flaws = self.flaws(cluster);
-        let wanted = self.series.iter().filter(|series| cluster.is_none_or(|cluster| cluster == series.cluster));
-        for later in wanted.clone() {
+        let current = without_undone(archive, self.series.iter().collect()).await?;
+        let current = Catalog { series: current.into_iter().cloned().collect() };
+        let mut flaws = current.flaws(cluster);
+        let wanted = current.series.iter().filter(|series| cluster.is_none_or(|cluster| cluster == series.cluster));
+        for (at, later) in wanted.clone().enumerate() {
             if later.head.is_none() && archive.has_damaged_head(later.id).await? {
                 flaws.push(Flaw::DamagedHead { series: later.id });
             }
-            for earlier in wanted.clone() {
+            let others = wanted.clone().filter(|other| other.id != later.id && other.cluster == later.cluster);
+            for earlier in others.filter(|other| later.snapshots.is_empty() && !other.is_after(later)) {
                 let useless = Flaw::Useless { series: later.id };
-                if !flaws.contains(&useless) && later.is_bare_fork_of(earlier, archive).await? {
+                if !flaws.contains(&useless) && later.differs_from(earlier, archive).await? {
                     flaws.push(useless);
                 }
             }
-            for earlier in wanted.clone().filter(|earlier| earlier.id < later.id && earlier.cluster == later.cluster) {
+            for earlier in wanted.clone().take(at).filter(|earlier| earlier.cluster == later.cluster) {
                 let (Some((_, end)), Some((start, _))) = (earlier.span(), later.span()) else { continue };
                 let may_differ = start.index <= end.index || earlier.conflicts_with(later, archive).await?;
                 if !may_differ || earlier.pieces.is_empty() || later.pieces.is_empty() {
                     continue;
                 }
                 match earlier.shares_log_with(later, archive).await {
-                    Ok(false) => flaws.push(Flaw::Fork { earlier: earlier.id, end, later: later.id, start }),
+                    Ok(false) => {
+                        // A series to which the members have returned begins long before the fork.
+                        let shared = later.last_shared(earlier, archive).await?;
+                        let start = shared.filter(|shared| shared.index > start.index).unwrap_or(start);
+                        flaws.push(Flaw::Fork { earlier: earlier.id, end, later: later.id, start });
+                    }
                     Err(error @ ArchiveError::Store { .. }) => return Err(error),
                     // `verify` names a piece that is damaged or needs a key.
                     _ => {}
@@ -168,12 +176,30 @@ impl Catalog {
     }
 }
 
+/// `all` without the forks that were undone before they had a snapshot. The cluster's history lacks none of their states.
+pub(crate) async fn without_undone<'a>(
+    archive: &Archive,
+    all: Vec<&'a Series>,
+) -> Result<Vec<&'a Series>, ArchiveError> {
+    let mut kept = all.clone();
+    for bare in all.iter().filter(|series| series.snapshots.is_empty()) {
+        for resumed in all.iter().filter(|other| other.cluster == bare.cluster && !other.snapshots.is_empty()) {
+            let has_returned = resumed.id.number <= bare.id.number && resumed.is_after(bare);
+            if has_returned && resumed.differs_from(bare, archive).await? {
+                kept.retain(|series| series.id != bare.id);
+            }
+        }
+    }
+    Ok(kept)
+}
+
 /// True if no state can be lost unnoticed with `bare`, which has no snapshot. Members leave such series behind.
 fn is_spare<'a>(bare: &Series, all: &(impl Iterator<Item = &'a Series> + Clone)) -> bool {
     let Some((first, last)) = bare.pieces.first().zip(bare.reached()) else {
         // What it had would show as a gap between the others.
         let usable = || all.clone().filter(|series| !series.snapshots.is_empty());
-        return usable().any(|series| series.id < bare.id) && usable().any(|series| series.id > bare.id);
+        return usable().any(|series| series.id.number <= bare.id.number)
+            && usable().any(|series| series.is_after(bare));
     };
     let mut stretches = all.clone().flat_map(Series::stretches);
     stretches.any(|(start, end)| start.revision <= first.last.revision && last.index <= end.index)
@@ -193,7 +219,7 @@ pub(crate) fn of_cluster<'a>(all: impl Iterator<Item = &'a Series> + Clone) -> V
         if after.index > before.index {
             flaws.push(Flaw::Gap { cluster, before, after });
         }
-        if (end.index, series.id) > (before.index, last.id) {
+        if (end.index, series.turn) > (before.index, last.turn) {
             (before, last) = (end, series);
         }
     }

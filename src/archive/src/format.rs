@@ -18,6 +18,8 @@ pub enum Version {
     Two = 2,
     /// The owner record.
     Three = 3,
+    /// The record of a turn.
+    Four = 4,
 }
 
 /// Makes an object of the first version: see [`seal_versioned`].
@@ -59,7 +61,8 @@ pub(crate) fn open_versioned(name: &str, mut object: Bytes) -> Result<(Version, 
         1 => Ok((Version::One, object)),
         2 => Ok((Version::Two, object)),
         3 => Ok((Version::Three, object)),
-        other => Err(format!("has format {other}, and this program reads formats 1 to 3: use a newer quorate")),
+        4 => Ok((Version::Four, object)),
+        other => Err(format!("has format {other}, and this program reads formats 1 to 4: use a newer quorate")),
     }
 }
 

@@ -11,6 +11,7 @@
 //! - Ids, indexes and terms do not identify a log: a restored or forced cluster uses them again. So a member continues a
 //!   series only if a piece ends with the [`Fingerprint`] that its own log has there. Otherwise it begins a new series.
 //! - Each series has the history of its log. Order and gaps are judged by index, and only within one history.
+//! - Which of two histories is the present one is recorded, as the *turns* of their series. No clock decides it.
 //! - A write never waits for the archive. If entries are dropped before they were archived, a new series begins.
 //! - A store may lose what it has accepted. So writers check what is really there, and readers name what is not.
 //!
@@ -28,6 +29,7 @@ pub mod format;
 mod keys;
 mod location;
 pub mod names;
+mod order;
 mod owner;
 mod records;
 mod stores;

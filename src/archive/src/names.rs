@@ -12,10 +12,13 @@ pub const SERIES: &str = "series";
 /// The folder of the owner record. Its names have the form of a [`SeriesId`].
 pub(crate) const OWNER: &str = "owner";
 
+/// The folder with the records of turns.
+pub(crate) const ORDER: &str = "order";
+
 /// The object that says that nothing may be written to this archive unencrypted.
 pub(crate) const ENCRYPTED: &str = "settings/encrypted";
 
-/// Identifies a series. Later series have higher ids.
+/// Identifies a series. Its [`Turn`] says whether it was written after another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SeriesId {
     /// One more than the highest number in the archive when the series began.
@@ -35,6 +38,11 @@ impl SeriesId {
     pub fn parse(name: &str) -> Option<Self> {
         let [number, salt] = fields(name)?;
         exactly(name, Self { number: number.parse().ok()?, salt: u32::from_str_radix(salt, 16).ok()? })
+    }
+
+    /// The turn with which the series begins.
+    pub fn first_turn(self) -> Turn {
+        Turn { number: self.number, count: 0 }
     }
 
     /// The folder of the pieces.
@@ -88,6 +96,37 @@ impl SeriesName {
     pub fn parse(name: &str) -> Option<Self> {
         let (id, cluster) = name.rsplit_once('-')?;
         exactly(name, Self { id: SeriesId::parse(id)?, cluster: ClusterId(hex(cluster)?) })
+    }
+}
+
+/// A place in the order in which series were written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Turn {
+    /// The highest number of a series at that time. So a new series comes after all turns, even if its writer reads none.
+    pub number: u32,
+    /// Counts the turns since that series began.
+    pub count: u32,
+}
+
+/// The name that records a later turn of a series.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct TurnName {
+    pub turn: Turn,
+    pub series: SeriesId,
+}
+
+impl fmt::Display for TurnName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}-{}", self.turn.number, self.turn.count, self.series)
+    }
+}
+
+impl TurnName {
+    /// Reads a name. `None` if it is not one of this kind.
+    pub fn parse(name: &str) -> Option<Self> {
+        let [number, count, series] = fields(name)?;
+        let turn = Turn { number: number.parse().ok()?, count: count.parse().ok()? };
+        exactly(name, Self { turn, series: SeriesId::parse(series)? })
     }
 }
 

@@ -8,7 +8,7 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_types::{ClusterId, MemberId};
 
-use crate::names::{PieceName, SeriesId, Stamp};
+use crate::names::{PieceName, SeriesId, Stamp, Turn};
 use crate::{
     Archive, Backlog, Catalog, Fingerprint, Flaw, Identity, Location, Owner, Point, Record, RecordKind, Records,
     Series, format,
@@ -50,7 +50,8 @@ impl Log {
     /// A series with a snapshot at the first entry of `range`, and one piece.
     async fn series(self, archive: &Archive, number: u32, range: RangeInclusive<u64>) -> Series {
         let (id, snapshots) = (SeriesId { number, salt: 0 }, vec![self.stamp(*range.start())]);
-        let mut series = Series { id, cluster: ClusterId(1), snapshots, pieces: Vec::new(), head: None };
+        let mut series =
+            Series { id, cluster: ClusterId(1), turn: id.first_turn(), snapshots, pieces: Vec::new(), head: None };
         self.write(archive, &mut series, range, |_| {}).await;
         series
     }
@@ -106,7 +107,7 @@ fn a_state_is_taken_only_from_a_series_that_no_other_log_competes_with() {
             catalog
                 .choose(&archive, point, "", None)
                 .await
-                .map(|series| series.id.number)
+                .map(|(series, _)| series.id.number)
                 .map_err(|error| error.to_string())
         };
         let (first, twin) = (LOG.series(&archive, 1, 2..=10).await, LOG.series(&archive, 2, 5..=12).await);
@@ -135,13 +136,15 @@ fn a_state_is_taken_only_from_a_series_that_no_other_log_competes_with() {
 /// A series up to entry 10, and a fork without a snapshot that began a term at entry 6 and was last seen at `fork_seen_ms`.
 /// If the volumes were copied while they were in use, the first series has stayed in its term.
 async fn rolled_back(archive: &Archive, has_stayed_in_its_term: bool, fork_seen_ms: u64) -> [Series; 2] {
-    let (abandoned, fork) = (LOG.series(archive, 1, 2..=10).await, Log { forks_at: 6 });
+    let (mut abandoned, fork) = (LOG.series(archive, 1, 2..=5).await, Log { forks_at: 6 });
+    LOG.write(archive, &mut abandoned, 6..=10, |_| {}).await;
     let head = Some(Stamp { time_ms: fork_seen_ms, ..fork.stamp(8) });
     let bare = Series { snapshots: Vec::new(), head, ..fork.series(archive, 2, 5..=8).await };
     for (series, request) in [(&abandoned, (!has_stayed_in_its_term).then_some(77)), (&bare, Some(78))] {
         let mut history = quorate_types::history::History::begin(1, 1, 0);
         history.note(2, 2, 76);
         if let Some(request) = request {
+            history.reach(5, 2);
             history.note(6, 3, request);
         }
         let path = format!("{}/1", series.id.histories());
@@ -152,26 +155,70 @@ async fn rolled_back(archive: &Archive, has_stayed_in_its_term: bool, fork_seen_
 
 #[test]
 fn a_fork_without_a_snapshot_keeps_the_abandoned_history_from_being_the_latest() {
-    for has_stayed_in_its_term in [false, true] {
+    for (has_stayed_in_its_term, fork_seen_ms) in [(false, 60_000), (true, 60_000), (false, 1), (true, 1)] {
         with_archive(async |archive| {
-            let [abandoned, bare] = rolled_back(&archive, has_stayed_in_its_term, 60_000).await;
+            let [abandoned, bare] = rolled_back(&archive, has_stayed_in_its_term, fork_seen_ms).await;
             let catalog = Catalog { series: vec![abandoned.clone(), bare.clone()] };
             assert_eq!(catalog.all_flaws(&archive, None).await.unwrap(), [Flaw::Useless { series: bare.id }]);
-            for point in [Point::Latest, Point::LastWhole] {
+            let exact = [Point::Revision(7), Point::Revision(10), Point::Index(6), Point::Time(9000)];
+            for point in [Point::Latest, Point::LastWhole].into_iter().chain(exact) {
                 assert_refused(choice(&archive, &[&abandoned, &bare], point, "").await, "add --series 1-");
                 assert_eq!(choice(&archive, &[&abandoned, &bare], point, "1-00000000").await, Ok(1));
             }
-            assert_eq!(choice(&archive, &[&abandoned, &bare], Point::Revision(10), "").await, Ok(1));
+            for (revision, point) in [(4, Point::Revision(4)), (5, Point::Index(5))] {
+                assert_eq!(catalog.choose(&archive, Point::Revision(revision), "", None).await.unwrap().1, point);
+            }
         });
     }
 }
 
 #[test]
-fn a_rollback_that_was_undone_is_no_obstacle() {
+fn a_revision_that_only_the_abandoned_history_has_needs_its_series() {
     with_archive(async |archive| {
-        let [continued, bare] = rolled_back(&archive, false, 8000).await;
-        assert_eq!(choice(&archive, &[&continued, &bare], Point::Latest, "").await, Ok(1));
-        assert_eq!(Catalog { series: vec![continued, bare] }.all_flaws(&archive, None).await.unwrap(), []);
+        let [abandoned, bare] = rolled_back(&archive, false, 60_000).await;
+        let fork = Series { snapshots: vec![Log { forks_at: 6 }.stamp(7)], ..bare.clone() };
+        let unnamed = Series { cluster: ClusterId(0), ..bare.clone() };
+        let without_order = Series { turn: abandoned.turn, ..bare };
+        for newer in [&fork, &unnamed, &without_order] {
+            assert_refused(choice(&archive, &[&abandoned, newer], Point::Revision(10), "").await, "add --series 1-");
+        }
+        assert_refused(choice(&archive, &[&abandoned, &fork], Point::Latest, "").await, "2-00000000 was written last");
+    });
+}
+
+#[test]
+fn a_rollback_that_was_undone_is_no_obstacle_whatever_its_clock_and_length() {
+    with_archive(async |archive| {
+        let [mut continued, mut bare] = rolled_back(&archive, false, 60_000).await;
+        Log { forks_at: 6 }.write(&archive, &mut bare, 9..=30, |_| {}).await;
+        continued.turn = Turn { number: 2, count: 1 };
+        for point in [Point::Latest, Point::Revision(7)] {
+            assert_eq!(choice(&archive, &[&bare, &continued], point, "").await, Ok(1));
+        }
+        assert_eq!(Catalog { series: vec![bare, continued] }.all_flaws(&archive, None).await.unwrap(), []);
+    });
+}
+
+#[test]
+fn a_turn_is_recorded_only_for_a_series_that_is_not_the_only_last_one() {
+    with_archive(async |archive| {
+        let [first, twin, second, third] =
+            [(1, 9), (1, 0), (2, 0), (3, 0)].map(|(number, salt)| SeriesId { number, salt });
+        for (series, all, expected) in [
+            (first, &[first][..], None),
+            (twin, &[first, twin], Some("1-1-1-00000000")),
+            (second, &[first, twin, second], None),
+            (first, &[first, twin, second], Some("2-1-1-00000009")),
+            (first, &[first, twin, second], None),
+            (second, &[second], Some("2-2-2-00000000")),
+            (third, &[first, twin, second, third], None),
+        ] {
+            let name = crate::order::Order::read(&archive).await.unwrap().claim(series, all.iter().copied());
+            assert_eq!(name.map(|name| name.to_string()).as_deref(), expected);
+            if let Some(path) = name.map(|name| format!("order/{name}")) {
+                archive.put(&path, format::seal(&path, &[])).await.unwrap();
+            }
+        }
     });
 }
 
@@ -180,7 +227,7 @@ fn an_older_series_without_a_name_is_no_obstacle_whatever_its_salt() {
     with_archive(async |archive| {
         let mut older = Series { cluster: ClusterId(0), ..LOG.series(&archive, 1, 2..=10).await };
         older.id.salt = 9;
-        let newer = LOG.series(&archive, 1, 8..=20).await;
+        let newer = Series { turn: Turn { number: 1, count: 1 }, ..LOG.series(&archive, 1, 8..=20).await };
         assert_eq!(choice(&archive, &[&newer, &older], Point::Latest, "").await, Ok(1));
     });
 }
@@ -201,9 +248,13 @@ fn two_series_with_one_number_are_of_one_log_only_if_they_name_one_lineage() {
         }
         assert_eq!(choice(&archive, &[&later, &earlier], Point::Latest, "").await, Ok(1));
         // After a rollback of all volumes the shorter series is the newer one, whatever its salt.
-        earlier.pieces[0].last.time_ms = 60_000;
+        lineage.note(6, 3, 78);
         for salt in [9, 0] {
             earlier.id.salt = salt;
+            for (salt, history) in [(salt, lineage.clone()), (9 - salt, lineage.up_to(5))] {
+                let path = format!("{}/2", SeriesId { salt, ..earlier.id }.histories());
+                archive.put(&path, format::seal(&path, &[history.encode().into()])).await.unwrap();
+            }
             let later = Series { id: SeriesId { salt: 9 - salt, ..later.id }, ..later.clone() };
             assert!(!later.shares_log_with(&earlier, &archive).await.unwrap());
         }
@@ -251,7 +302,11 @@ fn a_series_that_ends_in_a_hole_of_another_is_compared_before_the_hole() {
 /// The number of the series that has `point`, or the refusal.
 async fn choice(archive: &Archive, series: &[&Series], point: Point, named: &str) -> Result<u32, String> {
     let catalog = Catalog { series: series.iter().copied().cloned().collect() };
-    catalog.choose(archive, point, named, None).await.map(|series| series.id.number).map_err(|error| error.to_string())
+    catalog
+        .choose(archive, point, named, None)
+        .await
+        .map(|(series, _)| series.id.number)
+        .map_err(|error| error.to_string())
 }
 
 #[track_caller]
@@ -365,7 +420,7 @@ fn a_newer_format_and_a_renamed_object_are_refused() {
             .collect::<Vec<_>>()
     );
     assert!(format::open("b", object).unwrap_err().contains("renamed"));
-    let newer = [&b"QRAR\0\0\0\x04"[..], &crc32c::crc32c(b"aQRAR\0\0\0\x04").to_be_bytes()].concat();
+    let newer = [&b"QRAR\0\0\0\x05"[..], &crc32c::crc32c(b"aQRAR\0\0\0\x05").to_be_bytes()].concat();
     assert!(format::open("a", newer.into()).unwrap_err().contains("use a newer quorate"));
 }
 

@@ -8,10 +8,10 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use quorate_runtime::clock::{self, MonoTime};
+use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{mark, tunable};
 
-use super::{Archiver, Position, ownership, pieces, secrecy};
+use super::{Archiver, Position, ownership, pieces, secrecy, turns};
 use crate::archive::Archive;
 use crate::catalog::Series;
 use crate::error::ArchiveError;
@@ -22,8 +22,6 @@ use crate::names::{SeriesId, SeriesName, Stamp};
 const PATIENCE: Duration = Duration::from_secs(1);
 const PATIENCE_MAX: Duration = Duration::from_secs(300);
 const FAILURE_PAUSE: Duration = Duration::from_secs(2);
-/// How long a check waits for a quorum to confirm that nothing has changed.
-const CONFIRMATION_LIMIT: Duration = Duration::from_secs(2);
 
 enum Verdict {
     /// With the last entry.
@@ -98,6 +96,9 @@ async fn check(of: &Archiver, position: Position) -> Result<Verdict, ArchiveErro
     if all.iter().any(|name| name.cluster == of.cluster && name.id > series) {
         of.wants_look.store(true, Ordering::Relaxed);
     }
+    if of.is_writing.load(Ordering::Relaxed) {
+        turns::take(of, series, all.iter().map(|name| name.id).collect()).await?;
+    }
     let snapshots = archive.snapshots(series).await?;
     let Some(&newest) = snapshots.last() else {
         return Ok(if checked_at.is_none() && all.contains(&own) { Verdict::Bare } else { Verdict::Broken(None) });
@@ -114,7 +115,14 @@ async fn check(of: &Archiver, position: Position) -> Result<Verdict, ArchiveErro
         return Ok(Verdict::Broken(None));
     }
     let pieces = archive.pieces(series, newest.index).await?;
-    let listed = Series { id: series, cluster: of.cluster, snapshots: vec![newest], pieces, head: None };
+    let listed = Series {
+        id: series,
+        cluster: of.cluster,
+        turn: series.first_turn(),
+        snapshots: vec![newest],
+        pieces,
+        head: None,
+    };
     let (_, end) = listed.stretches()[0];
     let last = listed.pieces.iter().map(|piece| piece.last).rfind(|last| last.index == end.index);
     let Some(last) = last.filter(|last| last.index >= seen) else {
@@ -141,7 +149,14 @@ async fn check(of: &Archiver, position: Position) -> Result<Verdict, ArchiveErro
 /// True if the states from the snapshot `base` to the snapshot `newest` can be restored, or the retention has ended them.
 async fn leads_to(of: &Archiver, series: SeriesId, base: Stamp, newest: Stamp) -> Result<bool, ArchiveError> {
     let pieces = of.archive.pieces(series, base.index).await?;
-    let listed = Series { id: series, cluster: of.cluster, snapshots: vec![base], pieces, head: None };
+    let listed = Series {
+        id: series,
+        cluster: of.cluster,
+        turn: series.first_turn(),
+        snapshots: vec![base],
+        pieces,
+        head: None,
+    };
     if listed.stretches()[0].1.index >= newest.index && is_complete(&of.archive, series, base).await? {
         return Ok(true);
     }
@@ -163,7 +178,6 @@ pub(super) async fn is_complete(archive: &Archive, series: SeriesId, snapshot: S
 /// present time: only this tells an idle cluster from an archive that has stalled.
 async fn write_head(of: &Archiver, series: SeriesId, end: Stamp) -> Result<(), ArchiveError> {
     let (now_ms, is_last) = (of.rt.wall_now().unix_millis(), || of.backlog.range().1 == end.index);
-    let confirmation = clock::timeout(&*of.rt, CONFIRMATION_LIMIT, of.source.catch_up());
-    let is_present = is_last() && matches!(confirmation.await, Ok(Ok(()))) && is_last();
+    let is_present = is_last() && of.is_confirmed().await && is_last();
     of.put_head(series, Stamp { time_ms: if is_present { now_ms } else { end.time_ms }, ..end }).await
 }

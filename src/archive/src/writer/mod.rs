@@ -12,6 +12,7 @@ mod pieces;
 mod retention;
 mod secrecy;
 mod snapshots;
+mod turns;
 
 use std::fmt::Display;
 use std::io::ErrorKind;
@@ -41,6 +42,8 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 /// The time between two checks of the last state, and that time where each request is billed.
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 const CHECK_EVERY_BILLED: Duration = Duration::from_secs(60);
+/// How long a member waits for a quorum to confirm that its log is the cluster's.
+const CONFIRMATION_LIMIT: Duration = Duration::from_secs(2);
 /// A look or a check counts as lag once it is overdue by this much.
 const GRACE: Duration = Duration::from_secs(2);
 
@@ -353,6 +356,11 @@ impl Archiver {
             let lacks = self.position().is_some_and(|position| position.dropped > checked.seen);
             self.knowledge().doubt_since = self.backlog.since_after(checked.seen).filter(|_| lacks);
         }
+    }
+
+    /// True if a quorum confirms in time that this member has all committed entries.
+    async fn is_confirmed(&self) -> bool {
+        matches!(clock::timeout(&*self.rt, CONFIRMATION_LIMIT, self.source.catch_up()).await, Ok(Ok(())))
     }
 
     /// How long ago an object was made. Another member's clock may have been ahead.

@@ -157,7 +157,7 @@ impl<'a> Ownership<'a> {
 
 /// The last entry in the newest series of this member's cluster; 0 if there is none.
 async fn last_index(of: &Archiver) -> Result<u64, ArchiveError> {
-    let Some(newest) = of.archive.series().await?.into_iter().rfind(|name| name.cluster == of.cluster) else {
+    let Some(newest) = of.archive.series_in_order().await?.into_iter().rfind(|name| name.cluster == of.cluster) else {
         return Ok(0);
     };
     let head = of.archive.head(newest.id).await?.map_or(0, |head| head.index);

@@ -13,7 +13,7 @@ use quorate_runtime::{bug, mark, tunable};
 use quorate_types::MemberId;
 use quorate_types::history::History;
 
-use super::{Archiver, Position, ownership, secrecy};
+use super::{Archiver, Position, ownership, secrecy, turns};
 use crate::backlog::Chunk;
 use crate::error::ArchiveError;
 use crate::format::Record;
@@ -243,7 +243,7 @@ impl<'a> PieceWriter<'a> {
     async fn look_for_skipped(&self) -> Result<(), ArchiveError> {
         let Archiver { archive, backlog, cluster, .. } = self.of;
         let Some((index, _)) = backlog.skipped() else { return Ok(()) };
-        let Some(newest) = archive.series().await?.into_iter().rfind(|name| name.cluster == *cluster) else {
+        let Some(newest) = archive.series_in_order().await?.into_iter().rfind(|name| name.cluster == *cluster) else {
             return Ok(());
         };
         if !archive.pieces(newest.id, index).await?.is_empty() && !archive.snapshots(newest.id).await?.is_empty() {
@@ -385,7 +385,8 @@ impl<'a> PieceWriter<'a> {
         }
     }
 
-    /// Before the first piece in a series and in each term: tells whose log this is, and whether it must be encrypted.
+    /// Before the first piece in a series and in each term: tells whose log this is, that its series is the last one, and
+    /// whether it must be encrypted.
     /// Leaves the series, and returns false, if it goes on after `tail` with entries that this log has lost.
     async fn introduce(&mut self, series: SeriesId, tail: u64) -> Result<bool, ArchiveError> {
         let (of, history) = (self.of, self.of.source.claimant().history);
@@ -401,6 +402,12 @@ impl<'a> PieceWriter<'a> {
             }
             secrecy::look(of, if self.told.is_none() { &self.all } else { &[] }).await?;
             secrecy::mark(of).await?;
+            if self.told.as_ref().is_none_or(|(told, _)| *told != series) {
+                // A series that has lost its name still has its folder.
+                let mut all = Vec::from_iter(of.archive.folders().await?);
+                all.extend(self.all.iter().map(|name| name.id));
+                turns::take(of, series, all).await?;
+            }
             // Never the same name twice, because some stores replace nothing.
             let name = format!("{}-{:08x}", names::from_index(history.end().0), of.rt.random_u64() as u32);
             of.put(format!("{}/{name}", series.histories()), Version::Two, vec![history.encode().into()]).await?;

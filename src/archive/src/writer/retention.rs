@@ -18,6 +18,7 @@ use super::{ArchiveSettings, Archiver, checks, ownership};
 use crate::archive::Archive;
 use crate::error::ArchiveError;
 use crate::names::{self, SeriesId, Stamp};
+use crate::order::Order;
 
 const REMOVED_AT_ONCE: usize = 2;
 /// Parts without a manifest are given up when this member has known them for so long.
@@ -80,9 +81,18 @@ async fn prune(of: &Archiver, ages: &mut Ages) -> Result<(), ArchiveError> {
     let (archive, own) = (&of.archive, of.position().map(|position| position.series));
     // The last entry of which a later series has a complete snapshot from before the cutoff.
     let (mut superseded_to, mut next) = (None, None);
-    for name in archive.series().await?.into_iter().rev() {
-        if name.cluster != of.cluster || own.is_some_and(|own| name.id > own) {
+    let (mut all, order) = (archive.series().await?, Order::read(archive).await?);
+    all.sort_by_key(|name| (order.turn(name.id), Some(name.id) == own));
+    for name in all.into_iter().rev() {
+        // A higher number stays in use, so that a new series comes after all turns.
+        let is_later = |own: SeriesId| name.id.number > own.number || order.turn(name.id) > order.turn(own);
+        if name.cluster != of.cluster || own.is_some_and(is_later) {
             continue;
+        }
+        let mut turns = Vec::from_iter(order.records(name.id).map(|turn| format!("{}/{turn}", names::ORDER)));
+        let last_turn = turns.pop();
+        for earlier in turns {
+            archive.delete(earlier).await?;
         }
         let snapshots = archive.snapshots(name.id).await?;
         let mut end = snapshots.last().copied();
@@ -107,6 +117,9 @@ async fn prune(of: &Archiver, ages: &mut Ages) -> Result<(), ArchiveError> {
                 archive.forget_folder(folder).await;
             }
             archive.delete(format!("{}/{name}", names::SERIES)).await?;
+            if let Some(turn) = last_turn {
+                archive.delete(turn).await?;
+            }
             for folder in [name.id.snapshots(), name.id.parts(), name.id.changes(), name.id.to_string()] {
                 archive.forget_folder(folder).await;
             }
@@ -114,7 +127,9 @@ async fn prune(of: &Archiver, ages: &mut Ages) -> Result<(), ArchiveError> {
         }
         let mut old = snapshots.iter().take_while(|snapshot| snapshot.time_ms <= cutoff_ms).count();
         for (at, snapshot) in snapshots.iter().enumerate().rev() {
-            let age = ages.at_least(*snapshot, next, snapshot_interval, of.rt.mono_now());
+            // Two series may overlap.
+            let later = next.filter(|(next, _): &(Stamp, _)| next.index >= snapshot.index);
+            let age = ages.at_least(*snapshot, later, snapshot_interval, of.rt.mono_now());
             (next, old) = (Some((*snapshot, age)), if age < retention { old.min(at) } else { old });
         }
         superseded_to = superseded_to.max(shorten(archive, name.id, &snapshots, old).await?);

@@ -101,6 +101,40 @@ fn a_restored_cluster_takes_the_archive_only_at_the_owners_address() {
 }
 
 #[test]
+fn the_archive_records_that_a_rollback_was_undone() {
+    let dir = tempfile::tempdir().unwrap();
+    let (dir, archive) = (dir.path(), dir.path().join("archive"));
+    let write = |data: &str, value: &str, awaited: &str| {
+        let mut daemon = Daemon::start(&mut member(dir, data, 1));
+        printed(run(ctl(dir, &serving(&mut daemon)).args(["put", "/key", value])));
+        if daemon.log.iter().all(|line| line["msg"] != awaited) {
+            daemon.wait_for(awaited);
+        }
+        stop(daemon);
+    };
+    write("real", "shared", SNAPSHOT_WRITTEN);
+    assert!(Command::new("cp").args(["-a", "real", "image"]).current_dir(dir).status().unwrap().success());
+    write("real", "original", "this member writes the archive");
+    write("image", "rolled-back", SNAPSHOT_WRITTEN);
+    let is_of_the_fork = |path: &&PathBuf| path.strip_prefix(&archive).unwrap().to_str().unwrap().starts_with("2-");
+    for path in
+        files_in(&archive).iter().filter(is_of_the_fork).filter(|it| it.parent().unwrap().ends_with("snapshots"))
+    {
+        fs::remove_file(path).unwrap();
+    }
+    let restore = |flags: &str| utl(dir, &format!("snapshot restore --archive archive --data-dir {flags}"));
+    for flags in ["a", "a --to-revision 3"] {
+        let said = restore(flags);
+        assert!(!said.status.success() && said.stderr.contains("abandoned"), "{}", said.stdout);
+    }
+    printed(restore("before --to-revision 2"));
+
+    write("real", "returned", "recorded that this series of the archive is written last");
+    assert!(printed(restore("a")).starts_with("Restored revision 4 at"));
+    printed(utl(dir, "archive verify --archive archive"));
+}
+
+#[test]
 fn nothing_is_written_into_the_mount_point_of_a_missing_volume() {
     let dir = tempfile::tempdir().unwrap();
     let (dir, archive) = (dir.path(), dir.path().join("archive"));

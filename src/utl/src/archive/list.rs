@@ -47,6 +47,11 @@ pub async fn run(rt: &Rt, location: &str, format: Format, say: Say<'_>) -> Outco
             }
         }
     }
+    if let [.., before, last] = &catalog.series[..]
+        && last.is_after(before)
+    {
+        say(format!("Series {} was written last.", last.id))?;
+    }
     if let Some(owner) = Owner::read(&archive).await? {
         say(wrapped(&format!("The archive belongs to {owner}.")))?;
     }

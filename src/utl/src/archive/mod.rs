@@ -69,6 +69,7 @@ mod tests {
                 ("archive-format-2", &identity),
                 ("archive-with-history", &identity),
                 ("archive-format-3", "--identity="),
+                ("archive-format-4", "--identity="),
             ] {
                 let (archive, new) = (fixture(name), dir.path().join(name).display().to_string());
                 let verified = output_on(&rt, &["archive", "verify", &archive, keys]).await.unwrap();

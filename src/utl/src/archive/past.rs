@@ -143,11 +143,13 @@ impl ArchiveHistory {
     ) -> Result<Self, String> {
         let opened = async {
             let open = OpenArchive::open(rt, location, identity).await?;
-            let chosen = open.catalog.choose(&open.archive, point, named, cluster.map(ClusterId)).await?;
+            // Entries without a revision change no key, so the exact point does not matter.
+            let (chosen, _) = open.catalog.choose(&open.archive, point, named, cluster.map(ClusterId)).await?;
             let mut series = vec![chosen.clone()];
-            // Two series may have one number, and their salts say nothing about their order.
-            let place = |of: &Series| (of.id.number, of.pieces.last().map(|piece| piece.last.index), of.id.salt);
-            let mut before = Vec::from_iter(open.catalog.series.iter().filter(|other| place(other) < place(chosen)));
+            // Within one log, the entries give the order.
+            let place = |of: &Series| (of.end().map(|end| end.index), of.turn);
+            let is_before = |other: &&Series| other.id != chosen.id && place(other) <= place(chosen);
+            let mut before = Vec::from_iter(open.catalog.series.iter().filter(is_before));
             before.sort_unstable_by_key(|other| place(other));
             for earlier in before.into_iter().rev().filter(|_| named.is_empty()) {
                 if earlier.shares_log_with(&series[series.len() - 1], &open.archive).await? {
@@ -191,11 +193,13 @@ impl ArchivedPast for ArchiveHistory {
     }
 
     fn last_known_revision(&self) -> i64 {
+        let all = &self.open.catalog.series;
+        let may_be_later = |id| all.iter().any(|series| series.id == id && !self.series[0].is_after(series));
         let lost = |flaw| match flaw {
             Flaw::LostEnd { reached, .. } => Some(reached.revision),
             // How much follows is unknown.
             Flaw::Cut { last, .. } => Some(last.revision + 1),
-            Flaw::Useless { series } if series > self.series[0].id => Some(self.end().revision + 1),
+            Flaw::Useless { series } if may_be_later(series) => Some(self.end().revision + 1),
             _ => None,
         };
         self.flaws.iter().copied().filter_map(lost).fold(self.end().revision, i64::max)

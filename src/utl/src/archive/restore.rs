@@ -31,7 +31,7 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
     NewDir::check(rt, &config)?;
     let identity = values.text("identity");
     let OpenArchive { archive, catalog, word } = OpenArchive::open(rt, &values.text("archive"), &identity).await?;
-    let series = catalog.choose(&archive, point, &values.text("series"), None).await?;
+    let (series, point) = catalog.choose(&archive, point, &values.text("series"), None).await?;
 
     let in_new_dir = config.clone();
     let new = NewDir::begin(rt, &in_new_dir)?;

@@ -36,7 +36,7 @@ pub async fn run(rt: &Rt, location: &str, values: &Values, say: Say<'_>) -> Outc
     let catalog = catalog.only(&values.text("series"))?;
     let flaws = catalog.all_flaws(&archive, None).await?;
     let chosen = catalog.choose(&archive, Point::LastWhole, "", None).await;
-    let current = chosen.as_ref().ok().map(|series| series.cluster);
+    let current = chosen.as_ref().ok().map(|(series, _)| series.cluster);
     let conflict = match chosen {
         // Damage is found below.
         Err(error) if !error.is_damage() => Some(error.to_string()),
@@ -113,7 +113,8 @@ fn whole_since(catalog: &Catalog, flaw: &Flaw) -> Option<Moment> {
     match *flaw {
         Flaw::Gap { after, .. } | Flaw::Fork { start: after, .. } => Some(after),
         Flaw::Useless { series } => {
-            catalog.series.iter().filter(|later| later.id > series).find_map(|later| Some(later.span()?.0))
+            let useless = catalog.series.iter().find(|one| one.id == series)?;
+            catalog.series.iter().filter(|later| later.is_after(useless)).find_map(|later| Some(later.span()?.0))
         }
         _ => None,
     }
