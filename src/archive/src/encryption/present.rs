@@ -37,8 +37,8 @@ impl Recipients {
                 let why = io_error_text(&error);
                 format!("{} is no public key of age (age1…), and no file can be read there: {why}", Quoted(item))
             })?;
-            let (content, mut has_key) = (String::from_utf8_lossy(&content), false);
-            for (line, number) in content.lines().map(str::trim).zip(1..) {
+            let mut has_key = false;
+            for (line, number) in content.lines().zip(1..) {
                 if !line.is_empty() && !line.starts_with('#') {
                     has_key = recipients.add(line);
                     if !has_key {
@@ -94,9 +94,10 @@ impl fmt::Debug for Recipients {
     }
 }
 
-/// Reads a file or a pipe. As in `age`, `-` is the standard input.
-fn read_keys(rt: &Rt, file: &str) -> io::Result<Vec<u8>> {
-    disk::read_file(&**rt, if file == "-" { "/dev/stdin" } else { file }.as_ref())
+/// Reads a file or a pipe, without the white space around its lines. As in `age`, `-` is the standard input.
+fn read_keys(rt: &Rt, file: &str) -> io::Result<String> {
+    let content = disk::read_file(&**rt, if file == "-" { "/dev/stdin" } else { file }.as_ref())?;
+    Ok(encoding_rs::UTF_8.decode(&content).0.lines().map(str::trim).collect::<Vec<_>>().join("\n"))
 }
 
 fn has_private_key(text: &str) -> bool {
@@ -120,7 +121,7 @@ impl Identities {
         for file in files.split(',').filter(|file| !file.is_empty()) {
             let failed = |why: &str| format!("cannot read the identity {}: {why}", Quoted(file));
             let content = read_keys(rt, file).map_err(|error| failed(&io_error_text(&error)))?;
-            let keys = IdentityFile::from_buffer(&content[..]).ok().and_then(|keys| keys.into_identities().ok());
+            let keys = IdentityFile::from_buffer(content.as_bytes()).ok().and_then(|keys| keys.into_identities().ok());
             let wanted =
                 "it must have private keys (AGE-SECRET-KEY-…) as `age-keygen` writes them, without a passphrase";
             all.extend(keys.filter(|keys| !keys.is_empty()).ok_or_else(|| failed(wanted))?.into_iter().map(Arc::from));

@@ -35,6 +35,26 @@ fn keys_may_come_from_a_pipe_and_a_snapshot_may_be_armored() {
 }
 
 #[test]
+fn files_of_keys_are_read_as_editors_and_shells_save_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut daemon = start(dir.path());
+    let (address, public) =
+        (serving(&mut daemon), IDENTITY.split_whitespace().find(|it| it.starts_with("age1")).unwrap());
+    let forms: [fn(String) -> Vec<u8>; 3] = [
+        String::into_bytes,
+        |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+    ];
+    for form in forms {
+        for (file, text) in [("public", public), ("private", IDENTITY)] {
+            fs::write(dir.path().join(file), form(format!("\u{feff}{text}\n\n").replace('\n', " \r\n"))).unwrap();
+        }
+        printed(run(ctl(dir.path(), &address).args(["snapshot", "save", "saved", "--recipients", "public"])));
+        printed(run(quorate(dir.path()).args(["quorateutl", "snapshot", "status", "saved", "--identity", "private"])));
+    }
+}
+
+#[test]
 fn empty_recipients_do_not_mean_plain_text() {
     let dir = tempfile::tempdir().unwrap();
     // With a file as its data directory, a member that accepts the settings ends too.
