@@ -67,8 +67,8 @@ impl PastCopy {
             let database = scratch.path.join("state.redb");
             // As a new cluster, because the members and the position in the file do not matter here.
             let alone = Restoration { members: Vec::new(), index: LogIndex(1), term: Term(1), revision_bump: 0 };
-            import_restored(rt, path, &database, &alone, &store_options())?;
-            Ok(Self { is_checked, ..Self::of(Store::open(rt, &database, store_options())?) })
+            import_restored(&scratch.rt, path, &database, &alone, &store_options())?;
+            Ok(Self { is_checked, ..Self::of(Store::open(&scratch.rt, &database, store_options())?) })
         };
         read().map_err(text)
     }
@@ -169,8 +169,7 @@ impl ArchiveHistory {
     pub async fn copy_at(&self, point: Point) -> Result<PastCopy, String> {
         let replayed = async {
             let (archive, series) = (&self.open.archive, &self.series[0]);
-            let mut replay =
-                Replay::before(&self.rt, archive, series, point, &Scratch::temporary(&self.rt)?.path).await?;
+            let mut replay = Replay::before(&self.rt, archive, series, point, None).await?;
             replay.reach(series, point).await?;
             Ok(PastCopy::of(replay.finish()?.0))
         };
@@ -229,8 +228,7 @@ impl ArchivedPast for ArchiveHistory {
         let replayed = async move {
             let (archive, series, base) =
                 (&self.open.archive, &self.series[window.series], Point::Index(window.base.index));
-            let mut replay =
-                Replay::before(&self.rt, archive, series, base, &Scratch::temporary(&self.rt)?.path).await?;
+            let mut replay = Replay::before(&self.rt, archive, series, base, None).await?;
             replay.keeps_history = true;
             // At damage the copy ends early, which its span shows.
             replay

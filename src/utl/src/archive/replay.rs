@@ -38,14 +38,22 @@ pub fn store_options() -> StoreOptions {
 }
 
 impl Replay {
-    /// Begins at the newest snapshot that is not after `point` and can be read.
-    pub async fn before(rt: &Rt, archive: &Archive, series: &Series, point: Point, scratch: &Path) -> Outcome<Self> {
+    /// Begins at the newest snapshot that is not after `point` and can be read. Its files take the space of the directory
+    /// `place`, or else that of the one for temporary files.
+    pub async fn before(
+        rt: &Rt,
+        archive: &Archive,
+        series: &Series,
+        point: Point,
+        place: Option<&Path>,
+    ) -> Outcome<Self> {
         let mut first_failure: Option<Failure> = None;
         for snapshot in series.snapshots.iter().rev().filter(|snapshot| point.includes((**snapshot).into())) {
             if let Some(failure) = &first_failure {
                 tracing::warn!(error = failure.what, "trying an earlier snapshot");
             }
-            match Self::at(rt, archive, series, *snapshot, Scratch::new(rt, scratch)?).await? {
+            let scratch = place.map_or_else(|| Scratch::temporary(rt), |place| Scratch::new(rt, place))?;
+            match Self::at(archive, series, *snapshot, scratch).await? {
                 Ok(replay) => return Ok(replay),
                 Err(damage) => first_failure = first_failure.or(Some(damage.into())),
             }
@@ -59,12 +67,12 @@ impl Replay {
 
     /// Begins at `snapshot`. The inner error is damage of that snapshot.
     pub async fn at(
-        rt: &Rt,
         archive: &Archive,
         series: &Series,
         snapshot: Stamp,
         scratch: Scratch,
     ) -> Outcome<Result<Self, ArchiveError>> {
+        let rt = &scratch.rt;
         let (file, database) = (scratch.path.join("snapshot.db"), scratch.path.join("state.redb"));
         let lease_ttl_min_secs = match download(rt, archive, series, snapshot, &file).await? {
             Ok(secs) => secs,

@@ -35,7 +35,7 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
 
     let in_new_dir = config.clone();
     let new = NewDir::begin(rt, &in_new_dir)?;
-    let mut replay = Replay::before(rt, &archive, series, point, &config.snap_dir()).await?;
+    let mut replay = Replay::before(rt, &archive, series, point, Some(&config.snap_dir())).await?;
     replay.reach(series, point).await?;
     let reached = replay.reached;
     let (store, _) = replay.finish()?;

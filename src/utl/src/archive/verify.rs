@@ -139,7 +139,7 @@ async fn verify(rt: &Rt, archive: &Archive, series: &Series) -> Outcome<Verdict>
     // The state that the entries have made at the next snapshot: its entry, and the hash of its keys.
     let mut made = None;
     for (at, snapshot) in series.snapshots.iter().enumerate() {
-        let mut replay = match Replay::at(rt, archive, series, *snapshot, Scratch::temporary(rt)?).await? {
+        let mut replay = match Replay::at(archive, series, *snapshot, Scratch::temporary(rt)?).await? {
             Ok(replay) => replay,
             Err(damage) => {
                 verdict.note(damage)?;

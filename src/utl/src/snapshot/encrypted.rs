@@ -1,7 +1,7 @@
 //! Opens a snapshot that `snapshot save --recipients` or the program `age` has encrypted.
 //!
-//! Its content goes into a file without a name, so that nothing stays on the disk, however the command ends. The runtime
-//! has no such files, and simulated runs never encrypt.
+//! Its content goes into a file without a name, so that nothing stays on the disk, however the command ends. Simulated
+//! runs never encrypt.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Write as _};

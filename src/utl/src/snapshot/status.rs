@@ -77,7 +77,7 @@ pub async fn read(rt: &Rt, path: &Path) -> Outcome<SnapshotStatus> {
         // A copy of `member/snap/db` has the status of the snapshot that a restore makes of it.
         let scratch = Scratch::temporary(rt)?;
         let snapshot = scratch.path.join(restore::EXPORTED);
-        return restore::export(rt, path, &snapshot).and_then(|()| of_rows(rt, &snapshot));
+        return restore::export(&scratch.rt, path, &snapshot).and_then(|()| of_rows(&scratch.rt, &snapshot));
     }
     super::open(rt, path)?;
     // etcdutl does not look at the checksum here, and reports a damaged file as if it were whole.

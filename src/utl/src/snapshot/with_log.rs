@@ -67,8 +67,8 @@ pub async fn export(rt: &Rt, database: &Path, kind: DatabaseKind, snapshot: &Pat
     let Some((database, term, entries)) = member.unapplied() else { return Ok(false) };
     let scratch = Scratch::new(rt, snapshot.parent().expect("it is in the new directory"))?;
     let (copy, options) = (scratch.path.join("state.redb"), StoreOptions::default());
-    import_stopped(rt, database, &copy, term, None, &options)?;
-    write(rt, Store::open(rt, &copy, options)?, entries, snapshot)
+    import_stopped(&scratch.rt, database, &copy, term, None, &options)?;
+    write(rt, Store::open(&scratch.rt, &copy, options)?, entries, snapshot)
 }
 
 fn write(rt: &Rt, mut store: Store, entries: &[Entry], snapshot: &Path) -> Outcome<bool> {
