@@ -75,8 +75,8 @@ def check_export_move(report: Report, tools: Tools, name: str, program: Path) ->
         merged, unasked, dry = (tools.ctl(new, "import", file, *flags) for flags in (["--yes"], ["--replace"], ["--replace", "--dry-run"]))
         is_refused = merged.refuses("nothing was changed", "--replace") and unasked.refuses("nothing was changed", "--yes")
         report.check(f"{name}: import needs --replace and --yes", is_refused and tools.revision(new) == before, (merged, unasked))
-        is_told = all(words in dry.out for words in ("2506 keys to write", "1 key to overwrite", "1500 keys to REMOVE", "WARNING: the cluster's revision"))
-        report.check(f"{name}: the plan is plain text, and warns of the lower revision", dry.fits() and is_told, dry)
+        is_told = all(words in dry.out for words in ("2506 keys to write", "1 key to overwrite", "1500 keys to REMOVE", "must rise"))
+        report.check(f"{name}: the plan is plain text, and tells that the revision rises", dry.fits() and is_told, dry)
 
         done, wanted = tools.ctl(new, "import", file, "--replace", "--yes"), state(tools, old)
         found = state(tools, new)
@@ -234,10 +234,10 @@ def check_room(report: Report, tools: Tools) -> None:
         for name, why in (("value", "too large"), ("limit", 'quota of "/limit/"'), ("quota", "quota of the cluster")):
             put(url, f"/{name}/precious", "1")
             before = tools.revision(url)
-            outcomes = [tools.ctl(url, "import", f"{name}.export", "--replace", flag) for flag in ("--dry-run", "--yes")]
+            outcomes = [tools.ctl(url, "import", f"{name}.export", "--replace", "--keep-revision", flag) for flag in ("--dry-run", "--yes")]
             is_refused = all(each.refuses("nothing was changed", why) for each in outcomes)
             report.check(f"the plan refuses a file beyond the {name}", is_refused and tools.revision(url) == before, outcomes)
-        done = tools.ctl(url, "import", "fits.export", "--yes")
+        done = tools.ctl(url, "import", "fits.export", "--keep-revision", "--yes")
         report.check("a value that just fits is imported", done.status == 0, done)
 
 
@@ -295,7 +295,7 @@ def check_export_limits(report: Report, tools: Tools) -> None:
         said = started.communicate()[0]
         report.check("a change by a client is reported", started.returncode == INCOMPLETE and "INCOMPLETE" in said and "Verified" not in said, said)
         full = tools.ctl(url, "import", "limited.export", "--prefix=/small/", "--yes")
-        report.check("at a full quota, import fails and says what to do", full.refuses("space exceeded", "make room"), full)
+        report.check("import refuses what does not fit, and says what to do", full.refuses("nothing was changed", "make room"), full)
 
         tools.do(url, "del", "--prefix", "/slow/a/")
         back = tools.ctl(url, "undelete", "--prefix", "/slow/a/", "--yes")

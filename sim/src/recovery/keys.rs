@@ -50,7 +50,7 @@ pub async fn play(scene: &Scene) -> Verdict {
         (Form::DeletedSince(last.revision + 1), last),
         (Form::At(earlier.revision), earlier),
     ]);
-    let rules = Rules { overwrites: dice.percent(30), drops_leases: dice.percent(30) };
+    let rules = Rules { overwrites: dice.percent(30), drops_leases: dice.percent(30), ..Rules::default() };
     let point = if matches!(form, Form::At(_)) { Point::Time(earlier.time_ms) } else { Point::Latest };
     let copy = match dice.percent(50) {
         true => {

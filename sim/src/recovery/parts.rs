@@ -29,7 +29,7 @@ pub async fn play(scene: &Scene) -> Verdict {
 
     let plan = async || {
         let joined = read().await?.between(18, 26).ok_or("the deletions cannot be joined")?;
-        let rules = Rules { overwrites: true, drops_leases: false };
+        let rules = Rules { overwrites: true, ..Rules::default() };
         Plan::make(live, live, &keys, Wanted::Before(&joined), rules).await.map_err(text)
     };
     let (shown_at, shown) = (live.header(&keys).await.map_err(text)?.revision, plan().await?);

@@ -1,5 +1,6 @@
 //! A prefix is exported, from the cluster or from a time in the archive, and imported over its own later state or under
 //! another prefix. Both are interrupted and begun again under faults. Before that, a client races with an import.
+//! In other runs a prefix moves here from an older cluster.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +28,7 @@ use crate::world::dice::Dice;
 /// The leases with their TTLs, which tell them apart. The second one ends after the exported moment.
 const LEASES: [(i64, i64); 2] = [(1, 100_000), (ENDED_LEASE, 200_000)];
 const ENDED_LEASE: i64 = 2;
-const REPLACE: Rules = Rules { overwrites: true, drops_leases: false };
+const REPLACE: Rules = Rules { overwrites: true, drops_leases: false, takes_leased: false, keeps_revision: false };
 
 /// Keys without their prefix, each with its value and its lease.
 type Keys = BTreeMap<String, (Bytes, i64)>;
@@ -110,6 +111,38 @@ pub async fn play(scene: &Scene) -> Verdict {
         same(&format!("the TTL of the lease {id}"), scene.live.lease_ttl(id).await.map_err(text)?, Some(ttl))?;
     }
     same("the leases", leases(scene).await?, &leases_before | &BTreeSet::from_iter(ids.into_values()))
+}
+
+/// A file of a cluster with a higher revision replaces a prefix in which a client holds a lock.
+pub async fn play_move(scene: &Scene) -> Verdict {
+    let (mut dice, none) = (scene.world.dice("move"), InternalRaftRequest::default);
+    let (from, to, model) = (range("old"), range("copy"), drawn(&mut dice, 20, &[0]));
+    fill(scene, "old", &model).await?;
+    let (id, ttl) = LEASES[0];
+    scene.propose(InternalRaftRequest { lease_grant: Some(LeaseGrantRequest { id, ttl }), ..none() }).await?;
+    fill(scene, "copy", &Keys::from([("leader".to_owned(), ("holder".into(), id))])).await?;
+    let revision = scene.live.header(&from).await.map_err(text)?.revision;
+    let head = ExportHead { prefix: from.key.clone(), revision, cluster_id: 0 };
+    let mut file = ExportFile::open(Cursor::new(saved(scene, &scene.live, &from, &head).await.map_err(text)?), "it")
+        .map_err(text)?;
+    let rules = Rules { takes_leased: true, ..REPLACE };
+    for (ahead, rules, obstacle) in [(0, REPLACE, Obstacle::Held), (1 << 40, rules, Obstacle::LowRevision)] {
+        file.head.revision = revision + ahead;
+        let import = Import::new(&file, &scene.live, &to, rules, &()).await.map_err(text)?;
+        let plan = Box::pin(import.plan(&|_, _| {})).await.map_err(text)?;
+        same("what stands against the import", plan.obstacle(rules), Some(obstacle))?;
+    }
+
+    file.head.revision = revision + dice.between(1, 300).cast_signed();
+    let left = Box::pin(scene.repeat(async || {
+        let import = Import::new(&file, &scene.live, &to, rules, &()).await?;
+        import.carry_out(&import.plan(&|_, _| {}).await?, &Imported::default()).await
+    }))
+    .await?;
+    same("the differences and the equal keys in the end", (left.changes(rules), left.unchanged), (0, model.len()))?;
+    // The key that raises the revision is written first, and other clients may make the last revisions.
+    let early = scene.present(&to).await?.into_values().filter(|pair| pair.create_revision <= file.head.revision);
+    same("the keys that are older than the file's revision", early.skip(1).count(), 0)
 }
 
 /// Compares the imported keys with the model. Returns the id that each lease has got.

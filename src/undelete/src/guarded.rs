@@ -4,7 +4,6 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::iter::Peekable;
 use std::ops::Add;
-use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -22,8 +21,8 @@ use crate::plan::{BATCH_KEYS, get, present_pairs};
 
 /// The bytes in a transaction, unless one key has more. The default limit of a request is three times as much.
 const BATCH_BYTES: usize = 512 << 10;
-/// The pause between two attempts at a full quota.
-const ROOM_PAUSE: Duration = Duration::from_secs(1);
+/// What a revision of a key takes of a quota, beside the key and its value.
+const ROW_BYTES: u64 = 100;
 
 /// What has become of the keys that a plan writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,8 +65,6 @@ pub(crate) struct Writer<'a, S> {
     cluster: &'a Live<S>,
     /// A key whose lease has ended is written without it.
     drops_leases: bool,
-    /// How long a transaction waits for room in a full quota.
-    room_patience: Duration,
     /// Gets the outcome of each transaction.
     count: &'a dyn Fn(Written),
     /// The first key that the cluster has refused as too large, and the number of such keys.
@@ -75,8 +72,8 @@ pub(crate) struct Writer<'a, S> {
 }
 
 impl<'a, S: Server> Writer<'a, S> {
-    pub fn new(cluster: &'a Live<S>, drops_leases: bool, room_patience: Duration, count: &'a dyn Fn(Written)) -> Self {
-        Self { cluster, drops_leases, room_patience, count, too_large: RefCell::new(None) }
+    pub fn new(cluster: &'a Live<S>, drops_leases: bool, count: &'a dyn Fn(Written)) -> Self {
+        Self { cluster, drops_leases, count, too_large: RefCell::new(None) }
     }
 
     /// `is_vacant` says that the changes are in order, and that the plan has seen no key from the first to the last. One
@@ -86,7 +83,7 @@ impl<'a, S: Server> Writer<'a, S> {
         changes: impl Iterator<Item = Guarded>,
         mut is_vacant: bool,
     ) -> Result<(), UndeleteError> {
-        let (cluster, mut rest, mut waited) = (self.cluster, changes.peekable(), Duration::ZERO);
+        let (cluster, mut rest) = (self.cluster, changes.peekable());
         let mut batches: Vec<Vec<Guarded>> = Vec::new();
         while let Some(mut batch) = batches.pop().or_else(|| next_batch(&mut rest)) {
             let answer = match cluster.txn(&transaction(&batch, is_vacant)).await {
@@ -109,15 +106,8 @@ impl<'a, S: Server> Writer<'a, S> {
                     batches.extend(Some(self.without_ended_leases(batch).await?).filter(|kept| !kept.is_empty()));
                     continue;
                 }
-                Err(error) if error.is(Error::NoSpace) && waited < self.room_patience => {
-                    cluster.0.rt().sleep(ROOM_PAUSE).await;
-                    waited += ROOM_PAUSE;
-                    batches.push(batch);
-                    continue;
-                }
                 answer => answer?,
             };
-            waited = Duration::ZERO;
             let mut written = Written { revision: answer.header.unwrap_or_default().revision, ..Written::default() };
             if answer.succeeded {
                 written.keys = batch.len();
@@ -204,6 +194,11 @@ async fn put_alone<S: Server>(cluster: &Live<S>, change: &Guarded) -> Result<Txn
         )));
     }
     Ok(answer)
+}
+
+/// What a write of this key takes of a quota. A deletion has an empty value.
+pub(crate) fn quota_bytes(key: &[u8], value: &[u8]) -> u64 {
+    (key.len() + value.len()) as u64 + ROW_BYTES
 }
 
 /// The size of the request that writes this key alone.

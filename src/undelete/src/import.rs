@@ -1,13 +1,12 @@
 //! Makes a prefix of a cluster equal to an export.
 //!
-//! The plan, the removal, the writing and the check each walk the file beside the cluster's keys. A page of the file stands
+//! The plan, the writing, the removal and the check each walk the file beside the cluster's keys. A page of the file stands
 //! for the *stretch* of keys up to its last one, so stretches are independent, and several are under way at once. Nothing is
 //! remembered between runs: a second run finds the keys of the first, and leaves them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::Peekable;
-use std::time::Duration;
 use std::vec;
 
 use bytes::Bytes;
@@ -17,9 +16,10 @@ use quorate_types::Error;
 
 use crate::export::{CALLS_AT_ONCE, Progress};
 use crate::export_file::ExportFile;
-use crate::guarded::{Guarded, Writer, Written, put_bytes, rehearse};
+use crate::guarded::{Guarded, Writer, Written, put_bytes, quota_bytes, rehearse};
 use crate::import_leases::ImportLeases;
-use crate::import_locks::{LockQueue, Turn, is_lock_key};
+use crate::import_locks::{LockQueue, Turn, is_lock_key, is_taken_from_holder};
+use crate::import_revision::Raise;
 use crate::kubernetes::is_sign_of_api_server;
 use crate::live::{Live, Server};
 use crate::past::{FIRST_PAGE_KEYS, KeyRange, Pages, UndeleteError, decoded_in_place, successor};
@@ -27,8 +27,6 @@ use crate::plan::Rules;
 
 /// The keys that a [`Sample`] names.
 const SAMPLE_KEYS: usize = 5;
-/// What a replacement removes fills the quota until a compaction, which the cluster may make by itself in this time.
-const ROOM_PATIENCE: Duration = Duration::from_secs(20);
 
 /// How the cluster differs from the file in one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,8 +65,12 @@ pub struct Comparison {
     pub lease_ended: usize,
     /// A key that shows a running kube-apiserver.
     pub api_server: Option<Bytes>,
-    /// The size of the file's keys and values. They need at least this much of a quota.
-    pub bytes: u64,
+    /// The different and the extra keys that a client holds with a lease.
+    pub held: Sample,
+    /// How the plan raises the cluster's revision, if that is below the file's.
+    pub raise: Option<Raise>,
+    /// What the missing and the different keys take of a quota, and what the removal of the extra ones takes.
+    bytes: (u64, u64),
     /// See [`Obstacle::WiderPrefix`].
     is_wider: bool,
     /// See [`Obstacle::LongerName`].
@@ -90,6 +92,10 @@ pub enum Obstacle {
     LongerName(Bytes),
     /// The cluster refuses a request of this key's size.
     TooLarge(Bytes),
+    /// Keys would be taken from clients that hold them. A lock would then have two holders.
+    Held,
+    /// The cluster's revision is too far below the file's to be raised.
+    LowRevision,
 }
 
 /// What an import has done so far.
@@ -145,6 +151,16 @@ struct Stretch {
     lease_ended: usize,
 }
 
+impl Found {
+    /// The key as the file has it.
+    fn wanted(&self) -> Option<&FileKey> {
+        match self {
+            Self::Same { wanted, .. } | Self::Missing(wanted) | Self::Different(wanted, _) => Some(wanted),
+            Self::Extra(_) => None,
+        }
+    }
+}
+
 impl Sample {
     fn add(&mut self, key: &[u8]) {
         self.count += 1;
@@ -164,6 +180,12 @@ impl Comparison {
         self.missing.count + self.different.count + if rules.overwrites { self.extra.count } else { 0 }
     }
 
+    /// What the changes take of a quota. 0 if they only remove keys, which a full quota allows.
+    pub fn bytes(&self, rules: Rules) -> u64 {
+        let written = self.bytes.0.saturating_add(self.raise.as_ref().map_or(0, Raise::bytes));
+        written.saturating_add(if rules.overwrites && written > 0 { self.bytes.1 } else { 0 })
+    }
+
     /// True if keys are removed or overwritten under `rules`.
     pub fn replaces(&self, rules: Rules) -> bool {
         rules.overwrites && self.different.count + self.extra.count > 0
@@ -179,14 +201,13 @@ impl Comparison {
         }
         let longer_name = self.longer_name.clone().filter(|_| rules.overwrites).map(Obstacle::LongerName);
         let api_server = self.api_server.clone().filter(|_| self.changes(rules) > 0).map(Obstacle::ApiServer);
-        longer_name.or(api_server).or_else(|| self.too_large.clone().map(Obstacle::TooLarge))
+        let held = (rules.overwrites && !rules.takes_leased && self.held.count > 0).then_some(Obstacle::Held);
+        let low = self.raise.as_ref().filter(|raise| !raise.is_possible()).map(|_| Obstacle::LowRevision);
+        longer_name.or(api_server).or(held).or(low).or_else(|| self.too_large.clone().map(Obstacle::TooLarge))
     }
 
     fn add(&mut self, found: &[Found], visit: &dyn Fn(Difference, &[u8])) {
         for found in found {
-            if let Found::Same { wanted, .. } | Found::Missing(wanted) | Found::Different(wanted, _) = found {
-                self.bytes += (wanted.key.len() + wanted.value.len()) as u64;
-            }
             let (difference, sample, key) = match found {
                 Found::Same { wanted, is_original } => {
                     // The export is younger than the key's last renewal.
@@ -204,6 +225,9 @@ impl Comparison {
             visit(difference, key);
             if let Found::Missing(wanted) | Found::Different(wanted, _) = found {
                 self.leased += usize::from(wanted.lease != 0);
+                self.bytes.0 += quota_bytes(key, &wanted.value);
+            } else {
+                self.bytes.1 += quota_bytes(key, b"");
             }
             // An import brings such a key itself, but nobody renews that one.
             if let Found::Different(_, present) | Found::Extra(present) = found
@@ -235,12 +259,14 @@ impl<'a, S: Server> Import<'a, S> {
         let prefix = &self.keys.key;
         let plan =
             RefCell::new(Comparison { is_wider: is_wider(prefix, &self.file.head.prefix), ..Default::default() });
-        let largest = RefCell::new((0, Bytes::new()));
+        let (largest, cheapest) = (RefCell::new((0, Bytes::new())), RefCell::new(None));
         let note = async |found: Vec<Found>| {
             self.advance(&found);
             let (mut plan, mut largest) = (plan.borrow_mut(), largest.borrow_mut());
             plan.add(&found, visit);
             for found in &found {
+                self.note_holder(found, &mut plan.held);
+                offer_for_raise(found, &mut cheapest.borrow_mut());
                 let (bytes, key) = match found {
                     Found::Missing(FileKey { key, value, lease, .. })
                     | Found::Different(FileKey { key, value, lease, .. }, _) => {
@@ -262,6 +288,10 @@ impl<'a, S: Server> Import<'a, S> {
         };
         let lease_ended = self.walk(1, &note).await?;
         let (mut plan, (bytes, key)) = (Comparison { lease_ended, ..plan.into_inner() }, largest.into_inner());
+        if self.revision < self.file.head.revision && !self.rules.keeps_revision {
+            let (put_bytes, key) = cheapest.into_inner().map_or((0, None), |((.., bytes), key)| (bytes, Some(key)));
+            plan.raise = Some(Raise { revisions: self.file.head.revision.abs_diff(self.revision), key, put_bytes });
+        }
         if plan.changes(self.rules) > 0 && plan.obstacle(self.rules).is_none() {
             plan.api_server = Box::pin(self.api_server_above()).await?;
             // So that no key is removed for a file that cannot be written.
@@ -269,6 +299,19 @@ impl<'a, S: Server> Import<'a, S> {
             plan.too_large = (!fits).then_some(key);
         }
         Ok(plan)
+    }
+
+    fn note_holder(&self, found: &Found, held: &mut Sample) {
+        let (present, next) = match found {
+            Found::Different(wanted, present) if self.leases.is_same(wanted.lease, present.lease) => {
+                (present, present.lease)
+            }
+            Found::Different(_, present) | Found::Extra(present) => (present, 0),
+            Found::Same { .. } | Found::Missing(_) => return,
+        };
+        if is_taken_from_holder(present, next) {
+            held.add(&present.key);
+        }
     }
 
     /// The sign of a kube-apiserver that has the prefix as a part of its own, if the user may read it.
@@ -291,31 +334,40 @@ impl<'a, S: Server> Import<'a, S> {
         Ok(None)
     }
 
-    /// Removes and writes what `plan` shows, and then compares again. `done` is also right after an error.
+    /// Writes and removes what `plan` shows, and then compares again. `done` is also right after an error.
+    ///
+    /// What adds comes first, and what removes comes last. So an import that is stopped by a quota or a permission that the plan
+    /// could not see has given up as little as possible.
     pub async fn carry_out(&self, plan: &Comparison, done: &Imported) -> Result<Comparison, UndeleteError> {
         assert_eq!(plan.obstacle(self.rules), None, "the caller refuses such a plan");
-        // First, because the file's keys may need the room.
+        if let Some(raise) = &plan.raise {
+            self.progress.begin("raising", raise.revisions);
+            let is_put = |found: &Found| found.wanted().map(|wanted| &wanted.key) == raise.key.as_ref();
+            Box::pin(self.change(&done.written, &is_put)).await?;
+            Box::pin(raise.carry_out(self.cluster, self.file.head.revision, self.progress)).await?;
+        }
+        if plan.missing.count > 0 {
+            self.progress.begin("writing", plan.missing.count as u64);
+            Box::pin(self.change(&done.written, &|found| matches!(found, Found::Missing(_)))).await?;
+        }
+        if plan.different.count > 0 {
+            self.progress.begin("replacing", plan.different.count as u64);
+            Box::pin(self.change(&done.written, &|found| matches!(found, Found::Different(..)))).await?;
+        }
         if self.rules.overwrites && plan.extra.count > 0 {
             self.progress.begin("removing", plan.extra.count as u64);
-            Box::pin(self.change(&done.removed, |found| matches!(found, Found::Extra(_)))).await?;
-        }
-        let writes = plan.missing.count + plan.different.count;
-        if writes > 0 {
-            self.progress.begin("writing", writes as u64);
-            let is_written = |found: &Found| matches!(found, Found::Missing(_) | Found::Different(..));
-            Box::pin(self.change(&done.written, is_written)).await?;
+            Box::pin(self.change(&done.removed, &|found| matches!(found, Found::Extra(_)))).await?;
         }
         Box::pin(self.verify()).await
     }
 
     /// Ends the chosen differences.
-    async fn change(&self, done: &Cell<Written>, is_chosen: fn(&Found) -> bool) -> Result<(), UndeleteError> {
+    async fn change(&self, done: &Cell<Written>, is_chosen: &dyn Fn(&Found) -> bool) -> Result<(), UndeleteError> {
         let count = |more: Written| {
             self.progress.advance((more.keys + more.changed + more.lease_ended) as u64);
             done.update(|before| before + more);
         };
-        let patience = if self.rules.overwrites { ROOM_PATIENCE } else { Duration::ZERO };
-        let writer = Writer::new(self.cluster, self.rules.drops_leases, patience, &count);
+        let writer = Writer::new(self.cluster, self.rules.drops_leases, &count);
         let (locks, is_first_walk) = (RefCell::new(LockQueue::new((i64::MIN, Bytes::new()))), Cell::new(true));
         let guarded = async |FileKey { key, value, lease, ttl, .. }, seen| {
             let lease = if lease == 0 { 0 } else { Box::pin(self.leases.provide(lease, ttl)).await? };
@@ -416,6 +468,20 @@ impl<'a, S: Server> Import<'a, S> {
         let stretches = stretches(self.file, self.keys, self.rules.drops_leases);
         stream::iter(stretches).try_for_each_concurrent(at_once, walk_one).await?;
         Ok(left_out.get())
+    }
+}
+
+/// How well a key serves to raise the revision; the lowest is the best. The last field is the size of each put.
+type Fitness = (i64, bool, bool, u64);
+
+/// Keeps the key that best raises the revision. That key is written before all others, so it should not be a lock's or else the
+/// first of those, should not expire, and should replace no value.
+fn offer_for_raise(found: &Found, best: &mut Option<(Fitness, Bytes)>) {
+    let Some(FileKey { key, value, lease, create_revision, .. }) = found.wanted() else { return };
+    let turn = if is_lock_key(key, *lease) { *create_revision } else { 0 };
+    let fitness = (turn, *lease != 0, matches!(found, Found::Different(..)), quota_bytes(key, value));
+    if best.as_ref().is_none_or(|(known, _)| fitness < *known) {
+        *best = Some((fitness, Bytes::copy_from_slice(key)));
     }
 }
 

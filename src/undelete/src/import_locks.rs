@@ -1,9 +1,12 @@
 //! The keys of locks and elections. The one with the lowest `create_revision` holds the lock, and keys of one transaction
-//! would all hold it. So an import writes them one by one, in their old order.
+//! would all hold it. So they are written one by one, in their old order.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use quorate_proto::mvccpb::KeyValue;
+
+use crate::kubernetes::is_object;
 
 /// The memory for waiting keys. Further ones need another walk through the file.
 const QUEUE_BYTES: usize = 8 << 20;
@@ -14,6 +17,12 @@ const ENTRY_BYTES: usize = 256;
 pub(crate) fn is_lock_key(key: &[u8], lease: i64) -> bool {
     let name = || str::from_utf8(key.rsplit(|byte| *byte == b'/').next()?).ok();
     lease != 0 && name().is_some_and(|name| i64::from_str_radix(name, 16) == Ok(lease))
+}
+
+/// True if a client may take `present` for its lock or its leadership, and would not notice that the key is removed or gets the
+/// lease `next`. Libraries name such keys as they like. An object of Kubernetes has a lease only in order to expire.
+pub(crate) fn is_taken_from_holder(present: &KeyValue, next: i64) -> bool {
+    present.lease != 0 && present.lease != next && !is_object(&present.value)
 }
 
 /// The old `create_revision`, and the key.

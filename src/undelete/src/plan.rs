@@ -8,6 +8,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_types::{Error, HumanBytes};
 
 use crate::deletion::Deletion;
+use crate::import_locks::is_taken_from_holder;
 use crate::kubernetes::{is_container, is_opaque, is_terminating};
 use crate::live::{Live, Server, kv};
 use crate::namespace::{EarlyDeletions, Namespace};
@@ -37,6 +38,10 @@ pub struct Rules {
     pub overwrites: bool,
     /// Write a key whose lease has ended, without a lease.
     pub drops_leases: bool,
+    /// In an import: also remove or overwrite a key that a client holds with a lease.
+    pub takes_leased: bool,
+    /// In an import: do not raise the cluster's revision to that of the file.
+    pub keeps_revision: bool,
 }
 
 /// What becomes of a key.
@@ -56,6 +61,8 @@ pub enum Fate {
     Terminating,
     /// It stays as it is, because a client has changed it since the plan was shown.
     Changed,
+    /// It keeps its other value, because a client holds it with another lease, as a lock.
+    Held,
 }
 
 /// A key of a plan.
@@ -138,6 +145,7 @@ impl Plan {
                 Some(present) if present.value != pair.value && !rules.overwrites => Fate::Newer(present.mod_revision),
                 _ if is_terminating(&pair.value) || is_marked_unseen => Fate::Terminating,
                 Some(present) if present.value == pair.value => Fate::Unchanged,
+                Some(present) if is_taken_from_holder(&present, pair.lease) => Fate::Held,
                 Some(present) => Fate::Overwrite(present.mod_revision),
                 None => Fate::Restore,
             };

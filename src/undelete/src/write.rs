@@ -8,7 +8,8 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 
-use crate::guarded::{Guarded, Writer, Written};
+use crate::guarded::{Guarded, Writer, Written, quota_bytes};
+use crate::import_locks::is_lock_key;
 use crate::kubernetes::{generations, is_object, is_opaque, is_terminating, resource};
 use crate::live::{Live, Server};
 use crate::past::{Change, KeyRange, Past as _, Span, UndeleteError};
@@ -21,11 +22,17 @@ const OBJECT_PATIENCE: Duration = Duration::from_secs(3);
 const NAMESPACE_PATIENCE: Duration = Duration::from_secs(8);
 
 impl Plan {
+    /// What the writes take of a quota.
+    pub fn bytes(&self) -> u64 {
+        let written = self.keys.iter().filter(|planned| planned.is_written());
+        written.map(|Planned { pair, .. }| quota_bytes(&pair.key, &pair.value)).sum()
+    }
+
     /// Writes the keys, and counts them in `written`, which is also right after an error. A new plan then has the rest.
     pub async fn write<S: Server>(&self, cluster: &Live<S>, written: &mut Written) -> Result<(), UndeleteError> {
         let written = Cell::from_mut(written);
         let count = |more| written.update(|before| before + more);
-        let writer = Writer::new(cluster, self.rules.drops_leases, Duration::ZERO, &count);
+        let writer = Writer::new(cluster, self.rules.drops_leases, &count);
         for (at, stage) in self.stages().into_iter().enumerate() {
             if at > 0 {
                 cluster.0.rt().sleep(STAGE_PAUSE).await;
@@ -36,7 +43,13 @@ impl Plan {
                 lease: planned.lease,
                 seen: planned.seen(),
             };
-            writer.write(stage.into_iter().map(guarded), false).await?;
+            let (mut locks, others): (Vec<&Planned>, Vec<_>) =
+                stage.into_iter().partition(|planned| is_lock_key(&planned.pair.key, planned.lease));
+            writer.write(others.into_iter().map(guarded), false).await?;
+            locks.sort_by_key(|planned| planned.pair.create_revision);
+            for lock in locks {
+                Box::pin(writer.write(std::iter::once(guarded(lock)), false)).await?;
+            }
         }
         writer.finish()
     }

@@ -1,4 +1,4 @@
-//! Tests that `quoratectl undelete` brings everything back, or says that it has not.
+//! Tests that `quoratectl undelete` and `import` bring everything back, or say that they have not, and take nothing else.
 
 use super::client::{ctl, printed};
 use super::process::{Daemon, FREE_PORTS, ProcessOutput, quorate, run, serving, start};
@@ -87,4 +87,82 @@ fn the_printed_command_keeps_the_warning_about_a_compaction() {
     let said = ask(&offered(&ask("undelete --prefix / --dry-run"), "To carry out"));
     assert!(said.status.code() == INCOMPLETE && said.stdout.contains("may have begun"), "{}", said.stdout);
     assert_eq!(printed(ask("get --prefix /")), "/b\n2\n");
+}
+
+/// Runs `work` with a new member that has these flags.
+fn with_member(dir: &std::path::Path, flags: &[&str], work: impl FnOnce(Ask<'_>)) {
+    let mut daemon = Daemon::start(quorate(dir).args(FREE_PORTS).args(flags));
+    let address = serving(&mut daemon);
+    work(&|line| run(ctl(dir, &address).args(line.split(' '))));
+}
+
+#[track_caller]
+fn assert_refused(said: &ProcessOutput, words: &str) {
+    let text = said.stderr.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(!said.status.success() && text.contains("nothing was changed") && text.contains(words), "{text}");
+}
+
+fn granted(ask: Ask<'_>) -> String {
+    printed(ask("lease grant 600")).split(' ').nth(1).unwrap().to_owned()
+}
+
+#[test]
+fn nothing_is_changed_for_keys_that_do_not_fit_into_the_quota() {
+    let (dir, value) = (tempfile::tempdir().unwrap(), "x".repeat(100_000));
+    with_member(dir.path(), &["--quota-backend-bytes=1000000"], |ask| {
+        (0..6).for_each(|number| _ = printed(ask(&format!("put /a/{number} {value}"))));
+        for line in ["export --prefix /a/ a.export", "del --prefix /a/", "put /a/present 1"] {
+            printed(ask(line));
+        }
+        for line in ["import a.export --replace --yes", "import a.export --yes", "undelete --prefix /a/ --yes"] {
+            assert_refused(&ask(line), "the quota of the cluster has room for");
+        }
+        assert_eq!(
+            (printed(ask("get --prefix /a/")), printed(ask("alarm list"))),
+            ("/a/present\n1\n".into(), String::new())
+        );
+    });
+}
+
+#[test]
+fn no_tool_gives_a_lock_a_second_holder() {
+    let dir = tempfile::tempdir().unwrap();
+    with_member(dir.path(), &[], |ask| {
+        printed(ask("put /a/leader nobody"));
+        printed(ask("export --prefix /a/ a.export"));
+        let (first, second) = (granted(ask), granted(ask));
+        printed(ask(&format!("put /a/leader me --lease {first}")));
+        assert_refused(&ask("import a.export --replace --yes"), "--take-leased");
+        assert_eq!(ask("undelete /a/leader --rev 2 --overwrite --yes").status.code(), INCOMPLETE);
+        assert_eq!(printed(ask("get /a/leader")), "/a/leader\nme\n");
+        printed(ask("del /a/leader"));
+
+        for lease in [&second, &first] {
+            printed(ask(&format!("put /a/lock/{lease} - --lease {lease}")));
+        }
+        assert_refused(&ask("import a.export --replace --yes"), "clients hold 2 keys");
+        printed(ask("import a.export --replace --take-leased --yes"));
+        printed(ask("undelete --prefix /a/lock/ --yes"));
+        let queue = printed(ask("get --prefix /a/lock/ --sort-by CREATE"));
+        assert_eq!(queue, format!("/a/lock/{second}\n-\n/a/lock/{first}\n-\n"));
+    });
+}
+
+#[test]
+fn an_import_raises_the_revision_of_a_younger_cluster_and_keeps_its_history() {
+    let dir = tempfile::tempdir().unwrap();
+    with_member(dir.path(), &["--data-dir=old"], |ask| {
+        (0..20).for_each(|number| _ = printed(ask(&format!("put /a/{} {number}", number % 2))));
+        printed(ask("export --prefix /a/ a.export"));
+    });
+    with_member(dir.path(), &["--data-dir=new"], |ask| {
+        printed(ask("put /b/key first"));
+        printed(ask("put /b/key second"));
+        assert!(printed(ask("import a.export --prefix /kept/ --keep-revision --yes")).contains("WARNING"));
+        assert!(!ask("get /b/key --rev 5").status.success());
+        assert!(printed(ask("import a.export --yes")).contains("Verified"));
+        assert_eq!(printed(ask("get --prefix /a/ --rev 21")), "/a/0\n18\n");
+        assert_eq!(printed(ask("get --prefix /a/")), "/a/0\n18\n/a/1\n19\n");
+        assert_eq!(printed(ask("get /b/key --rev 2")), "/b/key\nfirst\n");
+    });
 }

@@ -6,23 +6,22 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::path::Path;
 
 use base64::Engine as _;
-use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use quorate_cli::flag::Flag;
 use quorate_cli::terminal::{command, counted, shell_word, wrapped};
 use quorate_runtime::select;
-use quorate_types::usage::{Usage, UsageQuery};
-use quorate_types::{Error, HumanBytes, escaped_key, io_error_text};
+use quorate_types::{Error, HumanBytes, io_error_text};
 use quorate_undelete::{
-    Comparison, Difference, ExportFile, Import, Imported, Live, Obstacle, Rules, Sample, UndeleteError,
+    Comparison, Difference, ExportFile, Import, Imported, Live, Obstacle, Raise, Rules, Sample, UndeleteError,
 };
 use serde_json::{Value, json};
 
 use super::progress::Meter;
+use super::room::lack_of_room;
 use super::{DRY_RUN, Request, YES, cell};
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_client};
-use crate::commands::endpoint::status_of;
 use crate::failure::{Exit, Failure};
 use crate::screen::{self, say};
 use crate::signals::Interrupt;
@@ -30,10 +29,19 @@ use crate::text::quoted;
 
 static DROP_LEASES: Flag<bool> =
     Flag::switch("drop-leases", "also import the keys whose lease had ended before the export, without a lease");
+static KEEP_REVISION: Flag<bool> = Flag::switch(
+    "keep-revision",
+    "do not raise the cluster's revision to the file's; all clients of the keys must restart",
+);
 static LIST: Flag<bool> = Flag::switch("list", "show every key that differs");
 static PREFIX: Flag<String> = Flag::text("prefix", "", "import under this prefix, in place of the exported one");
 static REPLACE: Flag<bool> =
     Flag::switch("replace", "overwrite keys with other values, and remove the prefix's keys that the file lacks");
+static TAKE_LEASED: Flag<bool> =
+    Flag::switch("take-leased", "let --replace also take keys that clients hold with a lease, such as locks");
+
+const RESTART_CLIENTS: &str = "restart all clients of these keys, or their watches miss changes. With Kubernetes, those are also \
+                               the controllers and the kubelets";
 
 /// `import`
 pub static IMPORT: Command = Command {
@@ -42,7 +50,8 @@ pub static IMPORT: Command = Command {
     short: "Writes the keys of an exported file into the cluster",
     long: "Writes the keys of a file from export into the cluster, with their leases. With
 --replace, the prefix has exactly the file's keys afterwards. Without it, the
-command only adds keys, and changes nothing if a key has another value.
+command only adds keys, and changes nothing if a key has another value. If the
+cluster's revision is below the file's, the command first raises it.
 
 The command checks the file, shows its plan, and asks for confirmation. In the
 end it compares the cluster with the file, and exits with 7 if they differ. If
@@ -51,9 +60,11 @@ it is interrupted, run it again.",
     flags: &[
         &DROP_LEASES.definition,
         &DRY_RUN.definition,
+        &KEEP_REVISION.definition,
         &LIST.definition,
         &PREFIX.definition,
         &REPLACE.definition,
+        &TAKE_LEASED.definition,
         &YES.definition,
     ],
     body: Body::Run(run),
@@ -82,7 +93,12 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     if request.is_json && request.lists_all {
         return Err(Failure::arguments("--list prints text, so it cannot be used with --write-out json"));
     }
-    let rules = Rules { overwrites: invocation.flag(&REPLACE), drops_leases: invocation.flag(&DROP_LEASES) };
+    let rules = Rules {
+        overwrites: invocation.flag(&REPLACE),
+        drops_leases: invocation.flag(&DROP_LEASES),
+        takes_leased: invocation.flag(&TAKE_LEASED),
+        keeps_revision: invocation.flag(&KEEP_REVISION),
+    };
     with_client(&request.options, async |client| {
         let (cluster, meter) = (Live(client), Meter::new());
         let unread = |error| request.failure(&error, "read and write").map_text(|text| text + "; nothing was changed");
@@ -146,9 +162,13 @@ async fn carry_out(
     let (changes, is_dry_run) = (plan.changes(*rules), request.invocation.flag(&DRY_RUN));
     let obstacle = match plan.obstacle(*rules) {
         Some(obstacle) => Some(report.refusal(&obstacle)),
-        None => Box::pin(lack_of_room(report, &cluster.0)).await,
+        None => {
+            let lack = Box::pin(lack_of_room(&cluster.0, &request.argument, plan.bytes(*rules))).await;
+            lack.map(|lack| report.without_room(&lack))
+        }
     };
-    let writes = changes > 0 && !is_dry_run && obstacle.is_none();
+    let has_work = changes > 0 || plan.raise.is_some();
+    let writes = has_work && !is_dry_run && obstacle.is_none();
     let asks = writes && !request.invocation.flag(&YES);
     match (request.is_json, asks, writes) {
         (false, ..) => say!("{}", report.text()),
@@ -160,10 +180,10 @@ async fn carry_out(
         return Err(Failure::error(format!("nothing was changed: {why}")));
     }
     if !writes {
-        match (request.is_json, changes) {
+        match (request.is_json, has_work) {
             (true, _) => {}
-            (false, 0) => say!("\nThere is nothing to write: the cluster has the keys of the file."),
-            (false, _) => say!("\nNothing was changed. To carry out this plan:\n{}", report.command(*rules)),
+            (false, false) => say!("\nThere is nothing to write: the cluster has the keys of the file."),
+            (false, true) => say!("\nNothing was changed. To carry out this plan:\n{}", report.command(*rules)),
         }
         return Ok(());
     }
@@ -171,7 +191,9 @@ async fn carry_out(
         return Err(Failure::error("nothing was changed: without a terminal, add --yes to carry out this plan"));
     }
     if asks {
-        screen::confirm(cluster.0.rt(), &format!("Change {}?", counted(changes, "key"))).await?;
+        let question =
+            if changes > 0 { format!("Change {}?", counted(changes, "key")) } else { "Raise it?".to_owned() };
+        screen::confirm(cluster.0.rt(), &question).await?;
     }
     let interrupt = Interrupt::catch().map_err(|error| Failure::error(format!("cannot catch signals: {error}")))?;
     let done = Imported::default();
@@ -182,30 +204,6 @@ async fn carry_out(
     };
     meter.clear();
     report.finish(&done, &left.map_err(|error| report.unfinished(&error, &done))?)
-}
-
-/// Names a quota that is smaller than the file, if the import would give up keys for it. Not every user can read the quotas,
-/// and not every server tells them.
-async fn lack_of_room(Report { request, plan, rules, .. }: &Report<'_>, client: &GrpcClient) -> Option<String> {
-    if !plan.replaces(*rules) || plan.missing.count + plan.different.count == 0 {
-        return None;
-    }
-    let quota = status_of(client).await.ok().and_then(|status| u64::try_from(status.db_size_quota).ok());
-    let mut quotas = Vec::from_iter(quota.filter(|bytes| *bytes > 0).map(|bytes| (bytes, "the cluster".to_owned())));
-    let (prefix, limit) = (URL_SAFE_NO_PAD.encode(&request.argument), UsageQuery::LIMIT_MAX);
-    if let Ok(page) = client.visit(&format!("/debug/usage?prefix={prefix}&depth=1&limit={limit}")).await.page
-        && let Ok(Usage { limits, .. }) = serde_json::from_str(&page.body)
-    {
-        let own = escaped_key(&request.argument);
-        let around = limits.into_iter().filter(|it| it.prefix.ends_with('/') && own.starts_with(&it.prefix));
-        quotas.extend(around.map(|it| (it.limit_bytes, quoted(it.prefix.as_bytes()))));
-    }
-    let (bytes, owner) = quotas.into_iter().min().filter(|(bytes, _)| *bytes < plan.bytes)?;
-    Some(format!(
-        "the file has {} of keys and values, and the quota of {owner} is {}; raise it",
-        HumanBytes(plan.bytes),
-        HumanBytes(bytes)
-    ))
 }
 
 impl Report<'_> {
@@ -222,6 +220,8 @@ impl Report<'_> {
             false => ["to write", "with another value or lease", "that the file lacks, left alone"],
         };
         parts.extend(self.lists(plan, words));
+        let held = request.key_list("of them held by a client, with a lease", plan.held.count, plan.held.first.iter());
+        parts.extend(held.filter(|_| rules.overwrites));
         let counts = [
             (plan.unchanged, "Already there"),
             (plan.leased, "To write with a lease"),
@@ -229,6 +229,16 @@ impl Report<'_> {
         ];
         let counts = counts.into_iter().filter(|(count, _)| *count > 0);
         parts.extend(counts.map(|(count, words)| wrapped(&format!("{words}: {}.", counted(count, "key")))));
+        if let Some(raise @ Raise { key: Some(key), .. }) = &plan.raise {
+            parts.push(wrapped(&format!(
+                "The cluster's revision {} must rise to the file's, so that watches can resume. For that, {} is written {}, \
+                 which takes {} until a compaction.",
+                self.revision,
+                quoted(key),
+                counted(raise.revisions as usize, "time"),
+                HumanBytes(raise.bytes())
+            )));
+        }
         parts.extend(self.warning().map(|warning| wrapped(&format!("WARNING: {warning}."))));
         parts.join("\n\n")
     }
@@ -242,16 +252,10 @@ impl Report<'_> {
         [&found.missing, &found.different, &found.extra].into_iter().zip(words).filter_map(list).collect()
     }
 
-    /// Revisions are not imported, and no call can raise a cluster's revision.
     fn warning(&self) -> Option<String> {
         let (present, exported) = (self.revision, self.file.head.revision);
-        (present < exported).then(|| {
-            format!(
-                "the cluster's revision {present} is below the file's. A client that watches from a revision of the old \
-                 cluster would miss changes, so restart all clients of these keys. With Kubernetes, those are also the \
-                 controllers and the kubelets"
-            )
-        })
+        (present < exported && self.rules.keeps_revision)
+            .then(|| format!("the cluster's revision {present} stays below the file's, so {RESTART_CLIENTS}"))
     }
 
     fn refusal(&self, obstacle: &Obstacle) -> String {
@@ -280,12 +284,36 @@ impl Report<'_> {
             Obstacle::TooLarge(key) => {
                 format!("the cluster refuses {} as too large; raise the members' --max-request-bytes", quoted(key))
             }
+            Obstacle::Held => format!(
+                "clients hold {} with a lease, and the holder of a lock would not notice that another client gets it too; stop \
+                 these clients, and then wait for their leases to end or add --take-leased",
+                counted(self.plan.held.count, "key")
+            ),
+            Obstacle::LowRevision => format!(
+                "the cluster's revision {} is too far below the file's to be raised by writes. Add --keep-revision, and \
+                 {RESTART_CLIENTS}. Or, if nobody uses the cluster yet, restore it from its own snapshot with `quorateutl \
+                 snapshot restore --bump-revision {} --mark-compacted`",
+                self.revision, self.file.head.revision
+            ),
         }
+    }
+
+    fn without_room(&self, lack: &str) -> String {
+        let raise =
+            self.plan.raise.as_ref().map(|raise| {
+                format!(". --keep-revision saves {}, but then {RESTART_CLIENTS}", HumanBytes(raise.bytes()))
+            });
+        format!(
+            "{lack}; raise it, or make room with `reclaim`. Removed and overwritten values count until a compaction{}",
+            raise.unwrap_or_default()
+        )
     }
 
     /// This import with `rules`, and without a question.
     fn command(&self, rules: Rules) -> String {
-        let mut words = self.request.words("import", &[&DROP_LEASES.definition]);
+        let mut words = self
+            .request
+            .words("import", &[&DROP_LEASES.definition, &KEEP_REVISION.definition, &TAKE_LEASED.definition]);
         let is_moved = self.request.argument != self.file.head.prefix;
         words.extend(is_moved.then(|| format!("--prefix {}", shell_word(&self.request.argument))));
         words.extend(rules.overwrites.then(|| "--replace".to_owned()));
@@ -298,8 +326,12 @@ impl Report<'_> {
         let (count, all) = (done.removed.get().keys + done.written.get().keys, self.plan.changes(self.rules));
         let room = "make room by a compaction or by a higher limit, which `du` shows, and then ";
         let first = if error.is(Error::NoSpace) { room } else { "" };
+        let back = self.plan.replaces(self.rules).then(|| {
+            format!(". Until a compaction, `export --rev {}` saves the keys as they were before", self.revision)
+        });
         self.request.failure(error, "read and write").map_text(|text| {
-            format!("{text}; {count} of {} are known to be made: {first}run this again", counted(all, "change"))
+            let (all, back) = (counted(all, "change"), back.unwrap_or_default());
+            format!("{text}; {count} of {all} are known to be made: {first}run this again{back}")
         })
     }
 
@@ -347,7 +379,8 @@ impl Report<'_> {
         });
         json!({
             "prefix": STANDARD.encode(&self.request.argument), "revision": self.file.head.revision, "keys": self.file.keys,
-            "plan": comparison(&self.plan), "warning": self.warning(), "result": result,
+            "plan": comparison(&self.plan), "held": sample(&self.plan.held),
+            "raise": self.plan.raise.as_ref().map_or(0, |raise| raise.revisions), "warning": self.warning(), "result": result,
         })
     }
 }

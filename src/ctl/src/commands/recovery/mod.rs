@@ -5,6 +5,7 @@ pub mod history;
 pub mod import;
 mod progress;
 mod report;
+mod room;
 mod source;
 pub mod undelete;
 

@@ -23,7 +23,7 @@ use crate::text::quoted;
 const SHOWN_KEYS: usize = 5;
 
 /// Each fate by its name in JSON, with its words.
-const FATES: [(&str, &str); 7] = [
+const FATES: [(&str, &str); 8] = [
     ("restore", "to write back"),
     ("overwrite", "to write over a newer value"),
     ("unchanged", "already there"),
@@ -31,6 +31,7 @@ const FATES: [(&str, &str); 7] = [
     ("leaseEnded", "with a lease that has ended, left out"),
     ("terminating", "that Kubernetes was deleting already, left out"),
     ("changed", "that a client has changed since the plan was shown, left alone"),
+    ("held", "that a client holds with another lease, left alone"),
 ];
 /// JSON has the numbers of this many fates in `counts`, and the others beside it.
 const COUNTED_FATES: usize = 5;
@@ -65,6 +66,7 @@ fn position(fate: Fate) -> usize {
         Fate::LeaseEnded => 4,
         Fate::Terminating => 5,
         Fate::Changed => 6,
+        Fate::Held => 7,
     }
 }
 
@@ -205,6 +207,7 @@ impl Report<'_> {
         let is_keys = usize::from(self.request.namespace.is_none());
         let counts = [
             (self.count(Fate::Newer(0)), "kept a newer value"),
+            (self.count(Fate::Held), "held by a client, whose lease must end first"),
             (self.count(Fate::Changed) + changed, "changed by a client meanwhile"),
             (is_keys * (self.count(Fate::LeaseEnded) + lease_ended), "left out for an ended lease"),
             (is_keys * self.count(Fate::Terminating), "left out, which Kubernetes would delete again"),
@@ -369,7 +372,8 @@ impl Report<'_> {
         });
         json!({
             "revision": source.revision, "deletion": source.deletion.as_ref().map(deletion), "counts": counts,
-            "terminating": self.count(Fate::Terminating), "changed": self.count(Fate::Changed), "encrypted": self.unseen(),
+            "terminating": self.count(Fate::Terminating), "changed": self.count(Fate::Changed), "held": self.count(Fate::Held),
+            "encrypted": self.unseen(),
             "keys": Vec::from_iter(self.plan.keys.iter().map(key)), "otherDeletions": Vec::from_iter(source.others.iter().map(other)),
             "oldestRevision": source.searched.map(|span| span.oldest), "notes": source.notes, "plan": self.pin,
             "laterKeys": Vec::from_iter(self.plan.later.iter().map(|key| STANDARD.encode(key))),

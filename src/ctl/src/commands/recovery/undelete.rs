@@ -11,6 +11,7 @@ use quorate_types::Error;
 use quorate_undelete::{Live, Namespace, Plan, Rules, UndeleteError, Written};
 
 use super::report::{Done, Report};
+use super::room::lack_of_room;
 use super::source::{Choice, Finder};
 use super::{DRY_RUN, FROM, IDENTITY, LIST, NAMESPACE, PREFIX, Request, SERIES, YES};
 use crate::cli::{Body, Command, Invocation};
@@ -90,7 +91,11 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         };
         let unread = |error| request.failure(&error, "read and write");
         let header = cluster.header(&request.keys).await.map_err(unread)?;
-        let rules = Rules { overwrites: invocation.flag(&OVERWRITE), drops_leases: invocation.flag(&DROP_LEASES) };
+        let rules = Rules {
+            overwrites: invocation.flag(&OVERWRITE),
+            drops_leases: invocation.flag(&DROP_LEASES),
+            ..Rules::default()
+        };
         let finder = Finder { rt: &rt, request: &request, cluster: &cluster, choice, rules };
         let (mut source, mut plan) = Box::pin(finder.plan(header.cluster_id)).await?;
         if let Some((revision, digest, is_partial)) = pinned {
@@ -156,6 +161,9 @@ async fn carry_out(report: &Report<'_>, cluster: &Live<GrpcClient>, shown_at: i6
     if count == 0 || is_dry_run {
         return report.finish(None, is_dry_run);
     }
+    if let Some(lack) = Box::pin(lack_of_room(&cluster.0, &keys.key, report.plan.bytes())).await {
+        return Err(without_room(&cluster.0, report, &format!("nothing was changed: {lack}")));
+    }
     if asks && !screen::has_keyboard() {
         if !is_json {
             say!("\n{}", report.pinned());
@@ -189,7 +197,7 @@ async fn carry_out(report: &Report<'_>, cluster: &Live<GrpcClient>, shown_at: i6
     }
 }
 
-/// Says how to go on. The advice must never cost the values that are still to be written.
+/// Says how to go on.
 fn unfinished(client: &GrpcClient, report: &Report<'_>, error: &UndeleteError, written: Written) -> Failure {
     let Report { request, source, .. } = report;
     // `10m ago` would be another moment in the next run, and the last deletion may be another one.
@@ -199,9 +207,15 @@ fn unfinished(client: &GrpcClient, report: &Report<'_>, error: &UndeleteError, w
         let failure = request.failure(error, "read and write");
         return failure.map_text(|text| format!("{text}; {state}, and a run with {selection} writes the rest"));
     }
+    without_room(client, report, &format!("{error}; {state}"))
+}
+
+/// Says `what` has happened, and how to make room. The advice must never cost the values that are still to be written.
+fn without_room(client: &GrpcClient, report: &Report<'_>, what: &str) -> Failure {
+    let (request, selection) = (report.request, report.source.selection());
     if !request.from.is_empty() {
         return Failure::error(format!(
-            "{error}; {state}: make room with `reclaim`, which drops the cluster's history and leaves --from as it is, \
+            "{what}: make room with `reclaim`, which drops the cluster's history and leaves --from as it is, \
              and then run this again with {selection}"
         ));
     }
@@ -213,7 +227,7 @@ fn unfinished(client: &GrpcClient, report: &Report<'_>, error: &UndeleteError, w
         say!("\n{}", report.rescue(&file, url));
     }
     Failure::error(format!(
-        "{error}; {state}. Do not compact yet, because the history may be the only copy: first `snapshot save {file}`, \
+        "{what}. Do not compact yet, because the history may be the only copy: first `snapshot save {file}`, \
          then `reclaim`, then run this again with --from {file} {selection}"
     ))
 }
