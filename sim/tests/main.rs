@@ -16,6 +16,7 @@ mod proxies;
 mod scenario_language;
 mod scenarios;
 mod shrinking;
+mod small_files;
 mod stalled_disk;
 mod tools;
 mod v2_times;

@@ -1,7 +1,5 @@
 //! Connects a member to its archive (`quorate_archive`): the apply loop feeds it, and a task writes it.
 
-use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,13 +8,12 @@ use futures_util::{StreamExt as _, stream};
 use prometheus::{Gauge, IntCounter, IntGauge, Opts};
 use prost::Message as _;
 use quorate_archive::{
-    Archive, ArchiveSettings, Archiver, Backlog, Claimant, Fingerprint, Location, Progress, Recipients, Record,
-    RecordKind, SnapshotReading, Source,
+    Archive, ArchiveSettings, Archiver, Backlog, Claimant, Fingerprint, Progress, Recipients, Record, RecordKind,
+    SnapshotReading, Source,
 };
 use quorate_proto::raftpb::{Entry, EntryType};
 use quorate_raft::node::{Committed, Payload};
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::disk::{OpenMode, read_file};
 use quorate_runtime::sync::{oneshot, watch};
 use quorate_runtime::{BoxFuture, Rt, select, tunable};
 use quorate_types::{LogIndex, MemberId, Revision};
@@ -27,6 +24,7 @@ use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
 use crate::config::desired::Restore;
+use crate::history::archive_note;
 use crate::maintenance::save::{self, SavedSnapshot, SnapshotPiece};
 use crate::metrics::registry::register;
 use crate::parts::MemberParts;
@@ -122,24 +120,10 @@ pub fn open(rt: &Rt, config: &MemberConfig) -> Result<Option<Prepared>, String> 
     let recipients = (!settings.recipients.is_empty()).then(|| Recipients::read(rt, &settings.recipients)).transpose();
     let recipients = recipients.map_err(|why| format!("cannot use --archive-recipients: {why}"))?;
     let archive = Archive::open(rt, &settings.location)?;
-    if note_of(config).is_some_and(|note| is_written(rt, &note)) {
+    if archive_note::is_written(rt, config) {
         archive.expect_objects();
     }
     Ok(Some(Prepared { archive, settings, recipients }))
-}
-
-/// The path and the content of the file that names the directory in which this member has seen its archive. Only that tells a
-/// volume that is not mounted from a new archive.
-fn note_of(config: &MemberConfig) -> Option<(PathBuf, String)> {
-    let Location::Dir(root) = &config.archive.as_ref()?.location else { return None };
-    Some((
-        config.member_dir().join("quorate.archive"),
-        format!("{}\n", PathBuf::from_iter(root.components()).display()),
-    ))
-}
-
-fn is_written(rt: &Rt, (path, text): &(PathBuf, String)) -> bool {
-    read_file(&**rt, path).is_ok_and(|found| found == text.as_bytes())
 }
 
 /// Stands for the source and the point that `restore` names; 0 if it asks for the last state of the member's own archive.
@@ -261,16 +245,8 @@ impl Source for ArchivedMember {
     }
 
     fn note_archive(&self) -> bool {
-        let Core { rt, config, .. } = &self.core;
-        let Some((path, text)) = note_of(config).filter(|note| !is_written(rt, note)) else { return true };
-        let write = || -> io::Result<()> {
-            let file = rt.open(&path, OpenMode::OpenOrCreate)?;
-            file.set_len(0)?;
-            file.write_all_at(text.as_bytes(), 0)?;
-            file.sync_all()?;
-            rt.sync_dir(&config.member_dir())
-        };
-        write().inspect_err(|error| tracing::warn!(%error, "cannot write member/quorate.archive; trying again")).is_ok()
+        let written = archive_note::write(&self.core.rt, &self.core.config);
+        written.inspect_err(|error| tracing::warn!(%error, "cannot write member/quorate.archive; trying again")).is_ok()
     }
 
     fn has_peers(&self) -> bool {

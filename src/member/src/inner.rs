@@ -5,7 +5,7 @@ pub use crate::bootstrap::{
     Examined, FoundingPlan, JoinPlan, Plan, check_finished, examine, is_compatible, wal_options,
 };
 pub use crate::files::{data_dir, kept};
-pub use crate::history::{CHOOSE, LogOutline, file as history_file};
+pub use crate::history::{CHOOSE, LogOutline, file as history_file, record_file};
 pub use crate::maintenance::corruption::ask;
 pub use crate::maintenance::save;
 pub use crate::membership::{Seat, standbys};

@@ -1,21 +1,23 @@
-//! The file `member/quorate.mending`: the facts that a member cannot see again after a restart. It is replaced as a whole.
+//! The facts that a member cannot see again after a restart. `record_file` keeps them, and replaces them as a whole.
 
 use std::collections::BTreeMap;
 use std::io;
-use std::path::PathBuf;
 
 use quorate_member::DesiredState;
 use quorate_member::MemberConfig;
 use quorate_member::inner::Finding;
+use quorate_member::inner::record_file::{self, Stored};
 use quorate_runtime::Rt;
-use quorate_runtime::disk::{OpenMode, read_file, remove_all};
 use serde::{Deserialize, Serialize};
 
 /// A member that was mended this often within [`COUNTED_SECS`] is not mended again: its disk is failing.
 const REPAIRS_MAX: usize = 3;
 const COUNTED_SECS: u64 = 24 * 3600;
 
-/// The content of the file. A missing file is the default.
+/// An operator creates this file in `member` to allow more repairs.
+const ALLOW_REPAIRS: &str = "allow-repairs";
+
+/// The facts. A member that has never noted one has the default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Record {
@@ -43,6 +45,9 @@ pub struct Record {
     pub forces: Option<String>,
     /// The member has served with `--force-new-cluster`, and has not been started without that flag since.
     pub has_used_flag: bool,
+    /// Both copies of an earlier record were lost, and no start has dealt with that yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_lost: bool,
 }
 
 /// What a cluster has done about `continueFrom`. A member that joins gets it with its admission.
@@ -73,10 +78,6 @@ impl Continued {
     }
 }
 
-fn path(config: &MemberConfig) -> PathBuf {
-    config.member_dir().join("quorate.mending")
-}
-
 /// Makes the next start repair the database, for a process that cannot stop in order. False if the settings forbid that.
 /// Blocking.
 ///
@@ -93,34 +94,45 @@ pub fn ask_for_repair(rt: &Rt, config: &MemberConfig, reason: String) -> io::Res
 }
 
 impl Record {
-    /// Reads the file. Blocking.
+    /// Reads the record. Blocking.
     pub fn read(rt: &Rt, config: &MemberConfig) -> io::Result<Self> {
-        match read_file(&**rt, &path(config)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            // Without its content a member only finds its damage again, or counts as another volume.
-            read => Ok(serde_json::from_slice(&read?).unwrap_or_default()),
-        }
+        let lost = || Self { is_lost: true, ..Self::default() };
+        Ok(match record_file::read(rt, config)? {
+            Stored::Nothing => Self::default(),
+            Stored::Damaged => lost(),
+            Stored::Whole(json) => serde_json::from_str(&json).unwrap_or_else(|_| lost()),
+        })
     }
 
-    /// Changes the file durably, and returns its new content. Blocking.
+    /// Changes the record durably, and returns it. Also replaces a copy that is damaged or missing. Blocking.
     pub fn change(rt: &Rt, config: &MemberConfig, change: impl FnOnce(&mut Self)) -> io::Result<Self> {
         let before = Self::read(rt, config)?;
         let mut record = before.clone();
         change(&mut record);
-        if record != before {
-            let new = path(config).with_extension("mending.new");
-            rt.create_dir_all(&config.member_dir())?;
-            remove_all(&**rt, &new)?;
-            let file = rt.open(&new, OpenMode::CreateNew)?;
-            file.write_all_at(&serde_json::to_vec(&record).expect("texts and numbers"), 0)?;
-            file.sync_all()?;
-            rt.rename(&new, &path(config))?;
+        if record == before && record_file::read(rt, config)? == Stored::Nothing {
+            return Ok(record);
         }
-        // Also if nothing has changed: a killed process may have left the rename unsynced.
-        if record != Self::default() || record != before || rt.exists(&path(config))? {
-            rt.sync_dir(&config.member_dir())?;
+        match record_file::write(rt, config, &serde_json::to_string(&record).expect("texts and numbers")) {
+            // A full disk must not keep a member from starting. But a killed process may have left its rename unsynced.
+            Err(error)
+                if record == before
+                    && matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded) =>
+            {
+                rt.sync_dir(&config.member_dir())?;
+            }
+            written => written?,
         }
         Ok(record)
+    }
+
+    /// Forgets the earlier repairs if the operator has asked for that. Blocking.
+    pub fn allow_repairs(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
+        let marker = config.member_dir().join(ALLOW_REPAIRS);
+        if rt.exists(&marker)? {
+            Self::change(rt, config, |record| record.mended_at.clear())?;
+            rt.remove_file(&marker)?;
+        }
+        Ok(())
     }
 
     /// Notes that the member runs Raft from now on. `has_flag` is `--force-new-cluster`.
@@ -148,8 +160,8 @@ impl Record {
         }
         Err(format!(
             "it was repaired or replaced {REPAIRS_MAX} times within a day, so its disk may be failing; to allow more, \
-             remove {}",
-            path(config).display()
+             create the file {}",
+            config.member_dir().join(ALLOW_REPAIRS).display()
         ))
     }
 }

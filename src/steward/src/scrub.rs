@@ -35,6 +35,10 @@ pub async fn run(parts: &Parts, flush_worker: Arc<dyn Worker>, interval: Duratio
     let mut pause = interval.min(tunable!("scrub-first-delay", FIRST_AFTER));
     while core.stopping.damage().is_none() {
         core.rt.sleep(std::mem::replace(&mut pause, interval)).await;
+        // This replaces a damaged copy of the record, while the other one is still whole.
+        if let Err(error) = parts.note(|_| {}).await {
+            tracing::warn!(%error, "cannot write member/quorate.mending");
+        }
         match database(parts, &*flush_worker).await {
             Ok(()) if log(parts).await => {
                 core.metrics.mending.scrubbed(core.rt.wall_now().unix_secs());

@@ -128,8 +128,8 @@ func TestRandomDamage(t *testing.T) {
 				}
 				t.Logf("round %d: damage %d at %d", round, kind, at)
 				c.Must(os.WriteFile(database(m), damaged, 0o600))
-				// The file counts the repairs, of which three a day are allowed.
-				c.Must(os.RemoveAll(filepath.Join(m.DataDir, "member/quorate.mending")))
+				// Only three repairs a day are allowed.
+				c.Must(os.WriteFile(filepath.Join(m.DataDir, "member/allow-repairs"), nil, 0o600))
 				c.Must(m.Spawn())
 				answers(t, c, m, wanted)
 				c.Must(m.Kill())

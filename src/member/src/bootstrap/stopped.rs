@@ -89,6 +89,12 @@ impl StoppedMember {
         Ok(saved.map(|(_, history)| history).unwrap_or_default())
     }
 
+    /// The history that the database names. In term 1 each start derives the history anew.
+    pub fn named_history(&self) -> Option<History> {
+        let (applied, term) = self.store.applied();
+        self.store.notes().history.as_ref().filter(|named| named.id() != 0 && term.0 > 1).map(|it| it.up_to(applied.0))
+    }
+
     /// Why the database is not a state of this log, although it may end in the right term.
     pub fn foreign_database(&self, saved: &History) -> Option<String> {
         let (store, revision) = (&self.store, self.store.revision());
@@ -131,6 +137,8 @@ pub(super) fn recover_history(
     let (owner, path) = ((found.id, found.cluster_id), history_file::path(config));
     let io = |source| DataDirError::Io { path: path.clone(), source };
     let saved = found.saved_history(rt, config).map_err(io)?;
+    let stand_in = found.named_history().filter(|_| saved == History::default());
+    let (is_from_database, saved) = (stand_in.is_some(), stand_in.unwrap_or(saved));
     let (applied, last) = (found.store.applied(), found.last_index().0);
     let commit = found.hard_state.commit().max(applied.0.0);
     // Only a bootstrap or a restore writes term 1, whichever tool has made it.
@@ -148,6 +156,9 @@ pub(super) fn recover_history(
     outline.cut_after(found.base.index);
     found.entries.iter().for_each(|entry| outline.push(entry));
     outline.add_to(&mut history, commit).map_err(|why| {
+        if is_from_database {
+            return StartError::other_database(config, &why);
+        }
         let what = format!(
             "the WAL in {} is of another lineage than this directory: {why}. Check --wal-dir and the mounts. If both belong \
              together, remove this file",

@@ -2,6 +2,8 @@
 //!
 //! It has two copies, which are written in turn through a handle that stays open. So a save survives a crash, needs no
 //! free space, and cannot reach a volume that was mounted over the directory meanwhile.
+//!
+//! After them come the spare copies of the other small files ([`Spare`]).
 
 use std::io;
 use std::path::PathBuf;
@@ -26,27 +28,69 @@ pub fn path(config: &MemberConfig) -> PathBuf {
     config.member_dir().join("quorate.history")
 }
 
-fn checksum(text: &str) -> String {
+pub(crate) fn checksum(text: &str) -> String {
     Sha256::digest(text)[..8].iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Empty if the file is missing.
+fn content(rt: &Rt, config: &MemberConfig) -> io::Result<Vec<u8>> {
+    match read_file(&**rt, &path(config)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        read => read,
+    }
+}
+
+fn decode(copy: &[u8]) -> Option<((MemberId, ClusterId), History)> {
+    let (sum, text) = str::from_utf8(copy).ok()?.trim_end().split_once(' ')?;
+    let [format @ (FORMAT | FORMAT_IN_DATABASE), member, cluster, history] = Vec::from_iter(text.split(' '))[..] else {
+        return None;
+    };
+    let [member, cluster] = [member, cluster].map(|id| u64::from_str_radix(id, 16).ok());
+    let mut history = History::decode(history)?;
+    history.is_in_database = format == FORMAT_IN_DATABASE;
+    (sum == checksum(text)).then_some(((MemberId(member?), ClusterId(cluster?)), history))
 }
 
 /// The saved history, with the member whose it is; `None` if the file is missing or damaged. Blocking.
 pub fn read(rt: &Rt, config: &MemberConfig) -> io::Result<Option<((MemberId, ClusterId), History)>> {
-    let content = match read_file(&**rt, &path(config)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        read => read?,
-    };
-    Ok(content.chunks(COPY_BYTES).find_map(|copy| {
-        let (sum, text) = str::from_utf8(copy).ok()?.trim_end().split_once(' ')?;
-        let [format @ (FORMAT | FORMAT_IN_DATABASE), member, cluster, history] = Vec::from_iter(text.split(' '))[..]
-        else {
-            return None;
-        };
-        let [member, cluster] = [member, cluster].map(|id| u64::from_str_radix(id, 16).ok());
-        let mut history = History::decode(history)?;
-        history.is_in_database = format == FORMAT_IN_DATABASE;
-        (sum == checksum(text)).then_some(((MemberId(member?), ClusterId(cluster?)), history))
-    }))
+    Ok(content(rt, config)?.chunks(COPY_BYTES).find_map(decode))
+}
+
+/// True if the file has both copies, undamaged. Blocking.
+pub fn is_whole(rt: &Rt, config: &MemberConfig) -> io::Result<bool> {
+    Ok(content(rt, config)?.chunks_exact(COPY_BYTES).filter_map(decode).count() == 2)
+}
+
+/// A line that stands in for another file if that is damaged or removed. It is written after that file.
+#[derive(Clone, Copy)]
+pub(crate) enum Spare {
+    /// The checksum of `quorate.archive`.
+    Archive,
+    /// The content of `quorate.mending`. It has no bound, so it comes last.
+    Record,
+}
+
+impl Spare {
+    fn offset_bytes(self) -> usize {
+        2 * COPY_BYTES + if matches!(self, Self::Record) { 512 } else { 0 }
+    }
+
+    /// The line with its end; `None` if it was never written. Blocking.
+    pub fn read(self, rt: &Rt, config: &MemberConfig) -> io::Result<Option<Vec<u8>>> {
+        let content = content(rt, config)?;
+        let rest = content.get(self.offset_bytes()..).unwrap_or_default();
+        let line = rest.split_inclusive(|byte| *byte == b'\n').next();
+        Ok(line.filter(|line| !line.starts_with(&[0; 8])).map(Vec::from))
+    }
+
+    /// Writes `line` durably, unless the directory has no history yet. Blocking.
+    pub fn write(self, rt: &Rt, config: &MemberConfig, line: &str) -> io::Result<()> {
+        if !rt.exists(&path(config))? || self.read(rt, config)?.as_deref() == Some(line.as_bytes()) {
+            return Ok(());
+        }
+        let file = rt.open(&path(config), OpenMode::ReadWrite)?;
+        file.write_all_at(line.as_bytes(), self.offset_bytes() as u64).and_then(|()| file.sync_data())
+    }
 }
 
 /// The open file.

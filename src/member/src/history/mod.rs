@@ -1,7 +1,9 @@
 //! This member's history (`quorate_types::history`). The apply loop extends it, `file` keeps it over a restart, and
 //! the steward compares it with those of the peers.
 
+pub mod archive_note;
 pub mod file;
+pub mod record_file;
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -89,6 +91,24 @@ impl OwnHistory {
     pub fn take_refused(&self) -> Vec<String> {
         Vec::from_iter(std::mem::take(&mut *self.refused.lock().unwrap_or_else(PoisonError::into_inner)))
     }
+}
+
+/// Describes each small file beside the data that is damaged or missing. `has_served` is true if the database names its
+/// history, so that the file of the history must be there. Blocking.
+///
+/// # Errors
+/// A file cannot be read.
+pub fn faults(rt: &Rt, config: &MemberConfig, has_served: bool) -> std::io::Result<Vec<String>> {
+    let of_history = "the file is damaged or missing. The next start writes it again, from what is left, the database and \
+        the WAL";
+    let of_archive = "the file differs from its checksum in quorate.history. The member writes both again when it sees \
+        its archive";
+    let found = [
+        (file::path(config), (has_served && !file::is_whole(rt, config)?).then_some(of_history)),
+        (record_file::path(config), record_file::fault(rt, config)?),
+        (archive_note::path(config), (!archive_note::is_whole(rt, config)?).then_some(of_archive)),
+    ];
+    Ok(found.into_iter().filter_map(|(path, what)| Some(format!("{}: {}", path.display(), what?))).collect())
 }
 
 /// The id of the entry's request; 0 if it has none.

@@ -16,4 +16,5 @@ mod moving_in;
 mod process;
 mod proxies;
 mod running;
+mod small_files;
 mod undelete;

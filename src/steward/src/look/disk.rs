@@ -1,6 +1,6 @@
 //! Finds out what the volume of a starting member holds. All functions block on the disk.
 
-use quorate_member::inner::{self, Examined, Finding, FoundingPlan, data_dir, history_file};
+use quorate_member::inner::{self, Examined, Finding, FoundingPlan, data_dir, history_file, record_file};
 use quorate_member::{AutoRepair, DataDirError, DesiredState, MemberConfig, StartError};
 use quorate_raft::wal::WalError;
 use quorate_runtime::Rt;
@@ -62,6 +62,10 @@ pub fn read(
     failed: Option<StartError>,
 ) -> Result<Volume, StartError> {
     let io = |source| DataDirError::Io { path: config.member_dir(), source };
+    Record::allow_repairs(rt, config).map_err(io)?;
+    if let Some(fault) = record_file::fault(rt, config).map_err(io)? {
+        tracing::info!(fault, "found a fault in member/quorate.mending");
+    }
     let (mark, record) = (mark(rt, config)?, Record::read(rt, config).map_err(io)?);
     let (has_log, forces) = (mark.0, is_told_to_force(config, desired, &record));
     let id = mark.1.as_ref().map(|((id, _), _)| *id).filter(|_| has_log);
@@ -112,6 +116,9 @@ impl Volume {
         (self.id, self.log_end) = (stopped.id.0, Some((stopped.hard_state.term(), stopped.last_index().0)));
         (self.history, self.members) = (examined.history.clone(), Some(examined.members.clone()));
         self.removed.clone_from(&examined.removed);
+        // The member has served, so the file with the spare copy was there.
+        let has_no_trace = self.mark.1.is_none() && self.record == Record::default();
+        self.record.is_lost |= forces && has_no_trace && stopped.named_history().is_some();
         self.opened = Some(Box::new(examined));
         Ok(())
     }

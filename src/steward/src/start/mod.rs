@@ -67,6 +67,9 @@ async fn prepare(mender: &Mender<'_>, failed: Option<StartError>) -> Result<Opti
     let desired = mender.desired().await.map_err(|what| mender.mismatch(what))?;
     let read = desired.clone();
     let mut volume = mender.on_disk(move |rt, config| disk::read(rt, config, read.as_ref(), failed)).await?;
+    if volume.record.is_lost && make_up_for_record(mender, &mut volume, desired.as_ref()).await? {
+        return Ok(None);
+    }
     // Members that were added and have never served hold nothing, so the flag may take their addition back.
     let others = Vec::from_iter(volume.members.iter().flatten().filter(|member| member.id.0 != volume.id));
     let costs_nothing = !others.is_empty() && others.iter().all(|member| member.client_urls.is_empty());
@@ -101,6 +104,32 @@ async fn prepare(mender: &Mender<'_>, failed: Option<StartError>) -> Result<Opti
             Err(failure) => return Err(Box::pin(starting.give_up(failure)).await),
         }
     }
+}
+
+/// Replaces a lost record by the most careful one: an instruction that stands now may be an old one, and an empty volume may
+/// have had data. True if the volume must be read again.
+async fn make_up_for_record(
+    mender: &Mender<'_>,
+    volume: &mut Volume,
+    desired: Option<&DesiredState>,
+) -> Result<bool, StartError> {
+    // A member without peers leaves nobody behind.
+    let may_have_peers = volume.members.as_ref().is_none_or(|members| members.len() > 1);
+    let has_used_flag = mender.config.force_new_cluster && may_have_peers;
+    let wish = desired.and_then(|state| state.continue_from.as_ref());
+    let token = wish.filter(|wish| wish.member == mender.config.name).map(|wish| wish.token.clone());
+    let (disarms, has_vanished) = (has_used_flag || token.is_some(), volume.files.is_none());
+    let advice = disarms.then_some(
+        "the instruction to force a new cluster counts as used up. To go on alone, start once without \
+         --force-new-cluster and then with it, or give continueFrom a new token",
+    );
+    tracing::warn!(advice, "member/quorate.mending and its copy are lost");
+    let careful = move |record: &mut Record| {
+        (record.is_lost, record.has_used_flag, record.has_vanished) = (false, has_used_flag, has_vanished);
+        record.continued.tokens.extend(token);
+    };
+    volume.record = mender.change(careful).await.map_err(|what| mender.mismatch(what))?;
+    Ok(disarms)
 }
 
 enum Step {

@@ -53,6 +53,7 @@ pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outc
     for (file, copy, _) in &copies {
         files::copy(rt, file, copy, |bytes| bar.inc(bytes))?;
     }
+    offline::forget_archive(rt, new_config).map_err(Failure::io("write", &new_config.member_dir()))?;
     drop_applied_entries(rt, new_config)?;
     files::write(rt, &offline::copy_marker(new_config), b"")?;
     for dir in dirs(new_config) {

@@ -92,7 +92,11 @@ pub async fn examine(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, patienc
         findings.add(error.to_string());
     }
     log(&above, &config, &mut findings);
-    match StoppedMember::open(&above, &config) {
+    let opened = StoppedMember::open(&above, &config);
+    let has_served = opened.as_ref().is_ok_and(|member| member.named_history().is_some());
+    let small_files = offline::faults_of_small_files(&above, &config, has_served);
+    findings.faults.extend(small_files.map_err(Failure::io("read", &config.member_dir()))?);
+    match opened {
         Ok(member) => agreement(&above, &member, &config, &mut findings),
         Err(error) => findings.add(error.to_string()),
     }
