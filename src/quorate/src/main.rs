@@ -163,6 +163,7 @@ fn member(words: &[String], mut settings: Settings) -> ExitReason {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
         .collect();
     let file = config_file(&settings, &variables);
+    let mut ignored = Vec::new();
     let (notices, outcome, config_file) = match file.as_deref().map(flags::file::load) {
         None => {
             let (notices, outcome) = environment::apply(&mut settings, &variables);
@@ -171,7 +172,7 @@ fn member(words: &[String], mut settings: Settings) -> ExitReason {
             (notices, outcome.and_then(|()| checked()), None)
         }
         Some(Ok(config_file)) => {
-            let outcome = protections::check_file(&config_file, &settings, &variables);
+            let outcome = protections::check_file(&config_file, &settings, &variables).map(|names| ignored = names);
             let path = file.as_deref().unwrap_or_default();
             settings.clone_from(&config_file.settings);
             settings.adopt_old_names();
@@ -189,6 +190,10 @@ fn member(words: &[String], mut settings: Settings) -> ExitReason {
     notices.iter().for_each(environment::VariableNotice::log);
     if let (Some(path), Some(config_file)) = (&file, &config_file) {
         config_file.log(path);
+        if !ignored.is_empty() {
+            let names = ignored.join(", ");
+            tracing::warn!(path, names, "these settings have no effect beside a configuration file; move them into it");
+        }
     }
     let ending = match (outcome, log_error) {
         (Err(VariableError::Shadowed { name }), _) => {

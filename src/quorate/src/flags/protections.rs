@@ -12,7 +12,7 @@ use super::table::{self, Flag};
 use super::yaml::YamlWarning;
 use super::{Origin, Settings};
 
-/// The flags without which a member is more open.
+/// The flags without which a member is more open, or has no backup.
 const PROTECTIONS: &[&str] = &[
     "cert-file",
     "auto-tls",
@@ -31,11 +31,23 @@ const PROTECTIONS: &[&str] = &[
     "cipher-suites",
     "tls-min-version",
     "host-whitelist",
+    "archive",
     "archive-recipients",
     "desired-state-file",
     "prefix-limits-file",
     "audit-log-outputs",
     "audit-read-prefixes",
+];
+
+/// Protections that another flag puts in force too, whatever their own value. A CA file demands certificates, and any
+/// certificate encrypts.
+const MET_BY: &[(&str, &str)] = &[
+    ("client-cert-auth", "trusted-ca-file"),
+    ("peer-client-cert-auth", "peer-trusted-ca-file"),
+    ("auto-tls", "cert-file"),
+    ("peer-auto-tls", "peer-cert-file"),
+    ("cert-file", "cert-file"),
+    ("peer-cert-file", "peer-cert-file"),
 ];
 
 /// The end of the names of the file's two sections for TLS.
@@ -52,7 +64,7 @@ pub fn check_variables(settings: &Settings, variables: &BTreeMap<String, String>
         if matches!(value.as_str(), "" | "false" | "0") || table::all().any(|flag| variable(flag) == *name) {
             continue;
         }
-        if let Some(flag) = resembled(rest).filter(|flag| !settings.differs(flag)) {
+        if let Some(flag) = resembled(rest).filter(|flag| !is_in_force(settings, flag)) {
             let meant = variable(flag);
             return Err(format!("the variable {name} is unknown, and {meant} is not set: rename it, or unset it"));
         }
@@ -60,32 +72,61 @@ pub fn check_variables(settings: &Settings, variables: &BTreeMap<String, String>
     Ok(())
 }
 
-/// Fails if the member would ignore a protection in `file`, or one that `flags` and `variables` beside it ask for.
-pub fn check_file(file: &ConfigFile, flags: &Settings, variables: &BTreeMap<String, String>) -> Result<(), String> {
+/// Fails if the member would lack a protection that `file`, or `flags` and `variables` beside it, ask for. Otherwise returns
+/// the names of the flags and variables that are ignored.
+pub fn check_file(
+    file: &ConfigFile,
+    flags: &Settings,
+    variables: &BTreeMap<String, String>,
+) -> Result<Vec<String>, String> {
     let mut used = file.settings.clone();
     used.adopt_old_names();
     file.warnings.iter().try_for_each(|warning| check_warning(&used, warning))?;
 
-    let mut of_variables = Settings::defaults();
+    let (mut of_variables, mut names) = (Settings::defaults(), Vec::new());
     // An invalid variable does not keep the other variables from being read.
     let _ = environment::apply(&mut of_variables, variables);
-    for mut ignored in [flags.clone(), of_variables] {
-        ignored.adopt_old_names();
-        let is_dropped = |flag: &&Flag| ignored.differs(flag) && ignored.get(flag.name).0 != used.get(flag.name).0;
-        if let Some(flag) = protections().chain(table::find("enable-v2")).find(is_dropped) {
-            let is_variable = ignored.origin(flag.name) == Origin::Environment;
+    for mut beside in [flags.clone(), of_variables] {
+        beside.adopt_old_names();
+        let is_ignored = |flag: &&Flag| beside.is_given(flag.name) && beside.get(flag.name).0 != used.get(flag.name).0;
+        for flag in table::all().filter(is_ignored).filter(|flag| flag.name != "config-file") {
+            let is_variable = beside.origin(flag.name) == Origin::Environment;
             let given = if is_variable { variable(flag) } else { format!("--{}", flag.name) };
-            return Err(format!("{given} has no effect beside a configuration file: set {}", place(flag)));
+            if protects(&beside, &used, flag) && !is_met_otherwise(&used, flag) {
+                return Err(format!("{given} has no effect beside a configuration file: set {}", place(flag)));
+            }
+            names.push(given);
         }
     }
-    check_variables(&used, variables)
+    check_variables(&used, variables).map(|()| names)
+}
+
+/// True if a member is more open, or keeps less data, with the value of `flag` in `used` than with that in `asked`.
+fn protects(asked: &Settings, used: &Settings, flag: &Flag) -> bool {
+    match flag.name {
+        "enable-v2" | "v2-allow-anonymous" => used.bool(flag.name),
+        "auto-repair" => asked.text(flag.name) == "off",
+        "archive-retention" => !used.text("archive").is_empty() && asked.duration(flag.name) > used.duration(flag.name),
+        name => PROTECTIONS.contains(&name) && asked.differs(flag),
+    }
+}
+
+fn is_met_otherwise(settings: &Settings, flag: &Flag) -> bool {
+    MET_BY.iter().any(|(protection, other)| *protection == flag.name && !settings.text(other).is_empty())
+}
+
+fn is_in_force(settings: &Settings, flag: &Flag) -> bool {
+    settings.differs(flag) || is_met_otherwise(settings, flag)
 }
 
 fn check_warning(used: &Settings, warning: &FileWarning) -> Result<(), String> {
     match warning {
         FileWarning::Unknown { key, is_set: true, .. } => match resembled(key) {
-            Some(flag) if !used.differs(flag) => Err(format!("the key {key} is unknown: set {}", place(flag))),
-            _ if key.contains(TLS_SECTION) => Err(format!("the key {key} is unknown: correct it, or remove it")),
+            Some(flag) if !is_in_force(used, flag) => Err(format!("the key {key} is unknown: set {}", place(flag))),
+            // The name of a flag says what is meant. Any other key there may be a protection that does not exist.
+            None if key.contains(TLS_SECTION) && table::find(last_key(key)).is_none() => {
+                Err(format!("the key {key} is unknown: correct it, or remove it"))
+            }
             _ => Ok(()),
         },
         FileWarning::Yaml(YamlWarning::Twice { key, line })
@@ -126,7 +167,8 @@ fn resembled(name: &str) -> Option<&'static Flag> {
             // Without its first word, the flag of the audit log is that of the other log.
             rest.concat() == own && rest != ["log", "outputs"]
         };
-        own.contains(&whole)
+        // Kubernetes and scripts have names of their own that contain one word, such as `ETCD_ARCHIVE_PORT`.
+        words.len() > 1 && own.contains(&whole)
             || own.len().abs_diff(whole.len()) <= typos_max && strsim::osa_distance(&own, &whole) <= typos_max
             || words.len() >= 3 && (0..words.len() - 1).any(lacks_word)
     };
@@ -156,10 +198,56 @@ mod tests {
         check_variables(&settings, &variables(line))
     }
 
-    fn with_file(text: &str, flags: &str, others: &str) -> Result<(), String> {
+    fn ignored_beside(text: &str, flags: &str, others: &str) -> Result<Vec<String>, String> {
         let words = Vec::from_iter(flags.split_whitespace().map(str::to_owned));
         let Ok(ServerAction::Run(flags)) = read(&words) else { panic!("{flags} is refused") };
         check_file(&file::read(text.as_bytes()).unwrap(), &flags, &variables(others))
+    }
+
+    fn with_file(text: &str, flags: &str, others: &str) -> Result<(), String> {
+        ignored_beside(text, flags, others).map(drop)
+    }
+
+    #[test]
+    fn a_protection_that_is_in_force_may_be_asked_for_anywhere() {
+        for (section, side, variable) in [("client", "", "ETCD_"), ("peer", "peer-", "ETCD_PEER_")] {
+            let (demand, as_variable) = (format!("{side}client-cert-auth"), format!("{variable}CLIENT_CERT_AUTH=true"));
+            let file =
+                |more: &str| format!("{section}-transport-security: {{cert-file: c, trusted-ca-file: ca{more}}}");
+            let other = if side.is_empty() { "peer" } else { "client" };
+            for (text, flags, others) in [
+                (file(&format!(", {section}-client-cert-auth: true, log-level: info")), "", ""),
+                (format!("{}\n{demand}: true", file("")), "", ""),
+                (file(""), &*format!("--{demand}"), ""),
+                (file(""), "", &*as_variable),
+            ] {
+                assert_eq!(with_file(&text, flags, others), Ok(()), "{text}");
+                assert!(with_file(&text.replace(", trusted-ca-file: ca", ""), flags, others).is_err(), "{text}");
+            }
+            assert!(with_file(&file("").replace(section, other), "", &as_variable).is_err());
+            assert_eq!(
+                with_file(&file(", cert-file: c"), &format!("--{side}auto-tls --{side}cert-file=d"), ""),
+                Ok(())
+            );
+            assert!(with_file(&file(""), &format!("--{side}trusted-ca-file=other"), "").is_err());
+        }
+    }
+
+    #[test]
+    fn no_setting_beside_the_file_is_dropped_in_silence() {
+        for (text, others) in [
+            ("name: a", "ETCD_ARCHIVE=/b"),
+            ("archive: /a", "ETCD_ARCHIVE=/b"),
+            ("name: a", "QUORATE_ARCHIVE=/b"),
+            ("archive: /a", "ETCD_ARCHIVE_RETENTION=100h"),
+            ("name: a", "ETCD_AUTO_REPAIR=off"),
+            ("v2-allow-anonymous: true", "ETCD_V2_ALLOW_ANONYMOUS=false"),
+        ] {
+            assert!(with_file(text, "", others).expect_err(others).contains(others.split('=').next().unwrap()));
+        }
+        let others = "ETCD_ARCHIVE=/a ETCD_ARCHIVE_RETENTION=1h ETCD_AUTO_JOIN=true ETCD_CONFIG_FILE=f";
+        let ignored = ignored_beside("archive: /a", "--name=b --config-file=f", others).unwrap();
+        assert_eq!(ignored, ["--name", "ETCD_AUTO_JOIN", "ETCD_ARCHIVE_RETENTION"]);
     }
 
     #[test]

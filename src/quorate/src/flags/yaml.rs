@@ -209,7 +209,7 @@ impl<'a> YamlReader<'a> {
                             merge(value, &mut mapping).map_err(|why| format!("line {key_line}: {why}"))?
                         }
                         YamlNode::Scalar(Scalar { text: key, .. }) => {
-                            if mapping.insert(key.clone(), value).is_some() {
+                            if mapping.insert(key.clone(), value).is_some_and(|first| first != mapping[&key]) {
                                 self.warnings.push(YamlWarning::Twice { key, line: key_line });
                             }
                         }
