@@ -44,9 +44,12 @@ pub fn head(parts: &Parts) {
     let _ = (grpc::is_grpc(headers), grpc::compression::Encoding::of(headers), deadline::time_limit(headers));
     let _ = (login::token(headers), login::basic(headers), quorate_serve::pages::metrics::accepts_gzip(headers));
     let _ = (query::values(uri, "exclude").count(), query::has(uri, "verbose"), Method::from_path(uri.path()));
-    let _ = Access { origins: Vec::new(), hosts: vec!["localhost".to_owned()] }
-        .refuse_host::<Bytes>(&parts.uri, &parts.headers);
-    let _ = quorate_http::web_pages::refusal(&parts.uri, &parts.headers, &[], false);
+    let _ = Access { hosts: vec!["localhost".to_owned()], ..Access::default() }.refuse_host::<Bytes>(
+        quorate_runtime::clock::MonoTime::from_nanos(0),
+        &parts.uri,
+        &parts.headers,
+    );
+    let _ = quorate_http::web_pages::refusal(method, &parts.uri, &parts.headers, &[], false);
     let _ = clean_path::redirect(method, uri, &["/debug/pprof/"]);
     let _ = quorate_traces::TraceContext::of(headers);
     if let Ok((_, grouping)) = top::page::parameters(uri) {

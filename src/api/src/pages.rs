@@ -8,4 +8,5 @@ pub(crate) mod probes;
 pub(crate) mod recent_calls;
 pub(crate) mod router;
 pub(crate) mod scrape;
+pub(crate) mod unavailable;
 pub(crate) mod version;

@@ -9,13 +9,12 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use http::{HeaderMap, Request, Response, StatusCode, Uri, Version};
+use http::{HeaderMap, Request, Response, Uri, Version};
 use http_body::Body;
 use quorate_member::Member;
 use quorate_runtime::net::{Address, ClientCertificate};
 use quorate_runtime::{Rt, select};
 use quorate_serve::grpc::{self, respond};
-use quorate_serve::pages::response;
 use quorate_serve::{GoAway, Method};
 use quorate_types::Error;
 
@@ -23,7 +22,7 @@ use crate::body::ApiBody;
 use crate::calls::call::{ResponseFuture, now};
 use crate::calls::request_body::RequestBody;
 use crate::calls::{admission, dispatch, elsewhere};
-use crate::pages::router;
+use crate::pages::{router, unavailable};
 use crate::services::concurrency::queued_key;
 use crate::services::snapshot::WantedState;
 use crate::state::{Api, ApiOptions, ClientAddress};
@@ -121,10 +120,10 @@ impl ApiService {
 
     /// Answers `request` once the member is ready.
     fn hold(&self, request: Request<RequestBody>) -> ResponseFuture {
-        let is_grpc = grpc::is_grpc(request.headers());
+        let (is_grpc, uri) = (grpc::is_grpc(request.headers()), request.uri().clone());
         let refusal = move |error: Error| match is_grpc {
             true => respond::refuse(grpc::status(error)),
-            false => response::error(StatusCode::SERVICE_UNAVAILABLE, error.message()),
+            false => unavailable::refusal(&uri, error.message()),
         };
         if admission::wants_leader(request.headers()) && self.api.member.raft_status().leader.is_none() {
             return now(refusal(Error::NoLeader));
@@ -171,7 +170,7 @@ impl ApiService {
         if request.version() == Version::HTTP_2 && grpc::is_grpc(request.headers()) {
             return None;
         }
-        self.api.access.refuse_page(request, self.certificate.is_secure())
+        self.api.access.refuse_page(&self.api.rt, request, self.certificate.is_secure())
     }
 
     /// The page at `uri`, without the checks of host and origin. For the peer port.

@@ -65,7 +65,7 @@ async fn start(rt: &Rt, dir: &Path, peer_urls: Vec<String>, is_readonly: bool) -
         is_readonly,
         failure_wait: Duration::from_secs(60),
         refresh_interval: Duration::from_secs(60),
-        access: Access { origins: vec!["http://page".into()], hosts: Vec::new() },
+        access: Access { origins: vec!["http://page".into()], ..Access::default() },
     };
     let proxy = V2Proxy::new(rt, transport(rt), cluster, options, Vec::new()).unwrap();
     let port = open_port(rt, V2Service::new(&proxy, &Address::Tcp("10.1.1.1:5".parse().unwrap()))).await;

@@ -322,6 +322,7 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
             access: Access {
                 origins: settings.words("cors").to_vec(),
                 hosts: settings.words("host-whitelist").to_vec(),
+                ..Access::default()
             },
             has_certificate_users: settings.bool("client-cert-auth"),
             slow_after: slow_after(settings),

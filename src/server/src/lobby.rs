@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use quorate_api::LobbyPort;
 use quorate_http::ConnectionLimit;
-use quorate_raft::transport::PeerLimits;
 use quorate_runtime::net::{Address, Incoming, Listener};
 use quorate_runtime::sync::{Mutex, watch};
 use quorate_runtime::{BoxFuture, Rt, join};
 use quorate_serve::server::serve_peers;
 use quorate_steward::Lobby;
+
+use crate::config::ServerConfig;
 
 /// The connections of one kind of port. They carry one small request each.
 const DESCRIPTORS: usize = 256;
@@ -23,11 +24,12 @@ pub struct LentListener {
     listener: Arc<Mutex<Box<dyn Listener>>>,
     address: Address,
     is_for_peers: bool,
+    is_secure: bool,
 }
 
 impl LentListener {
-    pub fn new(listener: Box<dyn Listener>, is_for_peers: bool) -> Self {
-        Self { address: listener.local_address(), listener: Arc::new(Mutex::new(listener)), is_for_peers }
+    pub fn new(listener: Box<dyn Listener>, is_for_peers: bool, is_secure: bool) -> Self {
+        Self { address: listener.local_address(), listener: Arc::new(Mutex::new(listener)), is_for_peers, is_secure }
     }
 
     /// The listener itself. No clone may be left.
@@ -47,19 +49,20 @@ impl Listener for LentListener {
 }
 
 /// Serves whenever `lobby` is open. Never returns.
-pub async fn serve(
-    rt: &Rt,
-    lobby: &Arc<Lobby>,
-    listeners: &[LentListener],
-    limits: PeerLimits,
-    server_version: &'static str,
-) {
+pub async fn serve(rt: &Rt, lobby: &Arc<Lobby>, listeners: &[LentListener], config: &ServerConfig) {
+    let limits = config.member.peer_limits;
     loop {
         lobby.until_open_is(true).await;
         let (stop, [client_limit, peer_limit, _]) = (watch::Sender::new(false), ConnectionLimit::sharing(DESCRIPTORS));
         let servers = listeners.iter().map(|lent| {
-            let port =
-                LobbyPort { rt: rt.clone(), lobby: Arc::clone(lobby), server_version, is_for_peers: lent.is_for_peers };
+            let port = LobbyPort {
+                rt: rt.clone(),
+                lobby: Arc::clone(lobby),
+                server_version: config.member.server_version,
+                is_for_peers: lent.is_for_peers,
+                access: config.api.access.clone(),
+                is_secure: lent.is_secure,
+            };
             let limit = if lent.is_for_peers { &peer_limit } else { &client_limit };
             serve_peers(
                 rt.clone(),

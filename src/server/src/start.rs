@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_api::{Api, ApiOptions, ApiService, PeerPort, Traffic, serve_member};
 use quorate_http::ConnectionLimit;
-use quorate_member::{DataDirError, MemberConfig, StartError};
+use quorate_member::{DataDirError, StartError};
 use quorate_raft::transport::Carrier;
 use quorate_runtime::net::{Address, ListenOptions, Listener};
 use quorate_runtime::{Rt, select};
@@ -103,13 +103,13 @@ impl Listening {
         }
         let mut lent = Vec::new();
         let mut lend = |bound: BoundListener, is_for_peers| {
-            lent.push(LentListener::new(bound.listener, is_for_peers));
+            lent.push(LentListener::new(bound.listener, is_for_peers, !bound.has_plain));
             (bound.has_tls, bound.has_plain)
         };
         let peers = Vec::from_iter(peers.into_iter().map(|bound| lend(bound, true)));
         let clients = Vec::from_iter(clients.into_iter().map(|(traffic, bound)| (traffic, lend(bound, false))));
         let metrics = Vec::from_iter(metrics.into_iter().map(|bound| lend(bound, false)));
-        let steward = Box::pin(start_member(&rt, &config.member, carrier, &lent)).await?;
+        let steward = Box::pin(start_member(&rt, &config, carrier, &lent)).await?;
         let member = steward.member().clone();
         let mut lent = lent.into_iter().map(LentListener::take_back);
         let mut back =
@@ -171,14 +171,14 @@ impl Listening {
 /// Starts the member, and answers on `listeners` while it is mended.
 async fn start_member(
     rt: &Rt,
-    config: &MemberConfig,
+    config: &ServerConfig,
     carrier: Option<Arc<dyn Carrier>>,
     listeners: &[LentListener],
 ) -> Result<Steward, StartError> {
     let lobby = Arc::new(Lobby::default());
     let starting = async {
         loop {
-            match Box::pin(Steward::start(rt, config, carrier.clone(), &lobby)).await {
+            match Box::pin(Steward::start(rt, &config.member, carrier.clone(), &lobby)).await {
                 Err(StartError::DataDir(DataDirError::Locked { path })) => wait_for_lock(rt, &path).await,
                 started => return started,
             }
@@ -187,7 +187,7 @@ async fn start_member(
     select! {
         biased;
         started = starting => started,
-        () = lobby::serve(rt, &lobby, listeners, config.peer_limits, config.server_version) => unreachable!("the lobby never returns"),
+        () = lobby::serve(rt, &lobby, listeners, config) => unreachable!("the lobby never returns"),
     }
 }
 

@@ -82,6 +82,11 @@ pub fn is_its_path(path: &str) -> bool {
     path.starts_with(PREFIX)
 }
 
+/// True also for a path of etcd 3.3.
+pub fn is_or_was_its_path(path: &str) -> bool {
+    is_its_path(path) || path.starts_with(OLD_PREFIX)
+}
+
 /// Answers a request whose path [is the gateway's](is_its_path).
 pub async fn answer(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: RequestBody) -> Response<ApiBody> {
     let Some(method) = routes::find(parts.uri.path()) else {
@@ -233,7 +238,7 @@ fn came_over_grpc(mut response: Response<ApiBody>) -> Response<ApiBody> {
 }
 
 /// The HTTP response for an error.
-fn refuse(status: &Status) -> Response<ApiBody> {
+pub fn refuse(status: &Status) -> Response<ApiBody> {
     let mut response = response::respond(http_status(status.code()), JSON, json::error(status).to_string().into());
     if status.code() == Code::Unauthenticated
         && let Ok(message) = HeaderValue::from_str(status.message())

@@ -47,7 +47,7 @@ pub async fn answer(
     gateway::rename_old_path(&mut parts);
     // Over TLS the host needs no check: the browser has verified the server's certificate for that host.
     let refused = if !certificate.is_secure() {
-        api.access.refuse_host(&parts.uri, &parts.headers)
+        api.access.refuse_host(api.rt.mono_now(), &parts.uri, &parts.headers)
     } else if gateway::is_its_path(parts.uri.path()) {
         api.refuse_certificate(&certificate)
     } else {

@@ -1,17 +1,18 @@
 //! Answers the peers that mend themselves, and everybody while this member does.
 
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::future::{Ready, ready};
+use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
-use http::header::{CONNECTION, HeaderValue};
-use http::{Request, Response, StatusCode};
+use http::header::{CONNECTION, HeaderValue, ORIGIN};
+use http::{Method, Request, Response, StatusCode};
 use http_body::Body;
 use quorate_member::report_without_data;
 use quorate_runtime::Rt;
+use quorate_serve::pages::access::Access;
 use quorate_serve::pages::metrics::metrics_response;
 use quorate_serve::pages::response::{JSON, TEXT, error, respond};
 use quorate_serve::pages::{query, whole_body};
@@ -19,8 +20,10 @@ use quorate_steward::{JOIN_PATH, Lobby, STANDING_PATH, Steward};
 use tower_service::Service;
 
 use super::QUESTION_BYTES_MAX;
-use crate::ApiBody;
+use crate::pages::unavailable;
 use crate::pages::version::version_json;
+use crate::v2::V2Path;
+use crate::{ApiBody, gateway};
 
 /// Answers a request to join, or for a repair.
 pub(super) async fn answer<B>(steward: &Steward, request: Request<B>) -> Response<ApiBody>
@@ -40,7 +43,8 @@ where
 
 /// The service of all ports while a starting member is mended. The member is alive, and not ready.
 ///
-/// Serve it with HTTP/1 only. Then no gRPC client gets a connection, and each uses its other endpoints.
+/// Serve it with HTTP/1 only. Then no gRPC client gets a connection, and each uses its other endpoints. Clients of the
+/// v2 API get no answer either, because many of them, like Patroni, stay at a member that sends any error.
 #[derive(Clone)]
 pub struct LobbyPort {
     /// The clock for the times of calls.
@@ -51,6 +55,10 @@ pub struct LobbyPort {
     pub server_version: &'static str,
     /// True on the port for other members.
     pub is_for_peers: bool,
+    /// The web pages that may use the port.
+    pub access: Access,
+    /// True if all connections have TLS.
+    pub is_secure: bool,
 }
 
 impl LobbyPort {
@@ -82,6 +90,10 @@ impl LobbyPort {
                 );
                 metrics_response(text.into(), request.headers())
             }
+            _ if request.method() == Method::OPTIONS => Response::new(ApiBody::Empty),
+            (path, _) if gateway::is_or_was_its_path(path) => {
+                unavailable::refusal(uri, &format!("etcdserver: this member is {step}; use another one"))
+            }
             _ => {
                 let text = format!(r#"{{"health":"false","reason":"MENDING: this member is {step}"}}"#);
                 error(StatusCode::SERVICE_UNAVAILABLE, &text)
@@ -92,7 +104,7 @@ impl LobbyPort {
 
 impl<B> Service<Request<B>> for LobbyPort {
     type Response = Response<ApiBody>;
-    type Error = Infallible;
+    type Error = io::Error;
     type Future = Ready<Result<Self::Response, Self::Error>>;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
@@ -100,10 +112,16 @@ impl<B> Service<Request<B>> for LobbyPort {
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let mut response = match quorate_http::web_pages::refusal(request.uri(), request.headers(), &[], false) {
-            Some(why) => error(StatusCode::FORBIDDEN, why),
+        let mut response = match self.access.refuse_page(&self.rt, &request, self.is_secure) {
+            Some(refusal) => refusal,
+            None if !self.is_for_peers
+                && (request.uri().path() == "/version" || V2Path::of(request.uri()).is_some()) =>
+            {
+                return ready(Err(io::Error::other("this member does not serve yet")));
+            }
             None => self.answer(&request),
         };
+        self.access.tell_origin(request.headers().get(ORIGIN), response.headers_mut());
         // The next request may be one for the running member.
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         ready(Ok(response))

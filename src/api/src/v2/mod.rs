@@ -35,7 +35,8 @@ use quorate_serve::pages::response::{self, respond};
 use quorate_store::v2::ErrorCode;
 
 use self::auth::access;
-use self::error::{ApiError, invalid};
+use self::error::ApiError;
+pub use self::error::invalid;
 pub use self::path::V2Path;
 use self::request_head::{RequestHead, refuse_method, with_cluster_id};
 use crate::body::ApiBody;

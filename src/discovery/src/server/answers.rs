@@ -39,6 +39,7 @@ const WAIT_LIMIT: Duration = Duration::from_secs(60);
 /// Answers the HTTP requests of all connections of a discovery server.
 pub struct DiscoveryRoutes {
     pub rt: Rt,
+    pub pace: web_pages::LogPace,
     pub store: Arc<RegistryStore>,
     /// The URL at which clients reach this server, without a slash at its end.
     pub advertise_url: String,
@@ -79,8 +80,9 @@ impl DiscoveryRoutes {
     /// Answers one request.
     pub async fn answer(&self, request: Request<Incoming>) -> Answer {
         let (head, body) = request.into_parts();
-        if let Some(why) = web_pages::refusal(&head.uri, &head.headers, &[], false) {
-            return text(StatusCode::FORBIDDEN, &format!("{why}\n"));
+        if let Some(refusal) = web_pages::refusal(&head.method, &head.uri, &head.headers, &[], false) {
+            refusal.log(&self.pace, self.rt.mono_now());
+            return text(StatusCode::FORBIDDEN, &format!("{}\n", refusal.why));
         }
         let path: Vec<&str> = head.uri.path().trim_matches('/').split('/').collect();
         let query = head.uri.query().unwrap_or_default();

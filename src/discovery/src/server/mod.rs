@@ -54,7 +54,7 @@ impl DiscoveryServer {
     pub async fn open(rt: &Rt, dir: &Path, advertise_url: &str, limits: &Limits) -> Result<Self, String> {
         let (store, writer) = RegistryStore::open(rt, dir, limits).await?;
         let advertise_url = advertise_url.trim_end_matches('/').to_owned();
-        let answers = Arc::new(DiscoveryRoutes { rt: rt.clone(), store, advertise_url });
+        let answers = Arc::new(DiscoveryRoutes { rt: rt.clone(), pace: Default::default(), store, advertise_url });
         Ok(Self { rt: rt.clone(), dir: dir.to_owned(), writer, answers })
     }
 

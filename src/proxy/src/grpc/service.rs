@@ -59,12 +59,19 @@ pub struct ProxyService {
     /// Access to this process for profiling. `None` if no profiles are served.
     process: Option<Arc<Process>>,
     logs_messages: bool,
+    pace: web_pages::LogPace,
 }
 
 impl ProxyService {
     /// The service of a listener.
     pub fn new(proxy: &Arc<Proxy>, traffic: Traffic) -> Self {
-        Self { proxy: Arc::clone(proxy), traffic, process: None, logs_messages: false }
+        Self {
+            proxy: Arc::clone(proxy),
+            traffic,
+            process: None,
+            logs_messages: false,
+            pace: web_pages::LogPace::default(),
+        }
     }
 
     /// Also serves profiles of `process`, if it has a profiler.
@@ -95,13 +102,15 @@ where
     }
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
-        let Self { proxy, traffic, process, logs_messages } = self.clone();
+        let Self { proxy, traffic, process, logs_messages, pace } = self.clone();
         Box::pin(async move {
             // A web page cannot send gRPC over HTTP/2, so a call may have any metadata.
             if !(request.version() == Version::HTTP_2 && is_grpc(request.headers()))
-                && let Some(why) = web_pages::refusal(request.uri(), request.headers(), &[], false)
+                && let Some(refusal) =
+                    web_pages::refusal(request.method(), request.uri(), request.headers(), &[], false)
             {
-                return Ok(crate::page::error(StatusCode::FORBIDDEN, why));
+                refusal.log(&pace, proxy.upstream.rt.mono_now());
+                return Ok(crate::page::error(StatusCode::FORBIDDEN, refusal.why));
             }
             if traffic == Traffic::Both && is_grpc(request.headers()) {
                 return Ok(match Method::from_path(request.uri().path()).filter(|_| logs_messages) {

@@ -129,8 +129,9 @@ impl V2Proxy {
                 .into_http();
         }
         let access = &self.options.access;
-        if let Some(refusal) =
-            access.refuse_page(&request, false).or_else(|| access.refuse_host(request.uri(), request.headers()))
+        if let Some(refusal) = access
+            .refuse_page(&self.rt, &request, false)
+            .or_else(|| access.refuse_host(self.rt.mono_now(), request.uri(), request.headers()))
         {
             return crate::page::boxed(refusal);
         }

@@ -15,6 +15,7 @@ mod metrics;
 mod moving_in;
 mod process;
 mod proxies;
+mod refusals;
 mod running;
 mod small_files;
 mod undelete;

@@ -12,7 +12,9 @@ use http::header::{
 };
 use http::request::Parts;
 use http::{Request, Response, StatusCode, Uri};
-use quorate_http::web_pages::{self, ALL};
+use quorate_http::web_pages::{self, ALL, LogPace};
+use quorate_runtime::Rt;
+use quorate_runtime::clock::MonoTime;
 
 use crate::pages::response;
 
@@ -27,17 +29,28 @@ pub struct Access {
     pub origins: Vec<String>,
     /// The host names that requests may use for this server. An empty list allows all.
     pub hosts: Vec<String>,
+    /// The pace of the log lines about refused pages and hosts.
+    pub pace: LogPace,
 }
 
 impl Access {
     /// A refusal if the request comes from a web page that is not allowed. `is_secure` is true if it came over TLS.
-    pub fn refuse_page<B: From<Bytes>>(&self, request: &Request<impl Sized>, is_secure: bool) -> Option<Response<B>> {
-        let why = web_pages::refusal(request.uri(), request.headers(), &self.origins, is_secure)?;
-        Some(response::error(StatusCode::FORBIDDEN, &format!("{why}; to allow a page, add its origin to --cors")))
+    pub fn refuse_page<B: From<Bytes>>(
+        &self,
+        rt: &Rt,
+        request: &Request<impl Sized>,
+        is_secure: bool,
+    ) -> Option<Response<B>> {
+        let (uri, headers) = (request.uri(), request.headers());
+        let is_listed = || !allows(&self.hosts, ALL) && allows(&self.hosts, &host_name(uri, headers));
+        let refusal = web_pages::refusal(request.method(), uri, headers, &self.origins, is_secure || is_listed())?;
+        refusal.log(&self.pace, rt.mono_now());
+        let text = format!("{}. To allow it, start the server with --cors '{}'", refusal.why, refusal.allowed_by);
+        Some(response::error(StatusCode::FORBIDDEN, &text))
     }
 
     /// A refusal if the request names a host that is not on the list.
-    pub fn refuse_host<B: From<Bytes>>(&self, uri: &Uri, headers: &HeaderMap) -> Option<Response<B>> {
+    pub fn refuse_host<B: From<Bytes>>(&self, now: MonoTime, uri: &Uri, headers: &HeaderMap) -> Option<Response<B>> {
         if allows(&self.hosts, ALL) {
             return None;
         }
@@ -45,7 +58,9 @@ impl Access {
         if allows(&self.hosts, &host) {
             return None;
         }
-        tracing::warn!(host, "rejecting HTTP request to prevent DNS rebinding attacks");
+        if let Some(unlogged) = self.pace.admit(now) {
+            tracing::warn!(host, unlogged, "rejecting HTTP request to prevent DNS rebinding attacks");
+        }
         let text = format!(
             "This request names the host {host:?}, which is not on the server's list (CVE-2018-5702). Either use TLS, or start \
              the server with --host-whitelist and this name."
@@ -96,6 +111,8 @@ fn host_name(uri: &Uri, headers: &HeaderMap) -> String {
 mod tests {
     use super::*;
 
+    const NOW: MonoTime = MonoTime::from_nanos(0);
+
     fn naming(host: &'static str) -> HeaderMap {
         HeaderMap::from_iter([(HOST, HeaderValue::from_static(host))])
     }
@@ -113,12 +130,12 @@ mod tests {
     #[test]
     fn a_request_for_another_host_is_refused() {
         let access = Access { hosts: vec!["good".into()], ..Access::default() };
-        assert!(access.refuse_host::<Bytes>(&Uri::default(), &naming("good:2379")).is_none());
-        let refused = access.refuse_host::<Bytes>(&Uri::default(), &naming("evil:2379")).unwrap();
+        assert!(access.refuse_host::<Bytes>(NOW, &Uri::default(), &naming("good:2379")).is_none());
+        let refused = access.refuse_host::<Bytes>(NOW, &Uri::default(), &naming("evil:2379")).unwrap();
         assert_eq!(refused.status(), StatusCode::MISDIRECTED_REQUEST);
-        assert!(Access::default().refuse_host::<Bytes>(&Uri::default(), &naming("evil")).is_none());
+        assert!(Access::default().refuse_host::<Bytes>(NOW, &Uri::default(), &naming("evil")).is_none());
         let all = Access { hosts: vec!["*".into()], ..Access::default() };
-        assert!(all.refuse_host::<Bytes>(&Uri::default(), &naming("evil")).is_none());
+        assert!(all.refuse_host::<Bytes>(NOW, &Uri::default(), &naming("evil")).is_none());
     }
 
     #[test]
