@@ -186,7 +186,13 @@ impl Subscriber for LogCollector {
         *state.counts.entry(format!("{level} {}", without_figures(&line.message))).or_default() += 1;
         if let Some(revision) = line.revision.filter(|_| line.message.starts_with(AUTO_COMPACTION)) {
             let is_for_a_quota = line.message.ends_with("fills a quota");
-            state.auto_compactions.push(MemberCompaction { at: clock::now(), revision, is_for_a_quota });
+            let is_for_a_prefix = is_for_a_quota && !line.fields.ends_with(r#" prefix="""#);
+            state.auto_compactions.push(MemberCompaction {
+                at: clock::now(),
+                revision,
+                is_for_a_quota,
+                is_for_a_prefix,
+            });
         }
         if let Some((accused, in_use_bytes)) =
             line.accused.zip(line.in_use_bytes).filter(|_| line.message.contains("NOSPACE"))

@@ -18,6 +18,7 @@ mod scenarios;
 mod shrinking;
 mod small_files;
 mod stalled_disk;
+mod tenants;
 mod tools;
 mod v2_times;
 

@@ -2,7 +2,8 @@
 //!
 //! If the retention is a number of revisions, at least that many exist after the compacted revision. If it is a period
 //! of time, the compacted revision is at least that old, by what members' clocks can have counted
-//! since. For a full quota that period is three seconds. A member without such a setting never compacts by itself.
+//! since. For the store's quota that period is three seconds, and the quota of a prefix never shortens the retention. A
+//! member without such a setting never compacts by itself.
 //!
 //! After the loss of a majority, revisions that the survivor does not hold are unknown. A compaction that depends on
 //! them is not judged.
@@ -20,6 +21,15 @@ use crate::history::compaction::MemberCompaction;
 /// The history that the manual promises to keep from a compaction for a full quota.
 const KEPT_WHEN_FULL: Duration = Duration::from_secs(3);
 
+/// The history that the manual promises to keep from a compaction for a prefix; `None` if there is no such compaction.
+pub(crate) fn kept_from_prefixes(retention: Option<Kept>) -> Option<Duration> {
+    match retention {
+        None => Some(Duration::from_secs(300)),
+        Some(Kept::Periodic(period)) => Some(period.max(KEPT_WHEN_FULL)),
+        Some(Kept::Revision { .. }) => None,
+    }
+}
+
 /// Checks that members keep as much history as they were told to.
 pub struct AutoCompactionsChecker;
 
@@ -31,7 +41,9 @@ impl Checker for AutoCompactionsChecker {
     fn check(&self, case: &Case) -> Result<(), String> {
         let evidence = case.evidence;
         for compaction in &evidence.auto_compactions {
-            let when_full = evidence.compacts_when_full.then_some(Kept::Periodic(KEPT_WHEN_FULL));
+            let period =
+                if compaction.is_for_a_prefix { kept_from_prefixes(evidence.kept) } else { Some(KEPT_WHEN_FULL) };
+            let when_full = period.filter(|_| evidence.compacts_when_full).map(Kept::Periodic);
             let Some(kept) = (if compaction.is_for_a_quota { when_full } else { evidence.kept }) else {
                 return Err(format!("members were not told to compact by themselves, but one did: {compaction:?}"));
             };
@@ -80,6 +92,7 @@ mod tests {
             at: SimTime::from_nanos(ms * 1_000_000),
             revision,
             is_for_a_quota: false,
+            is_for_a_prefix: false,
         };
         Evidence { kept, auto_compactions: compacted.iter().map(compaction).collect(), ..history.evidence() }
     }
@@ -104,6 +117,19 @@ mod tests {
         assert_eq!(judged(true, 3000), Ok(()));
         assert!(judged(true, 2999).unwrap_err().contains("made no earlier than"));
         assert!(judged(false, 3000).unwrap_err().contains("were not told"));
+    }
+
+    #[test]
+    fn a_compaction_for_a_prefix_keeps_the_retention() {
+        let is_accepted = |kept, ms| {
+            let mut evidence = Evidence { compacts_when_full: true, ..evidence(kept, &[(ms, 2)]) };
+            let compaction = &mut evidence.auto_compactions[0];
+            (compaction.is_for_a_quota, compaction.is_for_a_prefix) = (true, true);
+            AutoCompactionsChecker.check(&Case::of(&evidence)).is_ok()
+        };
+        for (kept, ms) in [(None, 300_000), (Some(Kept::Periodic(Duration::from_secs(3600))), 3_600_000)] {
+            assert!(is_accepted(kept, ms) && !is_accepted(kept, ms - 1), "{kept:?}");
+        }
     }
 
     #[test]

@@ -11,7 +11,7 @@ mod append_cycles;
 mod archive;
 mod archive_claims;
 mod audit_log;
-mod auto_compaction;
+pub(crate) mod auto_compaction;
 mod carried_over;
 mod case;
 mod connections;

@@ -13,6 +13,8 @@ pub struct MemberCompaction {
     pub revision: i64,
     /// True if history has filled a quota, and false if the retention is the reason.
     pub is_for_a_quota: bool,
+    /// True if that is the quota of a prefix.
+    pub is_for_a_prefix: bool,
 }
 
 /// A compaction that may have happened.

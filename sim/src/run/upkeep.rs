@@ -11,6 +11,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_store::RowLengths;
 
+use crate::checkers::auto_compaction::kept_from_prefixes;
 use crate::checkers::judges;
 use crate::workloads::tenants::{LIMIT_BYTES, TENANTS};
 use crate::world::clock;
@@ -29,15 +30,17 @@ const ROW_BYTES: u64 = 33;
 
 /// Waits until all is done. Returns what is not.
 pub(super) async fn undone(cluster: &Cluster) -> Option<String> {
-    let deadline = clock::now().plus(LIMIT);
+    let began_at = clock::now();
     loop {
-        let mut undone = wrong_leader(cluster);
+        let mut undone = wrong_leader(cluster).map(|what| (what, LIMIT));
         for member in running(cluster).filter(|member| member.config().compacts_when_full) {
             undone = undone.or_else(|| full_of_history(&member));
         }
         match undone {
             None => break,
-            Some(what) if clock::now() >= deadline => return Some(format!("{LIMIT:?} after the faults {what}")),
+            Some((what, limit)) if clock::now() >= began_at.plus(limit) => {
+                return Some(format!("{limit:?} after the faults {what}"));
+            }
             Some(_) => clock::sleep(LOOK_INTERVAL).await,
         }
     }
@@ -66,18 +69,20 @@ fn wrong_leader(cluster: &Cluster) -> Option<String> {
         .then(|| format!("the leader has the priority {leads:?}, and {name} has {}", priority(&best)))
 }
 
-/// A quota that history fills, as the manual defines it. The sizes come from other code than the member's decision.
-fn full_of_history(member: &Member) -> Option<String> {
+/// A quota that history fills, as the manual defines it, and for how long it may stay so. The sizes come from other code than
+/// the member's decision.
+fn full_of_history(member: &Member) -> Option<(String, Duration)> {
     let (config, view) = (member.config(), member.view());
     // v2 keys count too, and have no history.
-    let whole = config.quota_bytes.filter(|_| view.v2_key_count().is_none()).map(|limit| ("", limit));
-    let tenants = TENANTS.into_iter().filter(|_| config.prefix_rules.is_some()).map(|tenant| (tenant, LIMIT_BYTES));
+    let whole = config.quota_bytes.filter(|_| view.v2_key_count().is_none()).map(|limit| ("", limit, LIMIT));
+    let kept = kept_from_prefixes(config.auto_compaction).filter(|_| config.prefix_rules.is_some());
+    let tenants = TENANTS.into_iter().filter_map(|tenant| Some((tenant, LIMIT_BYTES, LIMIT + kept?)));
     let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let rows = view.range(&all).ok()?.kvs;
     let sized =
         rows.iter().map(|row| Some((KeyValue::decode(&row[..]).ok()?.key.to_vec(), ROW_BYTES + row.len() as u64)));
     let living: BTreeMap<Vec<u8>, u64> = sized.collect::<Option<_>>()?;
-    whole.into_iter().chain(tenants).find_map(|(prefix, limit)| {
+    whole.into_iter().chain(tenants).find_map(|(prefix, limit, within)| {
         let (mut stored, mut of_living) = (0, 0);
         let count = |key: &[u8], bytes| {
             if key.starts_with(prefix.as_bytes()) {
@@ -93,6 +98,7 @@ fn full_of_history(member: &Member) -> Option<String> {
         let (history, overwritten) = (stored.saturating_sub(current), of_living.saturating_sub(current));
         // The deletions of the newest revision outlast a compaction, so the history must be clearly above the manual's share.
         let is_due = 4 * used > 3 * limit && 8 * overwritten > limit || 100 * used > 96 * limit && 10 * history > limit;
-        is_due.then(|| format!("{prefix:?} has {used} of {limit} bytes at {}, and {history} are history", config.name))
+        let name = &config.name;
+        is_due.then(|| (format!("{prefix:?} has {used} of {limit} bytes at {name}, and {history} are history"), within))
     })
 }

@@ -6,7 +6,8 @@
 //!   mistaken deletion would bring about the compaction that makes it final.
 //! - 95 % are used or a write does not fit, and all history takes a fiftieth. The write waits for the compaction.
 //!
-//! A compaction takes the history of all keys. So nothing is compacted for a prefix that is full of current values.
+//! A compaction takes the history of all keys. So nothing is compacted for a prefix that is full of current values, and a
+//! prefix gets only revisions that are older than the retention ([`kept_from_prefixes`]). Its own writes are refused instead.
 //!
 //! Each voter decides for itself, because the limits are not replicated and the leader may be an etcd. Members that decide
 //! at the same moment choose nearly the same revision.
@@ -23,6 +24,7 @@ use quorate_types::{Revision, escaped_key};
 use super::auto_compaction::compact;
 use super::quota;
 use crate::calls::proposer::Proposer;
+use crate::config::{AutoCompaction, MemberConfig};
 use crate::shared::Core;
 
 /// The prefix that stands for the quota of the whole store.
@@ -32,6 +34,12 @@ pub const WHOLE: &[u8] = b"";
 /// this pace instead. The time is below the five seconds after which most clients give a write up.
 pub const KEPT: Duration = Duration::from_secs(3);
 
+/// The history that no prefix can take from the others, without a retention. kube-apiserver keeps as much for its clients.
+const KEPT_FROM_PREFIXES: Duration = Duration::from_secs(5 * 60);
+
+/// How often the revision is noted within the time that is kept. That also bounds the compactions for a full prefix.
+const NOTES: u32 = 15;
+
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How often a waiting write looks for room.
@@ -39,6 +47,39 @@ const WAIT_INTERVAL: Duration = Duration::from_millis(50);
 
 /// A measurement counts for this many times as long as it took. That bounds the work for a quota that stays full.
 const RESTS_TIMES: u32 = 50;
+
+/// For how long a revision is safe from the quotas of prefixes. `None` if the retention is a number, which its own
+/// compactions leave nothing beyond.
+fn kept_from_prefixes(config: &MemberConfig) -> Option<Duration> {
+    match config.auto_compaction {
+        None => Some(KEPT_FROM_PREFIXES),
+        Some(AutoCompaction::Periodic(period)) => Some(period.max(KEPT)),
+        Some(AutoCompaction::Revision { .. }) => None,
+    }
+}
+
+/// Finds the newest revision that is known to be older than `kept`.
+struct Ages {
+    kept: Duration,
+    young: VecDeque<(MonoTime, Revision)>,
+    old_enough: Revision,
+}
+
+impl Ages {
+    fn new(kept: Duration) -> Self {
+        Self { kept, young: VecDeque::new(), old_enough: Revision(0) }
+    }
+
+    fn old_enough(&mut self, now: MonoTime, newest: Revision) -> Revision {
+        if self.young.back().is_none_or(|(at, _)| now - *at >= self.kept / NOTES) {
+            self.young.push_back((now, newest));
+        }
+        while let Some((_, revision)) = self.young.pop_front_if(|(at, _)| now - *at >= self.kept) {
+            self.old_enough = revision;
+        }
+        self.old_enough
+    }
+}
 
 /// The use of one quota.
 #[derive(Clone, Copy)]
@@ -92,6 +133,8 @@ impl Measured {
 struct Findings {
     /// The revision of the last compaction before the measurements.
     compacted: Revision,
+    /// The newest revision that may be compacted for a prefix, if it is after that one.
+    due_for_prefixes: Option<Revision>,
     measured: BTreeMap<Vec<u8>, Measured>,
     /// The smallest write that has waited for each quota since the last look.
     wanted: BTreeMap<Vec<u8>, u64>,
@@ -129,7 +172,8 @@ impl FullQuotas {
         let mut findings = self.findings();
         let smallest = findings.wanted.entry(prefix.to_vec()).or_insert(cost_bytes);
         *smallest = cost_bytes.min(*smallest);
-        findings.measured.get(prefix).is_none_or(|measured| !measured.refuses(cost_bytes))
+        let may_compact = prefix == WHOLE || findings.due_for_prefixes.is_some();
+        findings.measured.get(prefix).is_none_or(|measured| may_compact && !measured.refuses(cost_bytes))
     }
 
     /// Runs until the member stops.
@@ -144,17 +188,17 @@ impl FullQuotas {
     async fn keep_room(self: &Arc<Self>, limits: Option<&impl PrefixQuotas>, proposer: &Proposer) {
         let Core { rt, reader, status, stopping, .. } = &self.core;
         let worker = rt.background_worker("full-quotas");
-        let (mut young, mut old_enough) = (VecDeque::new(), Revision(0));
+        let (mut of_store, mut of_prefixes) = (Ages::new(KEPT), kept_from_prefixes(&self.core.config).map(Ages::new));
         loop {
             rt.sleep(LOOK_INTERVAL).await;
             let (view, now) = (reader.view(), rt.mono_now());
-            young.push_back((now, view.revision()));
-            while let Some((_, revision)) = young.pop_front_if(|(at, _)| now - *at >= KEPT) {
-                old_enough = revision;
-            }
+            let old_enough = of_store.old_enough(now, view.revision());
+            let due_for_prefixes = of_prefixes.as_mut().map(|ages| ages.old_enough(now, view.revision()));
             let (compacted, is_settled) =
                 (view.compact_revision(), view.finished_compact_revision() >= view.compact_revision());
             drop(view);
+            // Revision 1 has no rows.
+            self.findings().due_for_prefixes = due_for_prefixes.filter(|due| *due > compacted.max(Revision(1)));
             let full = self.full(limits, compacted, is_settled);
             if full.is_empty() || status.raft().is_learner {
                 continue;
@@ -227,7 +271,15 @@ impl FullQuotas {
                 }
             };
             // A write that can never fit is no reason to compact, and no reason not to.
-            let cure = cost_bytes.and_then(|bytes| measured.cure(bytes)).or(measured.precaution());
+            let (needed, precaution) = (cost_bytes.and_then(|bytes| measured.cure(bytes)), measured.precaution());
+            let cure = match self.findings().due_for_prefixes {
+                _ if prefix == WHOLE => needed.or(precaution),
+                // A write cannot wait until half of the history is old enough, so it gets what is.
+                Some(due) => {
+                    needed.map(|revision| revision.min(due)).or(precaution.filter(|revision| *revision <= due))
+                }
+                None => None,
+            };
             cures.extend(cure.map(|revision| (revision, prefix)));
         }
         Ok(cures)

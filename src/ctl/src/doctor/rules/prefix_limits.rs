@@ -22,7 +22,7 @@ pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
         let others =
             if near.len() > 1 { format!(" {} prefixes have 80 % or more.", near.len()) } else { String::new() };
         let advice = match facts.answering().any(|(_, look)| look.compacts_when_full()) {
-            true => "Delete keys, or raise the limit.",
+            true => "Old revisions count until the retention ends: delete keys and compact, or raise the limit.",
             false => {
                 "Old revisions count too: set --auto-compaction-when-full, delete keys and compact, or raise the limit."
             }
