@@ -187,7 +187,7 @@ pub struct MemberConfig {
     pub unsafe_no_fsync: bool,
     /// The pause between two writes of rows to the database.
     pub flush_interval: Duration,
-    /// The pause between two writes to the database while few rows wait.
+    /// The pause between two writes to the database while few rows wait. Operators copy that file as a backup.
     pub quiet_flush_interval: Duration,
     /// The most bytes of rows that may wait for the database. Beyond that, no entry is applied.
     pub pending_bytes_max: usize,
@@ -293,7 +293,7 @@ impl MemberConfig {
             compact_hash_check_time: None,
             unsafe_no_fsync: false,
             flush_interval: Duration::from_millis(100),
-            quiet_flush_interval: Duration::from_secs(5),
+            quiet_flush_interval: Duration::from_millis(250),
             pending_bytes_max: 64 << 20,
             cache_bytes: 64 << 20,
             wal_segment_bytes: 64_000_000,

@@ -14,7 +14,7 @@ pub struct StoreOptions {
     pub quota_slack_bytes: u64,
     /// The shortest time from the end of one flush to the start of the next. It is longer after a flush that took long.
     pub flush_interval: Duration,
-    /// The time between two flushes while little is pending. The log has made these entries durable already.
+    /// The time between two flushes while little is pending. A copy of the file is this far behind the log.
     pub quiet_flush_interval: Duration,
     /// Bytes of rows that may be pending, which means applied and not yet in the database; see
     /// [`Store::pending_full`](crate::Store::pending_full).
@@ -45,7 +45,7 @@ impl Default for StoreOptions {
             quota_bytes: Some(2 << 30),
             quota_slack_bytes: 0,
             flush_interval: Duration::from_millis(100),
-            quiet_flush_interval: Duration::from_secs(5),
+            quiet_flush_interval: Duration::from_millis(250),
             pending_bytes_max: 64 << 20,
             cache_bytes: 64 << 20,
             v2_cache_bytes_max: usize::MAX,

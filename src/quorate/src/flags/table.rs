@@ -211,7 +211,7 @@ const MEMBER: &[Flag] = &[
         "backend-batch-interval",
         Duration,
         "0s",
-        "Interval between commits of applied changes to the database (0: 100ms, or 5s while less than 1 MiB is pending). On a slow disk the interval grows, up to 1s.",
+        "Interval between commits of applied changes to the database (0: 100ms, or 250ms while less than 1 MiB is pending). On a slow disk the interval grows, up to 1s.",
     ),
     flag("backend-batch-limit", Int, "0", "Maximum number of operations in one database commit.")
         .no_effect("batches are limited by time and by bytes"),
