@@ -90,6 +90,7 @@ pub const ALL: &[Threshold] = &[
     time("defragment-look-interval", 5, 200),
     time("desired-look-interval", 200, 1_500),
     of_member("encode-at-once-bytes", 100, 64 << 10),
+    time("erase-round", 3_000, 60_000),
     time("erase-step-interval", 10, 200),
     of_member("few-listed-keys", 0, 20),
     of_member("few-listed-rows", 0, 4),

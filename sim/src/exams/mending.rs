@@ -9,6 +9,7 @@ use super::Log;
 use super::bench::{Bench, METRICS_PORT, PEER_PORT, until};
 use super::verdict::{Verdict, demand, has, has_some, same, wait};
 use super::wire::{Ask, base64};
+use crate::thresholds::{self, ThresholdOverride};
 use crate::world::cluster::REMOVED;
 use crate::world::disk::Death;
 use crate::world::mishap::Mishap;
@@ -19,7 +20,11 @@ const SPARE: usize = 3;
 /// Longer than a member waits for a majority.
 const LONG_MS: u64 = 35_000;
 
+/// The time between two rounds in which compacted values are erased.
+const ROUND_MS: u64 = 20_000;
+
 pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
+    thresholds::switch_to(&[ThresholdOverride { name: "erase-round", values: vec![Some(ROUND_MS * 1000)] }]);
     bench.configure(|settings| (settings.member.auto_join, settings.member.auto_promote) = (true, true));
     // A majority of the founders is not enough.
     (0..2).for_each(|host| bench.launch(host));
@@ -32,12 +37,13 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     has(log, 3, "bootstrapping the cluster")?;
     bench.examiner(0).ask(Method::Put, &json!({"key": base64("kept")})).await?;
     wait(6000).await;
-    match bench.part(5) {
+    match bench.part(6) {
         0 => two_volumes_are_lost(&mut bench, log).await,
         1 => names_come_and_go(&mut bench).await,
         2 => a_volume_goes_back(&bench).await,
         3 => a_disk_keeps_failing(&mut bench, log).await,
-        _ => a_stranger_gets_nothing(&mut bench, log).await,
+        4 => a_stranger_gets_nothing(&mut bench, log).await,
+        _ => Box::pin(a_secret_is_compacted(&bench)).await,
     }
 }
 
@@ -193,4 +199,33 @@ async fn a_disk_keeps_failing(bench: &mut Bench, log: Log<'_>) -> Verdict {
     bench.refuses_to_start(1, "quorate.redb is missing").await?;
     bench.disk(1).put_back(whole);
     has_some(log, "repaired or replaced 3 times within a day")
+}
+
+/// The database alone soon has each write. Once a value is compacted, it reaches no new member, and leaves the files of a
+/// quiet cluster, also those of a member that restarts too often to finish a round.
+async fn a_secret_is_compacted(bench: &Bench) -> Verdict {
+    const SECRET: &str = "what nobody may read any more";
+    let (ranked, key) = (bench.by_rank().await?, base64("secret"));
+    let examiner = bench.examiner(ranked[0]);
+    examiner.ask(Method::Put, &json!({"key": base64("earlier")})).await?;
+    wait(100).await;
+    examiner.ask(Method::Put, &json!({"key": key, "value": base64(SECRET)})).await?;
+    wait(1000).await;
+    let machine = &bench.hosts[ranked[0]].machine;
+    demand(machine.disk.file_has(&machine.database_path(), SECRET.as_bytes()), "the database is a second behind")?;
+
+    let deleted: pb::DeleteRangeResponse = examiner.call(Method::DeleteRange, &json!({"key": key})).await?;
+    examiner.ask(Method::Compact, &json!({"revision": deleted.header.unwrap_or_default().revision})).await?;
+    let has_it = |host: usize| bench.disk(host).has_file_with(SECRET.as_bytes());
+    bench.start(3).await?;
+    demand(!has_it(3), "a new member has got a compacted value")?;
+
+    for _ in 0..2 {
+        bench.stop(ranked[2]).await?;
+        bench.start(ranked[2]).await?;
+        wait(ROUND_MS / 4).await;
+    }
+    demand(!has_it(ranked[2]), "a member that restarts often keeps a compacted value")?;
+    wait(2 * ROUND_MS).await;
+    same("the hosts with a compacted value", Vec::from_iter((0..4).filter(|host| has_it(*host))), [0_usize; 0])
 }

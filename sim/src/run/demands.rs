@@ -74,6 +74,7 @@ pub(crate) const MARKS: &[&str] = &[
     "list_read_with_cursors",
     "log_chunk_makes_room",
     "log_erased",
+    "log_expired",
     "log_filled_in_steps",
     "log_freed_in_steps",
     "log_read_in_windows",

@@ -120,7 +120,8 @@ pub struct ApplyLoop {
     alarm_metrics: AlarmMetrics,
     /// The lease grants and revocations that entries may have made since the last published view.
     lease_changes: Vec<(Term, LeaseChange)>,
-    /// True if an entry since the last published view was about members or about the cluster's version.
+    /// True if an entry since the last published view was about members, the cluster's version, or what a new member
+    /// may be sent.
     membership_changed: bool,
     /// The term of the last entry that has told the time of v2 keys.
     v2_time_term: Term,
@@ -418,7 +419,7 @@ impl ApplyLoop {
                         request.header.take_if(|_| request.lease_revoke.is_some());
                     }
                 }
-                self.membership_changed |= concerns_members(&command);
+                self.membership_changed |= concerns_members(&command) || compacts(&command);
                 (id, command)
             }
             Payload::ConfChange(change) => {
@@ -603,6 +604,7 @@ impl ApplyLoop {
                 _ = reply.send(self.store.note_comparison(comparison))
             }
             ApplyCommand::Flush => self.store.flush_soon(),
+            ApplyCommand::Trim => self.store.trim_soon(),
         }
     }
 

@@ -109,6 +109,11 @@ pub enum RaftCommand {
     Segments(oneshot::Sender<std::ops::RangeInclusive<u64>>),
     /// Take the next step to remove the segments up to this number. Each step needs a further entry.
     ShedSegments(u64),
+    /// Take the next step to a snapshot record after the segments up to this number. Each step needs a further entry. The
+    /// reply is the record's index, once there is one.
+    SealSegments(u64, oneshot::Sender<Option<LogIndex>>),
+    /// Give up the entries to this index, and remove the segments that no follower can be sent any more.
+    ExpireLog(LogIndex),
     /// Append this request now if this member leads in this term, and else drop it. It follows the proposals that wait, and
     /// waits for no write and no batch itself, during which later ones would overtake it.
     ProposeAtOnce(Term, Bytes),
@@ -126,6 +131,8 @@ pub enum ApplyCommand {
     Defragment { reply: DefragmentReply },
     /// Write all that is applied to the database now.
     Flush,
+    /// Clear the free pages of the database now.
+    Trim,
     /// Write a comparison to the database. The reply is false if a snapshot has replaced the state that was compared.
     NoteComparison { comparison: quorate_store::Comparison, reply: oneshot::Sender<bool> },
 }

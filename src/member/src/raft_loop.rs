@@ -143,6 +143,8 @@ pub struct RaftLoop {
     snapshot_index: LogIndex,
     /// The segment in which the newest snapshot record was due.
     snapshot_segment_seq: u64,
+    /// A snapshot record before which the log is still to be removed.
+    expired_to: Option<LogIndex>,
     /// The index and configuration of the last flush. `None` before the first flush, and after `shorten_log` has used
     /// them.
     durable: Option<Box<(LogIndex, raftpb::ConfState)>>,
@@ -182,6 +184,7 @@ impl RaftLoop {
             raft_status: node.status(),
             node,
             snapshot_segment_seq: log.segment_seq,
+            expired_to: None,
             durable: None,
             log,
             outbox,
@@ -346,8 +349,8 @@ impl RaftLoop {
 
     fn on_peer_messages(&mut self, messages: &mut Vec<raftpb::Message>) {
         if self.context.status.joins_by_snapshot.load(Ordering::Acquire) || self.node.has_own_changes() {
-            // Only a member with an empty log needs the first entry, and Raft sends it in answer to such a message.
-            self.node.release_to(LogIndex(1));
+            // Raft sends the first entries in answer to such a message.
+            self.node.release_beginning();
         }
         let now = self.context.rt.mono_now();
         self.heard.messages(now, &self.raft_status, messages);
@@ -393,6 +396,8 @@ impl RaftLoop {
             RaftCommand::Segments(reply) => drop(reply.send(self.log.segments())),
             RaftCommand::ShedSegments(last) if self.log.segment_seq <= last => self.log.next.begins_segment = true,
             RaftCommand::ShedSegments(_) => self.shorten_log(),
+            RaftCommand::SealSegments(last, reply) => drop(reply.send(self.seal_segments(last))),
+            RaftCommand::ExpireLog(index) => self.expired_to = Some(index),
             RaftCommand::ProposeAtOnce(term, data) => self.propose_at_once(term, data, proposals),
         }
     }
@@ -506,6 +511,27 @@ impl RaftLoop {
         }
     }
 
+    /// See [`RaftCommand::SealSegments`].
+    fn seal_segments(&mut self, last: u64) -> Option<LogIndex> {
+        if self.log.segment_seq <= last {
+            self.log.next.begins_segment = true;
+            return None;
+        }
+        if let Some((index, conf_state)) = self.durable.as_deref().filter(|(index, _)| *index >= self.log.segment_index)
+        {
+            self.record_snapshot(*index, conf_state.clone());
+        }
+        Some(self.snapshot_index).filter(|index| *index >= self.log.segment_index)
+    }
+
+    /// Removes the expired part of the log. A long transfer of a snapshot ends first, or each one would be in vain.
+    fn release_expired(&mut self) {
+        if let Some(index) = self.expired_to.take_if(|index| !self.node.sends_snapshot_before(*index)) {
+            self.node.release_to(index);
+            self.log.next.release_to = self.node.oldest().min(self.snapshot_index);
+        }
+    }
+
     /// Called at each tick, which comes `late`.
     fn log_delays(&mut self, now: MonoTime, wall: WallTime, late: Duration) {
         let raft = &self.raft_status;
@@ -533,6 +559,7 @@ impl RaftLoop {
         self.heard.look_for_returns(|peer| self.outbox.active_since(peer));
         self.heard.tick(now, &self.raft_status, &self.node);
         self.queues.on_tick();
+        self.release_expired();
         self.context.status.revocations.on_applied(self.applied.0);
         self.look_at_health(now, None);
         if !self.raft_status.takes_proposals {

@@ -16,7 +16,7 @@ use crate::error::{FileName, StoreError, guarded};
 use crate::gathered_pages::{GatheredPages, unsynced};
 use crate::own_pages::{self, KnownPages};
 use crate::pages::{HEADER_BYTES, Header};
-use crate::trim::PageSet;
+use crate::trim::{PAGE_BYTES, PageSet};
 
 /// The number of reads that are remembered, to find the offset of damage.
 const RECENT_READS: usize = 32;
@@ -211,6 +211,16 @@ impl DatabaseFile {
     pub(crate) fn make_hole(&self, offset: u64, len_bytes: u64) -> io::Result<()> {
         assert!(offset > 0, "the header is never free");
         self.file.make_hole(offset, len_bytes)
+    }
+
+    /// Overwrites free pages with zeros. Those that have only zeros are not written, so no page begins to take space.
+    pub(crate) fn blank(&self, offset: u64, len_bytes: u64) -> io::Result<()> {
+        assert!(offset > 0, "the header is never free");
+        const ZEROS: &[u8] = &[0; PAGE_BYTES as usize];
+        let mut pages = vec![0; len_bytes.min(self.len_bytes()?.saturating_sub(offset)) as usize];
+        self.file.read_exact_at(&mut pages, offset)?;
+        let mut pages = (offset..).step_by(ZEROS.len()).zip(pages.chunks(ZEROS.len()));
+        pages.try_for_each(|(at, page)| if page == ZEROS { Ok(()) } else { self.file.write_all_at(ZEROS, at) })
     }
 
     /// Begins or ends to note which pages are written.

@@ -42,6 +42,8 @@ pub(crate) struct Upkeep {
     stays_swollen: bool,
     /// When the next trim begins, if enough was freed.
     trim_at: Option<MonoTime>,
+    /// True if the next trim waits for no read and no compaction.
+    is_urgent: bool,
     began_at: MonoTime,
     next_at: MonoTime,
     /// No rows are carried over before this time.
@@ -62,6 +64,7 @@ impl Upkeep {
             file_low_bytes: file_bytes,
             stays_swollen: false,
             trim_at: None,
+            is_urgent: false,
             began_at: start,
             next_at: start,
             carry_at: start,
@@ -93,7 +96,7 @@ impl Upkeep {
             return Some(self.next_at.max(self.carry_at));
         }
         // More will be free when the compaction and these reads have ended.
-        self.trim_at.filter(|_| record.compact_finished == record.compact_scheduled && !has_old_reads)
+        self.trim_at.filter(|_| self.is_urgent || record.compact_finished == record.compact_scheduled && !has_old_reads)
     }
 
     /// True if a trim is under way, or must begin at once because the disk is nearly full.
@@ -119,7 +122,7 @@ impl Upkeep {
         } else if self.carried.is_due(&record) && !self.trims(false) {
             JobWork::CarryOver { from: self.carried, before: record }
         } else {
-            (self.trim_at, self.in_use_high_bytes) = (None, 0);
+            (self.trim_at, self.in_use_high_bytes, self.is_urgent) = (None, 0, false);
             // Only a second trim finds redb's lists of the kept pages free. What stays after it is in use.
             if std::mem::replace(&mut self.stays_swollen, true) {
                 self.file_low_bytes = u64::MAX;
@@ -138,6 +141,11 @@ impl Upkeep {
     /// few they are.
     pub(crate) fn compacted(&mut self) {
         self.in_use_high_bytes = u64::MAX;
+    }
+
+    /// Makes a trim due at once.
+    pub(crate) fn trim_now(&mut self) {
+        (self.trim_at, self.in_use_high_bytes, self.is_urgent) = (Some(self.next_at), u64::MAX, true);
     }
 
     /// Records the end of a job that has carried rows over. `record` is the state record after it.

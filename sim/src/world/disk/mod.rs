@@ -430,6 +430,12 @@ impl SimDisk {
         self.state().nodes.values().any(|node| matches!(node, Inode::File(file) if file.cache().contains(text)))
     }
 
+    /// True if the file at `path` contains `text`.
+    pub(crate) fn file_has(&self, path: &Path, text: &[u8]) -> bool {
+        let mut state = self.state();
+        state.resolve(path).is_ok_and(|node| state.file(node).is_ok_and(|file| file.cache().contains(text)))
+    }
+
     /// True if a file that has a name contains `text`.
     pub(crate) fn has_file_with(&self, text: &[u8]) -> bool {
         let state = self.state();

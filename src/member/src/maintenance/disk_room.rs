@@ -155,6 +155,12 @@ impl DiskRoom {
         self.on_worker(free_bytes).await
     }
 
+    /// True if the log can begin a segment ahead of time, and leave the reserve free.
+    pub async fn can_spare_a_segment(&self) -> bool {
+        let free = self.on_worker(|rt, config| rt.free_space_bytes(&config.wal_path())).await;
+        free.ok().is_none_or(|free_bytes| free_bytes >= reserve_bytes(&self.config) + self.config.wal_segment_bytes)
+    }
+
     /// Checks whether the disk has room for a copy of the database that `reader` reads. The error says how much is
     /// missing. Succeeds if the free space cannot be measured: then a lack of room makes the copy itself fail.
     pub async fn check_copy(&self, reader: &StoreReader) -> Result<(), String> {

@@ -37,8 +37,9 @@ impl MembershipFollower {
             self.status.tell_version_news();
         }
         // After a downgrade, the log still has the entry that set the higher version. A new member of the older release
-        // would stop at that entry, so new members get a snapshot instead.
-        self.status.joins_by_snapshot.store(view.has_seen_downgrade(), Ordering::Release);
+        // would stop at that entry, so new members get a snapshot instead. After a compaction, it has values that are gone.
+        let joins_by_snapshot = view.has_seen_downgrade() || view.compact_revision().0 > 0;
+        self.status.joins_by_snapshot.store(joins_by_snapshot, Ordering::Release);
         if let Some(version) = self.reporter.too_new() {
             let reason = format!(
                 "invalid downgrade; server version is lower than determined cluster version: this is {}, the cluster speaks \

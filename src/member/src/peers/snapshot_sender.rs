@@ -3,14 +3,15 @@
 
 use std::io;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_proto::raftpb;
 use quorate_raft::transport::{SnapshotBody, Transport};
 use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::sync::mpsc;
-use quorate_runtime::{Rt, tunable};
-use quorate_store::{SnapshotExport, StoreReader};
+use quorate_runtime::{Rt, select, tunable};
+use quorate_store::{SnapshotExport, StoreReader, View};
 use quorate_types::MemberId;
 
 use crate::config::MemberConfig;
@@ -18,6 +19,10 @@ use crate::metrics::{DatabaseMetrics, SnapshotTimer};
 use crate::peers::peer_inbox::PeerReport;
 use crate::stopping::StopSignal;
 use crate::testify;
+
+/// A new voter waits no longer for a compaction, because the quorum may need it.
+const VOTER_WAIT_MAX: Duration = Duration::from_secs(1);
+const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Makes and sends the snapshots that Raft asks for.
 pub struct SnapshotSender {
@@ -36,18 +41,22 @@ impl SnapshotSender {
     /// Sends the newest view as the body of `message`. The message gets the view's index, which may be later than the
     /// index that Raft has put into it.
     pub fn send(&self, mut message: raftpb::Message) {
-        let view = self.reader.view();
-        let peer = MemberId(message.to());
-        self.config.audit_own(&self.rt, "PeerSnapshot", format_args!("ID:{peer} revision:{}", view.revision().0));
-        testify::of_state(MemberId(message.from()), view.applied().0, || view.replicated());
+        let (rt, reader, peer) = (self.rt.clone(), self.reader.clone(), MemberId(message.to()));
         let (worker, transport, reports) =
             (Arc::clone(&self.worker), Arc::clone(&self.transport), self.reports.clone());
         let timer = self.metrics.snapshot_begins(&self.rt);
         let kept =
             message.snapshot.take().and_then(|snapshot| snapshot.metadata).filter(|_| self.config.snapshots_are_ahead);
         let is_packed = self.transport.reads_packed_snapshots(peer) && tunable!("packed-snapshots", 1_u64) > 0;
-        let stopping = Arc::clone(&self.stopping);
+        let (stopping, config) = (Arc::clone(&self.stopping), Arc::clone(&self.config));
         self.rt.spawn(Box::pin(async move {
+            let view = select! {
+                biased;
+                view = view_for(&rt, &reader, peer) => view,
+                () = stopping.asked() => return,
+            };
+            config.audit_own(&rt, "PeerSnapshot", format_args!("ID:{peer} revision:{}", view.revision().0));
+            testify::of_state(MemberId(message.from()), view.applied().0, || view.replicated());
             let made = spawn::run_on(&*worker, move || {
                 let (source, members) = (view.snapshot_source(), view.membership_v2_json());
                 drop(view);
@@ -74,6 +83,21 @@ impl SnapshotSender {
                 Err(spawn::WorkerGone) => {}
             }
         }));
+    }
+}
+
+/// The newest view. For a new member, the compaction that is under way first deletes its rows.
+async fn view_for(rt: &Rt, reader: &StoreReader, peer: MemberId) -> Arc<View> {
+    let (compacted, began_at) = (reader.view().compact_revision(), rt.mono_now());
+    loop {
+        let view = reader.view();
+        let new = view.members().iter().find(|member| member.id == peer && member.name.is_empty());
+        let may_wait = new.is_some_and(|new| new.is_learner || rt.mono_now() - began_at < VOTER_WAIT_MAX);
+        if !may_wait || view.finished_compact_revision() >= compacted {
+            return view;
+        }
+        drop(view);
+        rt.sleep(LOOK_INTERVAL).await;
     }
 }
 

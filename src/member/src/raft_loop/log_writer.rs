@@ -45,6 +45,8 @@ pub struct LogWriter {
     pub next: NextWrite,
     /// The number of the segment that the last write ended in.
     pub segment_seq: u64,
+    /// See [`Wal::segment_index`].
+    pub segment_index: LogIndex,
     /// The term on the disk after the last write.
     pub term: Term,
     /// How many segments there were after the last write.
@@ -106,6 +108,7 @@ impl LogWriter {
             worker,
             to_apply,
             segment_seq: wal.end().segment_seq,
+            segment_index: wal.segment_index(),
             term: Term(wal.hard_state().term()),
             segment_count: wal.segment_count(),
             state: Some(LogWriteState::Idle(wal)),
@@ -149,6 +152,7 @@ impl LogWriter {
         let (wal, finished) = write.await?;
         assert!(wal.end().segment_seq >= self.segment_seq, "the numbers of segments rise");
         (self.segment_seq, self.segment_count) = (wal.end().segment_seq, wal.segment_count());
+        self.segment_index = wal.segment_index();
         if finished.result.is_ok() {
             self.term = Term(wal.hard_state().term());
         }

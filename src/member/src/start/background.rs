@@ -15,6 +15,7 @@
 //! | `v2` | lets v2 keys expire |
 //! | `claim` | takes the lead from a member of lower priority, or from an etcd that lacks the v2 keys |
 //! | `auto_compaction`, `full_quotas` | compact without being asked |
+//! | `erase` | removes compacted values from the log |
 //! | `backup` | writes a snapshot for a tool that asks for one in the data directory |
 //! | `prefix_limits` | reads the limits of prefixes, and counts their bytes |
 //! | `defragment` | defragments once after the start, if the settings say so |
@@ -160,6 +161,14 @@ pub fn spawn(
     if config.compacts_when_full {
         rt.spawn(Box::pin(Arc::clone(&parts.full_quotas).run(parts.prefix_limits.clone(), proposer())));
     }
+    let erasing = Arc::clone(parts);
+    rt.spawn(Box::pin(async move {
+        select! {
+            biased;
+            () = erasing.core.stopping.asked() => {}
+            () = erasing.eraser.run() => {}
+        }
+    }));
     let backup_responder = BackupResponder {
         disk_room: parts.defragmenter.disk_room.clone(),
         cluster_id,

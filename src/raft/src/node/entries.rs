@@ -23,6 +23,21 @@ impl Node {
         self.raw.mut_store().release_to(index.0.min(applied));
     }
 
+    /// Gives up the entries with which a cluster begins. So a member that has never heard from a leader gets a snapshot:
+    /// one that joins has no entry, and a founder has only those of the first term.
+    pub fn release_beginning(&mut self) {
+        if self.oldest() == LogIndex(0) {
+            let first_led = (1..).map(LogIndex).find(|index| self.term_of(*index) != Some(Term(1)));
+            self.release_to(first_led.expect("the log ends"));
+        }
+    }
+
+    /// True if a follower is being sent a snapshot after which it needs the entry at `index`.
+    pub fn sends_snapshot_before(&self, index: LogIndex) -> bool {
+        self.raw.raft.state == StateRole::Leader
+            && self.raw.raft.prs().iter().any(|(_, progress)| (1..index.0).contains(&progress.pending_snapshot))
+    }
+
     /// The index of the last entry that was given up. The log's files must have every entry after it.
     pub fn oldest(&self) -> LogIndex {
         LogIndex(self.raw.store().oldest().index)

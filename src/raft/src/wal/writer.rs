@@ -207,6 +207,11 @@ impl Wal {
         self.durable
     }
 
+    /// The first index that the last segment can have. Earlier segments can go once a snapshot record has reached it.
+    pub fn segment_index(&self) -> LogIndex {
+        self.tail_name().index
+    }
+
     /// The number of segment files.
     pub fn segment_count(&self) -> usize {
         self.segments.len()

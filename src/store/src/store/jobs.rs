@@ -130,6 +130,11 @@ impl Store {
         (self.jobs.flush_at, self.jobs.quiet_flush_at) = (MonoTime::from_nanos(0), MonoTime::from_nanos(0));
     }
 
+    /// Has the free pages cleared at once. Otherwise reads or compactions that overlap could put that off for ever.
+    pub fn trim_soon(&mut self) {
+        self.jobs.upkeep.trim_now();
+    }
+
     fn may_begin_job(&self) -> bool {
         self.jobs.out.is_none() && self.under_way.is_none() && !self.poisoned
     }

@@ -45,6 +45,7 @@ struct DiskState {
     operations_left: Option<u64>,
     /// The numbers of reads and of writes so far.
     calls: [usize; 2],
+    lacks_holes: bool,
 }
 
 #[derive(Clone, Default)]
@@ -85,6 +86,11 @@ impl DiskState {
 }
 
 impl MemoryDisk {
+    /// From now on no file can have holes.
+    pub(super) fn lack_holes(&self) {
+        self.world.lock().unwrap().lacks_holes = true;
+    }
+
     fn world(&self) -> MutexGuard<'_, DiskState> {
         self.world.lock().expect("no test panics while it holds the lock")
     }
@@ -286,6 +292,9 @@ impl File for MemoryFile {
     }
 
     fn make_hole(&self, offset: u64, len_bytes: u64) -> io::Result<()> {
+        if self.alive()?.lacks_holes {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
         let inside_bytes = len_bytes.min(self.len_bytes()?.saturating_sub(offset));
         if inside_bytes == 0 { Ok(()) } else { self.write_all_at(&vec![0; inside_bytes as usize], offset) }
     }

@@ -127,8 +127,12 @@ fn a_compacted_value_does_not_stay_as_a_dictionary() {
 
 #[test]
 fn a_compacted_value_leaves_the_file() {
-    for (len, restarts) in [(10, false), (2000, false), (20_000, false), (10, true)] {
+    let cases = [(10, false), (2000, false), (20_000, false), (10, true)];
+    for ((len, restarts), has_holes) in cases.into_iter().flat_map(|case| [(case, true), (case, false)]) {
         let (mut bench, dice) = (uncached(), &mut Dice(1));
+        if !has_holes {
+            bench.disk.lack_holes();
+        }
         let (head, secret) = ([random(dice, len), vec![1; len / 2]].concat(), random(dice, 64));
         put(&mut bench, "/a/secret", [&secret[..], &head].concat());
         (0..3).for_each(|number| put(&mut bench, &format!("/a/{number}"), [&head[..], &random(dice, 64)].concat()));
@@ -152,8 +156,35 @@ fn a_compacted_value_leaves_the_file() {
             put(&mut bench, "/b", vec![0]);
         }
         bench.run_jobs().unwrap();
-        assert!(!has_it(&bench), "{len}");
+        assert!(!has_it(&bench), "{len}, holes: {has_holes}");
     }
+}
+
+#[test]
+fn an_urgent_trim_waits_for_no_read_and_spares_its_pages() {
+    let (mut bench, dice) = (uncached(), &mut Dice(1));
+    let secret = random(dice, 64);
+    let has_it = |bench: &TestBench| bench.disk.contents(Path::new(FILE)).windows(64).any(|bytes| bytes == secret);
+    put(&mut bench, "/secret", [&secret[..], &random(dice, 20_000)].concat());
+    (0..40).for_each(|number| put(&mut bench, &format!("/a/{number}"), random(dice, 5000)));
+    bench.run_jobs().unwrap();
+    let mut view = bench.store.reader().view();
+    delete(&mut bench, "/secret");
+    // Each read begins before the last one ends.
+    for round in 0..3 {
+        (0..40).for_each(|number| put(&mut bench, &format!("/a/{number}"), random(dice, 5000)));
+        compact(&mut bench);
+        bench.run_jobs().unwrap();
+        view = if round < 2 { bench.store.reader().view() } else { view };
+        put(&mut bench, "/b", vec![round]);
+    }
+    assert!(bench.store.has_old_reads());
+    let written_bytes = bench.store.file_bytes();
+    bench.store.trim_soon();
+    bench.run_jobs().unwrap();
+    assert!(bench.store.file_bytes() < written_bytes && !has_it(&bench));
+    let all = RangeRequest { key: "/a/".into(), range_end: "/a0".into(), ..RangeRequest::default() };
+    assert_eq!(view.range(&all).unwrap().kvs.len(), 40);
 }
 
 /// A store with rows of each form, followers of living and of compacted bases, and pending rows; and its packed snapshot.

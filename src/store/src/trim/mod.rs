@@ -4,7 +4,7 @@
 //!    have freed, and stores the allocator's state.
 //! 2. A `probe` finds the pages that are free in this state.
 //! 3. Jobs turn these pages into holes, except those that were written since step 1. Flushes run between the jobs, but
-//!    never during one.
+//!    never during one. A file system without holes gets zeros instead, so that compacted values leave the file there too.
 //!
 //! redb may overwrite a free page at any time, so neither a reader nor a recovery needs its content. A trim therefore
 //! has no durable state, and a crash simply ends it.
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use quorate_runtime::{mark, tunable};
 
-pub(crate) use self::page_set::PageSet;
+pub(crate) use self::page_set::{PAGE_BYTES, PageSet};
 use self::probe::Probe;
 pub(crate) use self::probe::SecondInstance;
 use crate::backend::{DatabaseFile, OpenDatabase};
@@ -73,13 +73,21 @@ impl Trim {
         let mut occupied_bytes = self.file.occupied_bytes()?;
         while left_bytes > 0 {
             let Some(hole) = self.free.next_run(self.done_bytes, left_bytes) else { return Ok(false) };
-            self.file.make_hole(hole.start, hole.end - hole.start)?;
-            mark!("space_given_back");
+            let len_bytes = hole.end - hole.start;
+            let cost_bytes = match self.file.make_hole(hole.start, len_bytes) {
+                Ok(()) => {
+                    mark!("space_given_back");
+                    // What was a hole already costs next to nothing.
+                    std::mem::replace(&mut occupied_bytes, self.file.occupied_bytes()?).saturating_sub(occupied_bytes)
+                }
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                    self.file.blank(hole.start, len_bytes)?;
+                    len_bytes
+                }
+                Err(error) => return Err(error),
+            };
             self.done_bytes = hole.end;
-            // What was a hole already costs next to nothing.
-            let before = std::mem::replace(&mut occupied_bytes, self.file.occupied_bytes()?);
-            left_bytes =
-                left_bytes.saturating_sub(before.saturating_sub(occupied_bytes).max(step_bytes / HOLES_PER_STEP));
+            left_bytes = left_bytes.saturating_sub(cost_bytes.max(step_bytes / HOLES_PER_STEP));
         }
         Ok(true)
     }

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 /// redb's smallest page.
-pub(super) const PAGE_BYTES: u64 = 4096;
+pub(crate) const PAGE_BYTES: u64 = 4096;
 
 /// A set of pages.
 #[derive(Debug, Default)]
