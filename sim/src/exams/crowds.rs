@@ -9,6 +9,7 @@ use futures_util::future::{join_all, try_join_all};
 use quorate_proto::etcdserverpb as pb;
 use quorate_serve::Method;
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
 use super::bench::Bench;
 use super::verdict::{Verdict, demand, same, took, wait};
@@ -22,8 +23,11 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     // An answer of 256 KiB takes turns as one of 32 MiB does in production.
     thresholds::switch_to(&[ThresholdOverride { name: "turn-bytes", values: vec![Some(16 << 10)] }]);
     bench.configure(|settings| (settings.member.inflight_bytes_max, settings.member.cache_bytes) = (4 << 20, 64 << 10));
+    if bench.part(8) == 7 {
+        bench.configure(|settings| settings.member.pending_bytes_max = 1 << 20);
+    }
     bench.found().await?;
-    match bench.part(7) {
+    match bench.part(8) {
         0 => read_slowly(&mut bench).await,
         1 => fill_the_budget(&mut bench).await,
         2 => list_together(&mut bench).await,
@@ -33,7 +37,8 @@ pub async fn sit(mut bench: Bench) -> Verdict {
             lock_in_a_burst(&bench).await?;
             write_in_a_burst(&mut bench).await
         }
-        _ => want_previous_values(&mut bench).await,
+        6 => want_previous_values(&mut bench).await,
+        _ => Box::pin(pause_beside_a_writer(&mut bench)).await,
     }
 }
 
@@ -86,6 +91,75 @@ async fn read_slowly(bench: &mut Bench) -> Verdict {
     wait(3000).await;
     let late: pb::RangeResponse = stalled[0].read().await?;
     demand(late == list, "a list that is read after a compaction has other rows")
+}
+
+/// Overwrites and compacts twice as many bytes as the volume has. No write may be refused.
+async fn churn(bench: &mut Bench, volume_bytes: u64) -> Verdict {
+    let (examiner, mut value) = (bench.examiner(0), vec![0; 100 << 10]);
+    for _ in 0..2 * volume_bytes / (5 * value.len() as u64) {
+        let mut revision = 0;
+        for _ in 0..5 {
+            bench.dice.fill(&mut value);
+            let put = pb::PutRequest { key: "z".into(), value: value.clone().into(), ..Default::default() };
+            let answer: pb::PutResponse = decoded(examiner.answer(Method::Put, encoded(&put)).await?)?;
+            revision = answer.header.unwrap_or_default().revision;
+        }
+        examiner.ask(Method::Compact, &json!({"revision": revision, "physical": true})).await?;
+    }
+    Ok(())
+}
+
+/// Clients pause in each kind of long read while another one writes. The writer loses nothing. The readers get their whole
+/// answers later, unless they are too many for the volume.
+async fn pause_beside_a_writer(bench: &mut Bench) -> Verdict {
+    const VOLUME_BYTES: u64 = 28 << 20;
+    bench.disk(0).tune(|knobs| (knobs.capacity_bytes, knobs.log_capacity_bytes) = (Some(VOLUME_BYTES), Some(1 << 40)));
+    let (examiner, value) = (bench.examiner(0), "v".repeat(20_000));
+    for number in 0..60 {
+        examiner.page(&Ask::new(&format!("PUT /v2/keys/d/{number}?value={value}"))).await?;
+    }
+    let (rows, directory) = (fill(bench, 15, 100 << 10).await?, examiner.get("/v2/keys/d").await?);
+    let slow = examiner.with_window(1000);
+    let mut list = slow.begin(Method::Range, &all_keys()).await?;
+    let mut text = slow.through(Door::Json).begin(Method::Range, &all_keys()).await?;
+    let mut txn = slow.begin(Method::Txn, &json!({"success": [{"request_range": all_keys()}]})).await?;
+    let _stream = slow.begin(Method::RangeStream, &all_keys()).await?;
+    let mut snapshot = slow.begin(Method::Snapshot, &json!({})).await?;
+    let mut v2 = examiner.send(&Ask::new("GET /v2/keys/d")).await?;
+    wait(500).await;
+    churn(bench, VOLUME_BYTES).await?;
+    for call in [&mut list, &mut text] {
+        demand(call.read::<pb::RangeResponse>().await?.kvs == rows, "a paused list has other rows")?;
+    }
+    let ranges = txn.read::<pb::TxnResponse>().await?.responses;
+    let has_rows = matches!(&ranges[0].response, Some(pb::response_op::Response::ResponseRange(it)) if it.kvs == rows);
+    demand(has_rows, "a paused transaction has other rows")?;
+    demand(v2.page().await?.body == directory.body, "a paused directory has another text")?;
+    let mut file = Vec::new();
+    while let Some(message) = snapshot.next().await? {
+        file.extend_from_slice(&decoded::<pb::SnapshotResponse>(message)?.blob);
+    }
+    let (data, digest) = file.split_last_chunk::<32>().ok_or("a paused snapshot is empty")?;
+    demand(Sha256::digest(data)[..] == digest[..], "a paused snapshot has another digest")?;
+
+    // The one client that goes on reading outlasts a crowd whose answers do not fit.
+    let mut crowd = stalled_lists(bench, 5).await?;
+    for _ in 0..15 {
+        crowd.push(bench.examiner(0).with_window(1000).begin(Method::Snapshot, &json!({})).await?);
+    }
+    let mut steady = bench.examiner(0).with_window(64 << 10).begin(Method::Snapshot, &json!({})).await?;
+    wait(500).await;
+    let has_ended = Cell::new(false);
+    let reading = async {
+        while steady.next().await?.is_some() {
+            wait(if has_ended.get() { 0 } else { 100 }).await;
+        }
+        Verdict::Ok(())
+    };
+    let writing = async { churn(bench, VOLUME_BYTES).await.inspect(|()| has_ended.set(true)) };
+    quorate_runtime::try_join!(reading, writing)?;
+    bench.disk(0).tune(|knobs| (knobs.capacity_bytes, knobs.log_capacity_bytes) = (None, None));
+    Ok(())
 }
 
 /// So many clients do not read that lists wait for memory. A get of 100 KiB does not.

@@ -17,6 +17,8 @@ pub(crate) const MARKS: &[&str] = &[
     "alarm_of_a_removed_member_taken_back",
     "answer_read_after_its_entry",
     "answer_read_as_it_is_sent",
+    "answer_spooled",
+    "answer_spooled_to_a_file",
     "answer_takes_a_turn",
     "append_dropped_for_a_full_queue",
     "applied_in_slices",

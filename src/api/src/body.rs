@@ -17,7 +17,8 @@ use tonic::{Code, Status};
 
 use crate::calls::call_span::CallSpan;
 use crate::calls::messages::{Chunk, Messages};
-use crate::limits::large_answer::{DROPPED, LargeAnswer};
+use crate::limits::large_answer::LargeAnswer;
+use crate::limits::outlet::DROPPED;
 use crate::limits::stream_pieces::BodyInPieces;
 use crate::metrics::MeteredCall;
 

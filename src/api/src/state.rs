@@ -29,6 +29,7 @@ use crate::calls::elsewhere::{self, ClientConnection, STALE};
 use crate::calls::leader_watch::{LeaderLost, LeaderWatch};
 use crate::errors;
 use crate::limits::elements;
+use crate::limits::hold::Holds;
 use crate::limits::intake::Intake;
 use crate::limits::memory_budget::MemoryBudget;
 use crate::limits::turns::{Asker, Turns};
@@ -176,6 +177,7 @@ pub struct ApiState {
     pub(crate) answers: MemoryBudget,
     pub(crate) streams: MemoryBudget,
     pub(crate) turns: Turns,
+    pub(crate) holds: Arc<Holds>,
     pub(crate) access: Access,
     pub(crate) has_certificate_users: bool,
     pub(crate) leader_watch: LeaderWatch,
@@ -205,6 +207,7 @@ impl Api {
         let server = ApiState {
             started: rt.wall_now(),
             turns: Turns::new(),
+            holds: Holds::new(&rt, &member),
             cluster_id_header: member.cluster_id().to_string().try_into().expect("hex digits are valid"),
             elements_max: elements::most(member.config().max_txn_ops),
             rt,

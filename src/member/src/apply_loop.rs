@@ -303,6 +303,7 @@ impl ApplyLoop {
         invariant_in_tests!(successor.applied().0 >= index, "a snapshot has the state up to its index");
         invariant_in_tests!(successor.revision() >= self.store.revision(), "a snapshot takes no revision back");
         if !(bug!("defragmentation-ignores-the-snapshot") && self.store.is_defragmenting()) {
+            self.note_replaced(self.store.file_bytes());
             self.replaced.push(self.store.succeed_with(successor), old_file);
         }
         // The sender may have finished a compaction for which a caller waits here.

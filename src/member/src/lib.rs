@@ -95,6 +95,7 @@ pub use files::data_dir::DataDirError;
 pub use files::start_error::StartError;
 pub use handle::reporter::report_without_data;
 pub use leases::{HAND_OVER_PATH, LeasePeerAnswer, TimeToLive};
+pub use maintenance::disk_use::{DiskUse, SPOOL_FILE, SharedDiskUse};
 pub use maintenance::save::{SavedSnapshot, SnapshotPiece};
 pub use membership::promotion::UNKNOWN_TOKEN;
 pub use membership::promotion::refusal_text;
@@ -272,6 +273,11 @@ impl Member {
     /// The handle through which the store is read.
     pub fn store_reader(&self) -> &quorate_store::StoreReader {
         &self.parts.core.reader
+    }
+
+    /// What reads of old states may cost the disk.
+    pub fn disk_use(&self) -> &Arc<SharedDiskUse> {
+        &self.parts.core.status.disk_use
     }
 
     /// Opens a stream of watches on the reactor that calls this.

@@ -8,12 +8,14 @@ pub mod ahead;
 pub mod append_traffic;
 pub mod read_age;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use quorate_runtime::sync::{Notify, watch};
 use quorate_types::{LogIndex, MemberId, Term};
 
 use crate::health::SharedHealth;
+use crate::maintenance::disk_use::SharedDiskUse;
 use crate::promises::Promises;
 use crate::status::ahead::Revocations;
 use crate::status::append_traffic::AppendTraffic;
@@ -66,6 +68,7 @@ pub struct PublishedStatus {
     pub(crate) is_needed_without_room: AtomicBool,
     /// The bytes that a waiting flush or compaction lacks on the database's volume; 0 if none waits.
     pub flush_lacks_bytes: AtomicU64,
+    pub disk_use: Arc<SharedDiskUse>,
     /// Counts the beginnings and the ends of the store's jobs, so it is odd while one is out.
     pub(crate) job_edges: AtomicU64,
     /// The term in which this member has led last, if it was handing over at the end of it; otherwise 0.
@@ -110,6 +113,7 @@ impl PublishedStatus {
             was_asked_to_vote: AtomicBool::default(),
             is_needed_without_room: AtomicBool::default(),
             flush_lacks_bytes: AtomicU64::default(),
+            disk_use: Arc::default(),
             job_edges: AtomicU64::default(),
             hands_over_in: AtomicU64::default(),
             removed: AtomicBool::default(),

@@ -506,10 +506,10 @@ impl StoreReader {
     }
 
     /// Lets `list` go of the state from which it was made, if the newest state still has all its rows. An old state keeps
-    /// pending rows in memory, and pages in the file.
-    pub fn renew(&self, list: &mut RowList) {
+    /// pending rows in memory, and pages in the file. False if the list keeps its state.
+    pub fn renew(&self, list: &mut RowList) -> bool {
         let recent = self.recent();
-        list.move_to(recent.rows, recent.compacted);
+        list.move_to(recent.rows, recent.compacted)
     }
 
     /// For each key, the row that it had at the given revision. `None` if the key did not exist then, or if the

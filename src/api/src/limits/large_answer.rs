@@ -4,18 +4,16 @@
 //! copies of small pieces, and a task owns the rest:
 //!
 //! - It has the next rows read when nothing else is left to send (`unread`). So a response of any size takes little memory.
-//! - If the client is too slow (`pace`) while other calls wait for memory, it drops the rest, and the response ends with
-//!   an error.
+//! - It waits for the client in an `outlet`, which bounds what a slow client costs the others.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use quorate_runtime::sync::mpsc;
-use quorate_runtime::{select, work};
+use quorate_runtime::work;
 use quorate_serve::grpc::status;
 use quorate_types::Error;
 use tonic::Status;
@@ -23,75 +21,9 @@ use tonic::Status;
 use crate::body::ApiBody;
 use crate::grpc::parts::{self, Part};
 use crate::limits::memory_budget::{MemoryBudget, Reservation};
+use crate::limits::outlet::{DROPPED, Outlet};
 use crate::limits::pace::Pace;
 use crate::limits::unread::{Listed, Unread};
-
-/// A response that still reads the store is dropped after so long a pause, because it may keep pages of the file.
-const PAUSE_MAX: Duration = Duration::from_secs(5 * 60);
-
-/// The text of the error of a response that was dropped.
-pub const DROPPED: &str = "the response was dropped because the client read it too slowly";
-
-/// The task's end of the way to the connection, on which one piece can wait.
-pub struct Outlet {
-    budget: MemoryBudget,
-    sender: mpsc::Sender<Result<Bytes, Status>>,
-    pace: Pace,
-}
-
-/// The client reads too slowly.
-pub struct TooSlow;
-
-impl From<TooSlow> for Status {
-    fn from(_: TooSlow) -> Self {
-        Status::resource_exhausted(DROPPED)
-    }
-}
-
-impl Outlet {
-    /// Runs `send` as a task until the result is dropped. An error of `send` follows its pieces.
-    pub fn spawn<F: Future<Output = Result<(), Status>> + Send + 'static>(
-        budget: &MemoryBudget,
-        pace: Pace,
-        send: impl FnOnce(Self) -> F,
-    ) -> mpsc::Receiver<Result<Bytes, Status>> {
-        let (sender, pieces) = mpsc::channel(1);
-        let sending = send(Self { budget: budget.clone(), sender: sender.clone(), pace });
-        budget.rt.spawn(Box::pin(async move {
-            select! {
-                biased;
-                () = sender.closed() => {}
-                sent = sending => if let Err(failure) = sent {
-                    _ = sender.send(Err(failure)).await;
-                },
-            }
-        }));
-        pieces
-    }
-
-    /// Waits until the connection has taken the last piece.
-    pub async fn until_free(&mut self, reads_the_store: bool) -> Result<(), TooSlow> {
-        let (rt, began) = (&self.budget.rt, self.budget.rt.mono_now());
-        select! {
-            biased;
-            _ = self.sender.reserve() => {
-                self.pace.moved(rt.mono_now() - began, 0);
-                return Ok(());
-            }
-            () = self.budget.wanted_after(began + self.pace.left) => {}
-            () = async { rt.sleep(PAUSE_MAX).await }, if reads_the_store => {}
-        }
-        tracing::warn!("dropped the response to a client that reads too slowly");
-        Err(TooSlow)
-    }
-
-    /// Sends the next piece, after [`Self::until_free`].
-    pub fn send(&mut self, piece: Bytes) {
-        self.pace.moved(Duration::ZERO, piece.len());
-        // If the client has gone away, the task ends next.
-        _ = self.sender.try_send(Ok(piece));
-    }
-}
 
 /// What a response consists of.
 pub struct Content {
@@ -132,7 +64,12 @@ impl Content {
         size_bytes(&self.ready).max(self.unread.as_ref().map_or(0, Unread::memory_bytes))
     }
 
-    async fn send(self, mut outlet: Outlet, reservation: Arc<Mutex<Reservation>>) -> Result<(), Status> {
+    async fn send(
+        self,
+        mut outlet: Outlet,
+        piece_bytes_max: usize,
+        reservation: Arc<Mutex<Reservation>>,
+    ) -> Result<Outlet, Status> {
         let Self { mut ready, mut unread } = self;
         loop {
             let turn = unread.as_ref().and_then(|rest| rest.listed.turn.as_ref());
@@ -141,13 +78,17 @@ impl Content {
             let (mut held_bytes, mut begun_bytes) = (size_bytes(&ready), 0);
             while !ready.is_empty() {
                 match &mut unread {
-                    Some(rest) => rest.listed.renewed_during(outlet.until_free(true)).await?,
-                    None => outlet.until_free(false).await?,
+                    Some(rest) => {
+                        let left_bytes = held_bytes - begun_bytes + rest.left_bytes();
+                        outlet.until_wanted(&mut rest.listed, left_bytes).await?
+                    }
+                    None if outlet.has_spool() => {}
+                    None => outlet.until_free().await?,
                 }
-                let piece_bytes = outlet.budget.piece_bytes().min(held_bytes - begun_bytes);
+                let piece_bytes = piece_bytes_max.min(held_bytes - begun_bytes);
                 if let Some(whole) = ready.pop_front_if(|part| begun_bytes == 0 && part.len() == piece_bytes) {
                     held_bytes -= piece_bytes;
-                    outlet.send(whole);
+                    outlet.send(whole).await?;
                 } else {
                     // A slice would keep its whole part in memory.
                     let mut piece = BytesMut::with_capacity(piece_bytes);
@@ -162,12 +103,12 @@ impl Content {
                             held_bytes -= std::mem::take(&mut begun_bytes);
                         }
                     }
-                    outlet.send(piece.freeze());
+                    outlet.send(piece.freeze()).await?;
                 }
                 lock(&reservation).shrink_to(held_bytes + unread.as_ref().map_or(0, Unread::memory_bytes));
             }
-            let Some(rest) = unread else { return Ok(()) };
-            (ready, unread) = rest.read(outlet.budget.piece_bytes()).await?;
+            let Some(rest) = unread else { return Ok(outlet) };
+            (ready, unread) = rest.read(piece_bytes_max).await?;
         }
     }
 }
@@ -229,7 +170,7 @@ impl LargeAnswer {
         let left_bytes = size_bytes(&content.ready) + content.unread.as_ref().map_or(0, Unread::left_bytes);
         let (is_in_memory, owned) = (content.unread.is_none(), Arc::new(Mutex::new(reservation)));
         let reservation = Arc::downgrade(&owned);
-        let pieces = Outlet::spawn(budget, pace, |outlet| content.send(outlet, owned));
+        let pieces = Outlet::spawn(budget, Some(pace), |outlet| content.send(outlet, budget.piece_bytes(), owned));
         Self { pieces, left_bytes, reservation, is_in_memory, is_of_stream: false }
     }
 

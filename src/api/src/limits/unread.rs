@@ -1,29 +1,26 @@
 //! The rest of a response whose rows are still in the store. `large_answer` has it read piece by piece.
 
 use std::collections::VecDeque;
-use std::pin::pin;
-use std::time::Duration;
 
 use bytes::Bytes;
 use prost::encoding::encode_varint;
 use quorate_member::{Member, ReadLength, Ticket};
-use quorate_runtime::{mark, select, tunable, work};
+use quorate_runtime::{mark, work};
 use quorate_serve::grpc;
 use quorate_store::{ReadError, RowList};
 use tonic::Status;
 
 use crate::grpc::parts::{Part, field_bytes};
+use crate::limits::hold::{Hold, Holder};
 use crate::limits::turns::Turn;
 
 /// So many rows are a short read.
 const SHORT_ROWS: usize = 16;
 
-/// How often a response that waits lets go of an old state of the store.
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-
 /// The rows that a response lacks, and what is needed to read them.
 pub struct Listed {
     pub rows: RowList,
+    pub hold: Hold,
     pub member: Member,
     /// The client, for the queue of the workers.
     pub caller: Option<u64>,
@@ -44,18 +41,14 @@ impl Listed {
         let one_read = self.rows.lengths().map(field_bytes).max().unwrap_or(0).max(read_bytes);
         self.rows.memory_bytes() + self.size_bytes().min(one_read + read_bytes / 4)
     }
+}
 
-    /// Waits for `done`. Meanwhile the list lets go of old states of the store, as far as its rows allow.
-    pub async fn renewed_during<T>(&mut self, done: impl Future<Output = T>) -> T {
-        let mut done = pin!(done);
-        loop {
-            self.member.store_reader().renew(&mut self.rows);
-            select! {
-                biased;
-                result = &mut done => return result,
-                () = async { self.member.runtime().sleep(tunable!("unread-renewal-interval", RENEWAL_INTERVAL)).await } => {}
-            }
+impl Holder for Listed {
+    fn renewed(&mut self) -> &mut Hold {
+        if self.member.store_reader().renew(&mut self.rows) {
+            self.hold.renew();
         }
+        &mut self.hold
     }
 }
 
@@ -92,6 +85,7 @@ impl Unread {
         self.listed.turn.iter().for_each(|turn| turn.waits_for_client(false));
         let length = if self.listed.rows.lengths().len() <= SHORT_ROWS { ReadLength::Short } else { ReadLength::Long };
         let (left_bytes, list_bytes) = (self.left_bytes, self.listed.rows.memory_bytes());
+        self.listed.renewed();
         let (taken, count) = self.take_parts();
         let list = self.listed.rows.take_first(count);
         self.memory_bytes -= list_bytes - self.listed.rows.memory_bytes();

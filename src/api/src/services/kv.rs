@@ -12,7 +12,7 @@
 //! `dispatch` calls these handlers. Locks and elections (`concurrency`) read and write their keys through them.
 
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -26,7 +26,8 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::tunable;
+use quorate_runtime::sync::oneshot;
+use quorate_runtime::{select, tunable};
 use quorate_serve::grpc::status;
 use quorate_store::{ReadError, View, is_read_only};
 use quorate_traces::Span;
@@ -35,6 +36,7 @@ use tonic::Status;
 
 use crate::calls::messages::Messages;
 use crate::errors;
+use crate::limits::hold;
 use crate::limits::memory_budget::{Reservation, Reserved};
 use crate::limits::stream_pieces::Pieces;
 use crate::limits::turns::{self, Asker, Turn};
@@ -224,7 +226,7 @@ struct StreamedRange {
     request: RangeRequest,
     keys_left: i64,
     keys_sent: i64,
-    held: Option<HeldView>,
+    held: Option<ParkedView>,
     /// The caller, whose rights are checked again for each piece.
     username: String,
     /// Ends with the range.
@@ -240,7 +242,45 @@ struct HeldView {
     revision: Revision,
 }
 
+/// A [`HeldView`] while its range waits. A task has the view, and drops it in time even if the client never reads again.
+struct ParkedView {
+    view: Weak<View>,
+    give_back_at: MonoTime,
+    revision: Revision,
+    _ends_the_task: oneshot::Sender<()>,
+}
+
+impl HeldView {
+    fn park(self, api: &Api) -> ParkedView {
+        let (Self { view, give_back_at, revision }, (_ends_the_task, ended)) = (self, oneshot::channel());
+        let parked = ParkedView { view: Arc::downgrade(&view), give_back_at, revision, _ends_the_task };
+        let (due, mut hold) = (api.rt.sleep_until(give_back_at), api.holds.begin());
+        api.rt.spawn(Box::pin(async move {
+            select! { biased; _ = ended => {}, () = due => {}, () = hold::until_overtaken(&mut hold) => {} }
+            drop(view);
+        }));
+        parked
+    }
+}
+
 impl StreamedRange {
+    /// The view for the next piece.
+    async fn view(&mut self) -> Result<HeldView, Status> {
+        let now = self.api.rt.mono_now();
+        let Some(ParkedView { view, give_back_at, revision, .. }) = self.held.take() else {
+            return self.start(now).await;
+        };
+        self.api.require_still_reads(&self.username, &self.request.key, &self.request.range_end)?;
+        if let Some(view) = view.upgrade().filter(|_| now < give_back_at) {
+            return Ok(HeldView { view, give_back_at, revision });
+        }
+        if self.request.revision <= 0 {
+            self.request.revision = revision.0;
+        }
+        let give_back_at = now + tunable!("range-view-time", VIEW_HELD_MAX);
+        Ok(HeldView { view: self.api.member.view(), give_back_at, revision })
+    }
+
     /// The next piece, and the rest of the range if there is one.
     async fn next(mut self) -> Result<(Pieces, Option<Self>), Status> {
         if self.turn.is_none() && turns::places(self.guessed_bytes) > 0 {
@@ -248,25 +288,18 @@ impl StreamedRange {
             self.turn = Some(Turn::new(&self.api.rt, place));
         }
         self.turn.iter().for_each(|turn| turn.waits_for_client(false));
-        let now = self.api.rt.mono_now();
-        if self.held.is_some() {
-            self.api.require_still_reads(&self.username, &self.request.key, &self.request.range_end)?;
-        }
-        let held = match self.held.take() {
-            None => self.start(now).await?,
-            Some(held) if now < held.give_back_at => held,
-            Some(held) => {
-                if self.request.revision <= 0 {
-                    self.request.revision = held.revision.0;
-                }
-                HeldView {
-                    view: self.api.member.view(),
-                    give_back_at: now + tunable!("range-view-time", VIEW_HELD_MAX),
-                    ..held
+        let mut reservation = Reservation::default();
+        let (held, (mut piece, last_row)) = loop {
+            let held = self.view().await?;
+            match self.read_piece(&held.view, reservation).await? {
+                Ok(read) => break (held, read),
+                // A piece that waits holds no keys, and is chosen again.
+                Err(bytes) => {
+                    self.held = Some(held.park(&self.api));
+                    reservation = self.api.answers.reserve(self.asker.ticket(bytes)).await;
                 }
             }
         };
-        let (mut piece, last_row) = self.read_piece(&held.view).await?;
         self.api.member.metrics().keys.ranges_read(1);
         if self.request.count_only {
             let only = piece.map(|piece| self.last(&held, Vec::new(), false, piece.count));
@@ -300,7 +333,7 @@ impl StreamedRange {
         self.request.key = next_key;
         let target_bytes = self.api.member.config().max_request_bytes;
         self.request.limit = next_limit(keys, piece_bytes, target_bytes).min(self.keys_left);
-        self.held = Some(held);
+        self.held = Some(held.park(&self.api));
         let keys_to_come = (piece.count - keys).min(self.keys_left);
         self.guessed_bytes = (piece_bytes / keys as usize).saturating_mul(keys_to_come as usize);
         let piece = self.encode(piece.map(|piece| RangeResponse { kvs: piece.kvs, ..Default::default() })).await?;
@@ -313,8 +346,12 @@ impl StreamedRange {
     }
 
     /// Chooses the next keys in their order: as many as the limit allows, and as fit into a message that clients take. Also
-    /// returns the last of their rows.
-    async fn read_piece(&self, view: &Arc<View>) -> Result<(Reserved<RangeResponse>, Option<Bytes>), Status> {
+    /// returns the last of their rows. The inner error is the memory that they need, if `reservation` cannot grow to that.
+    async fn read_piece(
+        &self,
+        view: &Arc<View>,
+        mut reservation: Reservation,
+    ) -> Result<Result<(Reserved<RangeResponse>, Option<Bytes>), usize>, Status> {
         // With a revision the store knows that the piece is one of many.
         let revision = if self.request.revision > 0 { self.request.revision } else { view.revision().0 };
         let in_key_order = RangeRequest { sort_target: SortTarget::Key as i32, revision, ..self.request.clone() };
@@ -336,19 +373,15 @@ impl StreamedRange {
             let last_row = piece.kvs.last().cloned().map(Ok).or_else(|| rows.read().next_back()).transpose()?;
             Ok((piece, last_row, (bytes > small_bytes).then_some((rows, bytes))))
         };
-        let mut reservation = Reservation::default();
-        loop {
-            let (piece, last_row, unread) = self.on_worker(list.clone()).await?;
-            let Some((rows, bytes)) = unread else { return Ok((piece.into(), last_row)) };
-            if self.api.answers.try_grow(&mut reservation, bytes) {
-                let (member, caller) = (self.api.member.clone(), self.asker.ticket(bytes).caller);
-                let listed = Some(Box::new(Listed { rows, member, caller, turn: None, failed: errors::read_failed }));
-                return Ok((Reserved { answer: piece, reservation, listed }, last_row));
-            }
-            // A piece that waits holds no keys. The view gives the same piece again.
-            drop((piece, rows, last_row));
-            reservation = self.api.answers.reserve(self.asker.ticket(bytes)).await;
+        let hold = self.api.holds.begin();
+        let (piece, last_row, unread) = self.on_worker(list).await?;
+        let Some((rows, bytes)) = unread else { return Ok(Ok((piece.into(), last_row))) };
+        if !self.api.answers.try_grow(&mut reservation, bytes) {
+            return Ok(Err(bytes));
         }
+        let (member, caller) = (self.api.member.clone(), self.asker.ticket(bytes).caller);
+        let listed = Some(Box::new(Listed { rows, hold, member, caller, turn: None, failed: errors::read_failed }));
+        Ok(Ok((Reserved { answer: piece, reservation, listed }, last_row)))
     }
 
     async fn on_worker<T: Send + 'static>(

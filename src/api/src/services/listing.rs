@@ -8,19 +8,20 @@
 //! `call` then sends it, and the rows are read as the client takes them.
 //!
 //! A response that waits holds no more than a small message. So one with many or long keys takes steps 2 and 3 first. If
-//! a large result of step 1 still has to wait, it is dropped, and made again.
+//! a large result of step 1 still has to wait, it is dropped, and made again. So is a small one that is overtaken.
 
 use std::sync::Arc;
 
 use prost::Message;
 use quorate_member::{Member, Place, ReadLength, shares};
-use quorate_runtime::{clock, tunable};
+use quorate_runtime::{clock, select, tunable};
 use quorate_serve::grpc::status;
 use quorate_store::{KeyAnswer, ListCost, ReadError, RowList};
 use tonic::Status;
 
 use crate::errors;
 use crate::grpc::parts::field_bytes;
+use crate::limits::hold;
 use crate::limits::memory_budget::{Reservation, Reserved};
 use crate::limits::turns::{self, Asker, Turn};
 use crate::limits::unread::Listed;
@@ -100,7 +101,14 @@ impl Listing<'_> {
             };
             let made_bytes = answer_bytes + rows.as_ref().map_or(0, RowList::memory_bytes);
             let mut listed = rows.map(|rows| {
-                Box::new(Listed { rows, member: api.member.clone(), caller: ticket.caller, turn: None, failed })
+                Box::new(Listed {
+                    rows,
+                    hold: api.holds.begin(),
+                    member: api.member.clone(),
+                    caller: ticket.caller,
+                    turn: None,
+                    failed,
+                })
             });
             let size_bytes = listed.as_ref().map_or(0, |listed| listed.size_bytes());
             let rows_bytes = listed.as_ref().map_or(0, |listed| listed.memory_bytes(read_bytes));
@@ -110,7 +118,16 @@ impl Listing<'_> {
                 continue;
             }
             if let Some(listed) = &mut listed {
-                listed.renewed_during(self.wait_for(&mut held, exact, size_bytes)).await;
+                let is_ready = select! {
+                    biased;
+                    () = self.wait_for(&mut held, exact, size_bytes) => true,
+                    // The rows of a write cannot be chosen again, but its wait is short.
+                    () = hold::until_overtaken(&mut **listed), if !is_write => false,
+                };
+                if !is_ready {
+                    needs = Needs { size_bytes, memory_bytes: exact.memory_bytes.max(needs.memory_bytes) };
+                    continue;
+                }
                 held.place.iter_mut().for_each(|place| place.shrink_to(turns::places(size_bytes)));
                 listed.turn = held.place.take().map(|place| Turn::new(&api.rt, place));
             }

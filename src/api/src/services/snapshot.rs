@@ -10,15 +10,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::stream;
-use quorate_member::{SavedSnapshot, SnapshotPiece};
+use quorate_member::{Member, SavedSnapshot, SnapshotPiece};
 use quorate_proto::etcdserverpb::SnapshotResponse;
 use quorate_runtime::clock::MonoTime;
+use quorate_runtime::sync::mpsc;
 use quorate_runtime::{select, tunable};
 use quorate_serve::grpc::status;
 use quorate_types::{Error, GoDuration, HumanBytes};
 use tonic::Status;
 
 use crate::calls::messages::{Chunk, Messages};
+use crate::errors;
+use crate::limits::hold::Hold;
+use crate::limits::outlet::{DROPPED, Outlet};
 use crate::pages::version::storage_version;
 use crate::state::Api;
 
@@ -54,7 +58,9 @@ enum SnapshotStream {
 struct OpenSnapshot {
     api: Arc<Api>,
     username: String,
-    saved: SavedSnapshot,
+    /// The pieces of the file, and then its digest.
+    pieces: mpsc::Receiver<Result<Bytes, Status>>,
+    len_bytes: u64,
     version: String,
     /// The bytes that were read from the file and not sent yet.
     data: Bytes,
@@ -132,6 +138,7 @@ impl OpenSnapshot {
         Box::pin(api.reach(wanted)).await?;
         let username = api.caller().await?.username;
         let begun_at = api.rt.mono_now();
+        let hold = api.holds.begin();
         let saved = api.member.save().await.map_err(|failure| api.read_failed(failure))?;
         let version = storage_version(saved.cluster_version.as_deref()).unwrap_or_default().to_owned();
         let remaining_bytes = saved.len_bytes;
@@ -141,21 +148,27 @@ impl OpenSnapshot {
             storage_version = version,
             "sending database snapshot to client"
         );
-        Ok(Self { api, username, saved, version, data: Bytes::new(), remaining_bytes, begun_at })
+        let pieces = Outlet::spawn(&api.answers, None, |outlet| send(api.member.clone(), saved, hold, outlet));
+        Ok(Self {
+            api,
+            username,
+            pieces,
+            len_bytes: remaining_bytes,
+            version,
+            data: Bytes::new(),
+            remaining_bytes,
+            begun_at,
+        })
     }
 
     async fn next(mut self) -> Result<(SnapshotResponse, SnapshotStream), Status> {
         if self.data.is_empty() {
             self.api.require_still_admin(&self.username)?;
-            match self.saved.next().await {
-                Some(Ok(SnapshotPiece::Data(data))) => self.data = data,
-                Some(Ok(SnapshotPiece::Digest(digest))) => return Ok((self.end(digest), SnapshotStream::Nothing)),
-                Some(Err(failure)) => return Err(self.api.read_failed(failure)),
-                None => {
-                    return Err(Status::deadline_exceeded(
-                        "the snapshot was cancelled because the client read it too slowly",
-                    ));
-                }
+            match self.pieces.recv().await.unwrap_or_else(|| Err(status(Error::Stopped))) {
+                Ok(digest) if self.remaining_bytes == 0 => return Ok((self.end(digest), SnapshotStream::Nothing)),
+                Ok(data) => self.data = data,
+                Err(failure) if failure.message() == DROPPED => return Err(too_slow()),
+                Err(failure) => return Err(failure),
             }
         }
         let blob = self.data.split_to(self.data.len().min(tunable!("snapshot-blob-bytes", BLOB_BYTES)));
@@ -170,14 +183,35 @@ impl OpenSnapshot {
     }
 
     fn end(self, digest: Bytes) -> SnapshotResponse {
-        assert_eq!(self.remaining_bytes, 0, "the file has the announced length");
         tracing::info!(
-            total_bytes = self.saved.len_bytes,
-            size = %HumanBytes(self.saved.len_bytes),
+            total_bytes = self.len_bytes,
+            size = %HumanBytes(self.len_bytes),
             took = %GoDuration::from(self.api.rt.mono_now() - self.begun_at),
             storage_version = self.version,
             "successfully sent database snapshot to client"
         );
         SnapshotResponse { remaining_bytes: 0, blob: digest, version: self.version, header: None }
+    }
+}
+
+fn too_slow() -> Status {
+    Status::deadline_exceeded("the snapshot was cancelled because the client read it too slowly")
+}
+
+/// Passes on each piece of `saved` when it is wanted.
+async fn send(member: Member, mut saved: SavedSnapshot, mut hold: Hold, mut outlet: Outlet) -> Result<Outlet, Status> {
+    let mut left_bytes = saved.len_bytes as usize;
+    loop {
+        outlet.until_wanted(&mut hold, left_bytes).await?;
+        match saved.next().await.ok_or_else(too_slow)?.map_err(|failure| errors::read_failed(&member, failure))? {
+            SnapshotPiece::Data(data) => {
+                left_bytes -= data.len();
+                outlet.send(data).await?;
+            }
+            SnapshotPiece::Digest(digest) => {
+                assert_eq!(left_bytes, 0, "the file has the announced length");
+                return outlet.send(digest).await.map(|()| outlet);
+            }
+        }
     }
 }

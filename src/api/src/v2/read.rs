@@ -11,8 +11,10 @@ use super::error::KeyError;
 use super::json::{self, ListingText};
 use super::path::KEYS;
 use crate::body::ApiBody;
-use crate::limits::large_answer::{self, Outlet};
+use crate::limits::hold::Hold;
+use crate::limits::large_answer;
 use crate::limits::memory_budget::Reservation;
+use crate::limits::outlet::Outlet;
 use crate::limits::pace::Pace;
 use crate::limits::turns::{self, Turn, Turns};
 use crate::state::Api;
@@ -49,10 +51,10 @@ pub async fn body(api: &Api, path: &str, is_recursive: bool) -> Result<(ApiBody,
         reservation = budget.reserve(Ticket { size_bytes, caller: None }).await;
     };
     let Some(rest) = rest else { return Ok((large_answer::plain(budget, first, reservation), index)) };
-    let (member, turns) = (api.member.clone(), api.turns.clone());
-    let mut pieces = Outlet::spawn(budget, Pace::RESERVED, |outlet| async move {
+    let (member, turns, hold) = (api.member.clone(), api.turns.clone(), api.holds.begin());
+    let mut pieces = Outlet::spawn(budget, Some(Pace::RESERVED), |outlet| async move {
         let _reservation = reservation;
-        send(&member, &turns, rest, bytes, outlet).await
+        send(&member, &turns, rest, hold, bytes, outlet).await
     });
     let rest = stream::poll_fn(move |context| pieces.poll_recv(context));
     Ok((ApiBody::LongPlain(Box::pin(stream::iter([Ok(first)]).chain(rest))), index))
@@ -81,14 +83,15 @@ async fn send(
     member: &Member,
     turns: &Turns,
     mut rest: Box<Rest>,
+    mut hold: Hold,
     bytes: usize,
     mut outlet: Outlet,
-) -> Result<(), Status> {
+) -> Result<Outlet, Status> {
     let ticket = |size_bytes| Ticket { size_bytes, caller: None };
     let (mut sent_bytes, mut turn) = (0, None::<Turn>);
     loop {
         turn.iter().for_each(|turn| turn.waits_for_client(true));
-        outlet.until_free(true).await?;
+        outlet.until_wanted(&mut hold, 0).await?;
         if turn.is_none() && turns::places(sent_bytes) > 0 {
             turn = Some(Turn::new(member.runtime(), turns.take(ticket(GUESSED_BYTES), GUESSED_BYTES).await));
         }
@@ -99,11 +102,11 @@ async fn send(
         sent_bytes += piece.len();
         // Hidden keys make no text.
         if !piece.is_empty() {
-            outlet.send(piece);
+            outlet.send(piece).await?;
         }
         let Some(more) = more else { break };
         rest = more;
     }
     turn.into_iter().for_each(Turn::finish);
-    Ok(())
+    Ok(outlet)
 }

@@ -26,6 +26,8 @@ pub(super) struct FinishedJob {
     compacts: bool,
     /// The free space for the database before the job, if it was measured.
     free_bytes: Option<u64>,
+    /// What spools took of the disk at that time.
+    spooled_bytes: u64,
 }
 
 impl FinishedJob {
@@ -34,7 +36,7 @@ impl FinishedJob {
         let (writes, compacts) = (job.writes_row_bytes().is_some(), job.compacts());
         let start = rt.mono_now();
         let outcome = job.run(&**rt);
-        Self { outcome, took: rt.mono_now() - start, writes, compacts, free_bytes: None }
+        Self { outcome, took: rt.mono_now() - start, writes, compacts, free_bytes: None, spooled_bytes: 0 }
     }
 }
 
@@ -112,9 +114,10 @@ impl ApplyLoop {
                     }
                 }
             }
+            let spooled_bytes = status.disk_use.spooled_bytes.load(Ordering::Relaxed);
             let done = spawn::run_on(&*worker, move || FinishedJob::of(job, &rt)).await?;
             status.job_edges.fetch_add(1, Ordering::Relaxed);
-            Ok(FinishedJob { free_bytes, ..done })
+            Ok(FinishedJob { free_bytes, spooled_bytes, ..done })
         }))
     }
 
@@ -129,12 +132,21 @@ impl ApplyLoop {
     }
 
     pub(super) fn finish_job(&mut self, done: FinishedJob) -> Result<(), StoreError> {
-        let FinishedJob { outcome, took, writes, compacts, free_bytes } = done;
+        let FinishedJob { outcome, took, writes, compacts, free_bytes, spooled_bytes } = done;
         if let Some(free_bytes) = free_bytes {
             self.store.limit_pending(disk_room::pending_bytes_max(free_bytes));
             self.store.note_short_disk(disk_room::usable_if_short(&self.context.config, free_bytes));
         }
+        let file_bytes = self.store.file_bytes();
         let finished = self.store.finish_job(outcome, self.context.rt.mono_now())?;
+        let grown_bytes = self.store.file_bytes().saturating_sub(file_bytes);
+        self.context.status.disk_use.latest.send_modify(|used| {
+            used.grown_bytes += grown_bytes;
+            if let Some(free_bytes) = free_bytes {
+                let spare_bytes = disk_room::spare_bytes(&self.context.config, free_bytes);
+                used.room_bytes = spare_bytes.saturating_add(spooled_bytes).saturating_sub(grown_bytes);
+            }
+        });
         if writes {
             self.context.metrics.database.committed(took);
         }
@@ -159,13 +171,22 @@ impl ApplyLoop {
             }
         }
         if let Some(ended) = self.store.defragmented() {
+            if ended.is_ok() {
+                self.note_replaced(file_bytes);
+            }
             self.end_defragmentation(ended);
         }
         Ok(())
     }
 
+    /// Notes that only old reads still keep a database of `file_bytes`.
+    pub(super) fn note_replaced(&self, file_bytes: u64) {
+        self.context.status.disk_use.latest.send_modify(|used| used.grown_bytes += file_bytes);
+    }
+
     /// Wakes the callers that wait until the rows below `revision` are deleted.
     pub(super) fn publish_compacted(&self, revision: Revision) {
+        self.context.status.disk_use.latest.send_modify(|used| used.compacted = revision);
         self.context.compacted.send_if_modified(|last| {
             let is_later = revision > *last;
             *last = revision.max(*last);

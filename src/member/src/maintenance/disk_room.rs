@@ -102,6 +102,12 @@ pub fn usable_if_short(config: &MemberConfig, free_bytes: u64) -> Option<u64> {
     (free_bytes < reserve_bytes(config)).then(|| free_bytes.saturating_sub(FLUSH_OVERHEAD_BYTES))
 }
 
+/// The part of `free_bytes` that reads may use up without causing an alarm. If the reserve is broken into already, they get
+/// a little of it, because the operator may want a snapshot just then.
+pub fn spare_bytes(config: &MemberConfig, free_bytes: u64) -> u64 {
+    free_bytes.checked_sub(reserve_bytes(config)).unwrap_or(free_bytes / 8)
+}
+
 /// The bytes that must stay free beside a copy of the database, as long as writes are accepted.
 pub fn spared_by_a_copy(config: &MemberConfig, view: &View) -> Option<u64> {
     view.alarms().iter().all(|raised| raised.alarm() != AlarmType::Nospace).then(|| reserve_bytes(config))

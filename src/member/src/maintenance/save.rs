@@ -2,8 +2,8 @@
 //! SHA-256. The API streams them to clients (`Member::save`), and `backup` writes them for a tool.
 //!
 //! A task reads the file's pieces from the disk as the client takes them, at most `PIECES_AHEAD` ahead. So a slow
-//! client costs no memory. But the database cannot reuse old pages while the snapshot is read. Therefore a client that
-//! takes no piece for `STALL_LIMIT` gets no more.
+//! client costs no memory. But the database cannot reuse old pages while the snapshot is read. The API bounds that for its
+//! clients, and any other reader that takes no piece for `STALL_LIMIT` gets no more.
 
 use std::sync::Arc;
 use std::time::Duration;

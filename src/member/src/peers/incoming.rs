@@ -147,7 +147,12 @@ pub fn build(
 
 fn remove_left_over(rt: &Rt, snap_dir: &Path) -> Result<(), String> {
     let failed = |error: io::Error| format!("{}: {error}", snap_dir.display());
-    for name in rt.list_dir(snap_dir).map_err(failed)?.iter().filter(|name| name.starts_with(PREFIX)) {
+    for name in rt
+        .list_dir(snap_dir)
+        .map_err(failed)?
+        .iter()
+        .filter(|name| name.starts_with(PREFIX) || *name == crate::SPOOL_FILE)
+    {
         disk::remove_gently(&**rt, &snap_dir.join(name)).map_err(failed)?;
     }
     Ok(())

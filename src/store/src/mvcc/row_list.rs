@@ -142,10 +142,12 @@ impl RowList {
     }
 
     /// Reads from `rows` from now on, unless their compaction may have deleted a listed row.
-    pub(crate) fn move_to(&mut self, rows: Rows, compacted: i64) {
-        if compacted <= self.kept_until {
+    pub(crate) fn move_to(&mut self, rows: Rows, compacted: i64) -> bool {
+        let has_all = compacted <= self.kept_until;
+        if has_all {
             self.rows = rows;
         }
+        has_all
     }
 
     /// Reads the rows, each when it is asked for. Blocks on the disk.

@@ -274,7 +274,14 @@ impl WatchCall {
         };
         let (lengths, rows) = listed.map_err(grpc::status)?.map_err(|error| self.api.read_failed(error.into()))?;
         self.encoder.expect_unread(lengths);
-        Ok(Box::new(Listed { rows, member, caller: ticket.caller, turn: None, failed: errors::read_failed }))
+        Ok(Box::new(Listed {
+            rows,
+            hold: self.api.holds.begin(),
+            member,
+            caller: ticket.caller,
+            turn: None,
+            failed: errors::read_failed,
+        }))
     }
 }
 
