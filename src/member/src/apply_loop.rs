@@ -321,6 +321,7 @@ impl ApplyLoop {
             feed.skipped_to(index);
         }
         mark!("snapshot_installed");
+        self.context.status.snapshot_installed.notify_one();
         // As a leader, this member may have to send a snapshot before it can commit, and so flush, anything.
         let conf_state = raftpb::ConfState::clone(&self.store.conf_state());
         let _ = self.context.to_raft.send(ApplyToRaft::Durable { index, conf_state });

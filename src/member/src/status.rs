@@ -83,6 +83,8 @@ pub struct PublishedStatus {
     pub version_news: watch::Sender<u64>,
     /// Notified when a flush finds less than the reserve free. The monitor of the disk (`disk_room`) waits for it.
     pub disk_is_short: Notify,
+    /// Notified when a snapshot has replaced the state. A member that publishes its name waits for it.
+    pub snapshot_installed: Notify,
     /// True if this member has raised the alarm for its quota since that monitor last looked.
     pub(crate) has_exceeded_quota: AtomicBool,
     /// What peers have promised, as of the last tick.
@@ -120,6 +122,7 @@ impl PublishedStatus {
             joins_by_snapshot: AtomicBool::default(),
             version_news: watch::Sender::default(),
             disk_is_short: Notify::new(),
+            snapshot_installed: Notify::new(),
             has_exceeded_quota: AtomicBool::default(),
             promises: watch::Sender::default(),
             appends: AppendTraffic::default(),

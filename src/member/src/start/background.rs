@@ -61,6 +61,7 @@ pub fn spawn(
         name: config.name.clone(),
         client_urls: config.advertise_client_urls.clone(),
         proposer: proposer(),
+        status: status(),
         stopping: stopping(),
         ready,
     };

@@ -11,10 +11,11 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_proto::membershippb;
 use quorate_runtime::sync::watch;
-use quorate_runtime::{Rt, tunable};
+use quorate_runtime::{Rt, select, tunable};
 use quorate_types::{ClusterId, MemberId};
 
 use crate::calls::proposer::Proposer;
+use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 
 /// Pause before trying again.
@@ -28,6 +29,7 @@ pub struct Publisher {
     pub name: String,
     pub client_urls: Vec<String>,
     pub proposer: Arc<Proposer>,
+    pub status: Arc<PublishedStatus>,
     pub stopping: Arc<StopSignal>,
     /// Set once the member may serve.
     pub ready: watch::Sender<bool>,
@@ -60,7 +62,13 @@ impl Publisher {
     /// Returns false if the member stops before the request is applied.
     async fn propose_until_applied(&self, request: &InternalRaftRequest) -> bool {
         loop {
-            match self.proposer.propose(request.clone()).await {
+            let outcome = select! {
+                biased;
+                outcome = self.proposer.propose(request.clone()) => outcome,
+                // The snapshot may contain the entry, and then no answer comes. A second entry does no harm.
+                () = self.status.snapshot_installed.notified() => continue,
+            };
+            match outcome {
                 Ok(_) => return true,
                 Err(error) if !self.stopping.is_asked() => {
                     tracing::warn!(error = %error, "could not publish this member's name and client URLs yet; trying again");
