@@ -62,7 +62,7 @@ def check_loss(report: Report, tools: Tools, name: str, archive: str) -> None:
         has_rest = "[leased]" in tools.do(cluster.endpoints, "lease", "timetolive", lease, "--keys") and "ann" in tools.do(cluster.endpoints, "user", "list")
         report.check(f"{name}: leases, users and large values are back", has_rest and tools.pairs(cluster.endpoints, "large/5") == {"large/5": "5" * 1_000_000})
         revision = tools.revision(cluster.endpoints)
-        report.check(f"{name}: the revision is raised", revision > 10**12, revision)
+        report.check(f"{name}: the revision is raised", 50_000_000 < revision < 2**31, revision)
         tools.do(cluster.endpoints, "put", "after", "x")
         tools.await_archived(archive, revision + 1)
     command = ["snapshot", "restore", "--archive", archive, "--data-dir", f"{name}-again", "-w", "json"]

@@ -139,7 +139,7 @@ def convert(tools, data_dir, to, wal_dir=None):
 
 def compare_restored(report, title, found, expected):
     """A restored quorate has the same keys and leases, above all earlier revisions."""
-    is_raised = found["compacted"] == found["revision"] > expected["revision"] + 1_000_000_000
+    is_raised = found["compacted"] == found["revision"] > expected["revision"] + 50_000_000
     is_same = all(found[part] == expected[part] for part in ("keys", "leases"))
     report.check(title, is_raised and is_same, f"found    {found}\nexpected {expected}")
 

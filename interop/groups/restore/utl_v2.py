@@ -232,7 +232,7 @@ def compare(report, title, found, expected, is_restored=False):
     report.check(f"{title}: the same answers", not differences and found["nodes"] > 100, "\n".join(differences))
     # A member that starts writes its own URLs and the cluster's version, which take an index each.
     rise = found["index"] - expected["index"]
-    is_right = rise >= 10**9 if is_restored else 0 <= rise <= CHANGES_OF_MEMBERS_MAX
+    is_right = 50_000_000 <= rise < 2**31 if is_restored else 0 <= rise <= CHANGES_OF_MEMBERS_MAX
     report.check(f"{title}: the index {'is raised' if is_restored else 'goes on'}", is_right, f"{found['index']} {expected['index']}")
     left = {key: expected["times"][key] - found["times"].get(key, -1) for key in expected["times"]}
     report.check(f"{title}: keys expire after the time that was left", len(left) == 2 and all(-1 <= lost < 60 for lost in left.values()), left)

@@ -32,6 +32,7 @@ pub mod names;
 mod order;
 mod owner;
 mod records;
+mod recovery;
 mod stores;
 #[cfg(test)]
 mod tests;
@@ -55,5 +56,6 @@ pub use location::Location;
 pub use location::S3Location;
 pub use owner::{Claimant, Identity, Owner};
 pub use records::Records;
+pub use recovery::Highest;
 pub use stores::{ObjectStore, Page};
 pub use writer::{ArchiveSettings, Archiver, Progress, SnapshotReading, Source};

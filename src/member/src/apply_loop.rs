@@ -478,6 +478,8 @@ impl ApplyLoop {
         if let Some(Revision(from)) = raised_from {
             let to = self.store.revision().0;
             witness::raises(self.context.own.0, from, to);
+            let _ = self.context.to_raft.send(ApplyToRaft::Raised(index));
+            self.store.flush_soon();
             tracing::info!(
                 from_revision = from,
                 to_revision = to,

@@ -8,8 +8,8 @@ use futures_util::{StreamExt as _, stream};
 use prometheus::{Gauge, IntCounter, IntGauge, Opts};
 use prost::Message as _;
 use quorate_archive::{
-    Archive, ArchiveSettings, Archiver, Backlog, Claimant, Fingerprint, Progress, Recipients, Record, RecordKind,
-    SnapshotReading, Source,
+    Archive, ArchiveSettings, Archiver, Backlog, Claimant, Fingerprint, Highest, Progress, Recipients, Record,
+    RecordKind, SnapshotReading, Source,
 };
 use quorate_proto::raftpb::{Entry, EntryType};
 use quorate_raft::node::{Committed, Payload};
@@ -144,6 +144,14 @@ pub async fn has_data(rt: &Rt, config: &MemberConfig) -> Result<bool, String> {
         return Ok(false);
     };
     Archive::open(rt, &settings.location)?.has_data().await.map_err(|error| error.to_string())
+}
+
+/// The highest revisions in the member's archive. An archive that cannot be read is no evidence.
+pub async fn highest_revisions(core: &Core) -> Highest {
+    let archive = core.config.archive.as_ref().and_then(|settings| Archive::open(&core.rt, &settings.location).ok());
+    let Some(archive) = archive else { return Highest::default() };
+    let highest = archive.highest(core.cluster_id, &core.history.get()).await;
+    highest.inspect_err(|error| tracing::info!(%error, "cannot tell whether the archive has later revisions")).unwrap_or_default()
 }
 
 /// Starts the archiver. `fingerprint` is that of the last applied entry. The receiver completes when it has ended.

@@ -118,6 +118,8 @@ pub struct MemberConfig {
     /// Remove all other members, drop uncommitted entries, and continue as a cluster of one. Used only if there is a
     /// log.
     pub force_new_cluster: bool,
+    /// How much a forced start adds to the revision; `None` for the default margin, and 0 to keep the revisions.
+    pub bump_revision: Option<u64>,
     /// Without a usable log, found the cluster with all founders or be admitted by a majority. Also admit others.
     pub auto_join: bool,
     /// A member that an operator has removed joins again if this differs from when it last served. Empty for never.
@@ -259,6 +261,7 @@ impl MemberConfig {
             initial_cluster_state: ClusterState::New,
             initial_cluster_token: "etcd-cluster".to_owned(),
             force_new_cluster: false,
+            bump_revision: None,
             auto_join: false,
             auto_join_instance: String::new(),
             has_free_peer_port: false,

@@ -11,7 +11,7 @@ pub use crate::maintenance::save;
 pub use crate::membership::{Seat, standbys};
 pub use crate::parts::MemberParts;
 pub use crate::peers::incoming::is_transfer;
-pub use crate::raise::keeps_revisions_marker;
+pub use crate::raise::note::{keeps_revisions_marker, path as recovery_note};
 pub use crate::shared::Core;
 pub use crate::start::{HeldFiles, Opened, Started, fit_to_volumes, open, run};
 pub use crate::status::until_ready;

@@ -280,6 +280,22 @@ impl Member {
         &self.parts.core.status.disk_use
     }
 
+    /// True if a client that resumes at `position` remembers what a recent recovery has given up: the cluster has not come
+    /// that far. `current` gives the revision or the v2 index. Waits for a quorum if this member may only be behind.
+    pub async fn is_given_up(&self, position: i64, current: impl Fn(&View) -> i64) -> bool {
+        let core = &self.parts.core;
+        let is_ahead = || {
+            !core.status.recovery().guard_left(core.rt.mono_now()).is_zero() && position > current(&self.view()) + 1
+        };
+        while position > 0 && is_ahead() {
+            match self.linearize().await {
+                Ok(()) => return is_ahead(),
+                Err(_) => core.rt.sleep(core.config.election_timeout()).await,
+            }
+        }
+        false
+    }
+
     /// Opens a stream of watches on the reactor that calls this.
     pub fn open_watch_stream(&self) -> WatchStream {
         self.parts.watches.open(&self.parts.core.rt, self.parts.core.reader.clone())

@@ -175,6 +175,8 @@ pub enum ApplyToRaft {
     ConfChange { change: raftpb::ConfChange, reply: oneshot::Sender<raftpb::ConfState> },
     /// The database durably holds everything up to this entry, and this configuration.
     Durable { index: LogIndex, conf_state: raftpb::ConfState },
+    /// This entry has raised the revision: write a snapshot record as soon as the database holds it.
+    Raised(LogIndex),
     /// The disk has no room for the database's next rows: delete all entries from the log that a restart does not need.
     DiskIsFull,
 }

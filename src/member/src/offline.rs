@@ -14,4 +14,5 @@ pub use crate::history::faults as faults_of_small_files;
 pub use crate::history::file::begin_restored as begin_restored_history;
 pub use crate::maintenance::disk_room::volume::fit;
 pub use crate::old_entries::LoggedRequest;
-pub use crate::raise::{copy_marker, is_raise, keeps_revisions_marker};
+pub use crate::raise::is_raise;
+pub use crate::raise::note::{Note as RecoveryNote, copy_marker, keeps_revisions_marker};

@@ -141,6 +141,8 @@ pub struct RaftLoop {
     led_term: Term,
     delayed_commit: Option<DelayedCommit>,
     snapshot_index: LogIndex,
+    /// The last applied entry that has raised the revision.
+    raised_at: LogIndex,
     /// The segment in which the newest snapshot record was due.
     snapshot_segment_seq: u64,
     /// A snapshot record before which the log is still to be removed.
@@ -200,6 +202,7 @@ impl RaftLoop {
             led_term: Term(0),
             delayed_commit: None,
             snapshot_index,
+            raised_at: LogIndex(0),
             applied,
             held: HeldProposals::default(),
             held_snapshot: None,
@@ -449,6 +452,7 @@ impl RaftLoop {
                 }
                 ApplyToRaft::ConfChange { change, reply } => self.on_conf_change(change, reply),
                 ApplyToRaft::Durable { index, conf_state } => self.on_durable(index, conf_state),
+                ApplyToRaft::Raised(index) => self.raised_at = index,
                 ApplyToRaft::DiskIsFull => self.shorten_log(),
             }
         }
@@ -482,7 +486,8 @@ impl RaftLoop {
             let needed_from = if bug!("log-marked-past-the-database") { index } else { self.snapshot_index };
             self.node.release_to(keep_from.min(needed_from));
         }
-        if is_log_long || index.0 >= self.snapshot_index.0 + self.context.limits.snapshot_count {
+        let has_raise = self.snapshot_index < self.raised_at && self.raised_at <= index;
+        if is_log_long || has_raise || index.0 >= self.snapshot_index.0 + self.context.limits.snapshot_count {
             self.record_snapshot(index, conf_state);
         }
     }

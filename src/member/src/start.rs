@@ -3,7 +3,7 @@
 
 pub(crate) mod background;
 pub(crate) mod publish;
-mod restored;
+mod recovery;
 pub(crate) mod waiting;
 
 use std::sync::Arc;
@@ -110,7 +110,7 @@ pub async fn run(opened: Box<Opened>, carrier: Option<Arc<dyn Carrier>>) -> Resu
         history_file,
         pinned,
         lock,
-        awaits_raise,
+        recovery,
     } = data;
     let applied = store.applied();
     let core = Core {
@@ -191,7 +191,7 @@ pub async fn run(opened: Box<Opened>, carrier: Option<Arc<dyn Carrier>>) -> Resu
         }
         None => (ready, None),
     };
-    background::spawn(&parts, publishes, guarded, awaits_raise);
+    background::spawn(&parts, publishes, guarded, recovery);
     Ok(Started { parts, flush_worker, history_file, gate, files })
 }
 

@@ -10,6 +10,7 @@ pub mod read_age;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quorate_runtime::sync::{Notify, watch};
 use quorate_types::{LogIndex, MemberId, Term};
@@ -17,6 +18,7 @@ use quorate_types::{LogIndex, MemberId, Term};
 use crate::health::SharedHealth;
 use crate::maintenance::disk_use::SharedDiskUse;
 use crate::promises::Promises;
+use crate::raise::RecoveryStatus;
 use crate::status::ahead::Revocations;
 use crate::status::append_traffic::AppendTraffic;
 use crate::status::read_age::ReadAge;
@@ -93,6 +95,7 @@ pub struct PublishedStatus {
     pub appends: AppendTraffic,
     /// Knows how old a read of this member's state can be.
     pub read_age: ReadAge,
+    recovery: Mutex<RecoveryStatus>,
 }
 
 impl PublishedStatus {
@@ -127,7 +130,13 @@ impl PublishedStatus {
             promises: watch::Sender::default(),
             appends: AppendTraffic::default(),
             read_age: ReadAge::default(),
+            recovery: Mutex::default(),
         }
+    }
+
+    /// How far this member is with a recovery.
+    pub(crate) fn recovery(&self) -> MutexGuard<'_, RecoveryStatus> {
+        self.recovery.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// This member.

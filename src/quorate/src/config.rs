@@ -200,6 +200,7 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
     };
     settings.text("initial-cluster-token").clone_into(&mut member.initial_cluster_token);
     member.force_new_cluster = settings.bool("force-new-cluster");
+    member.bump_revision = settings.is_given("bump-revision").then(|| settings.uint("bump-revision"));
     member.auto_join = settings.bool("auto-join");
     settings.text("auto-join-instance").clone_into(&mut member.auto_join_instance);
     member.desired = desired::source(settings)?;

@@ -60,6 +60,8 @@ pub enum Command {
     /// A membership change that [`Store::check_conf_change`](crate::Store::check_conf_change) refused with this error.
     /// It changes only the applied index, and the error is the answer.
     RefusedConfChange(Error),
+    /// A raise to this revision without its compaction, for a tool that replays a log to read the whole history.
+    SkipTo(Revision),
 }
 
 /// Whether an entry is completely applied.
@@ -145,6 +147,10 @@ pub(crate) fn start(
 ) -> Result<SliceOutcome, StoreError> {
     match command {
         Command::Empty => Ok(SliceOutcome::answer(Ok(Response::Empty))),
+        Command::SkipTo(revision) => {
+            skip_to(state, revision.0);
+            Ok(SliceOutcome::answer(Ok(Response::Empty)))
+        }
         Command::RefusedConfChange(error) => Ok(SliceOutcome::answer(Err(error))),
         Command::ConfChange { change, conf_state } => {
             state.conf_state = Arc::new(conf_state);

@@ -123,7 +123,7 @@ pub use quota::cost_bytes;
 pub use replicated::Replicated;
 pub use response::Response;
 pub use row_sizes::{OldRevisions, PrefixHistory, RowLengths};
-pub use scrub::{ScrubPass, applied_of_database};
+pub use scrub::{ScrubPass, applied_of_database, summary_of_database};
 pub use snapshot::{
     EtcdV2Store, ImportOutcome, Restoration, SnapshotExport, SnapshotSource, StoppedPosition, create_stopped,
     difference, hash_kv_of_file, import_converted, import_received, import_restored, import_sent, import_snapshot,

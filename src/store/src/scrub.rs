@@ -8,7 +8,7 @@ use std::path::Path;
 
 use quorate_runtime::disk::{Disk, OpenMode};
 use quorate_runtime::work;
-use quorate_types::{LogIndex, Term};
+use quorate_types::{LogIndex, Revision, Term};
 use redb::{Key, ReadTransaction, ReadableDatabase, TableDefinition, TableError};
 
 use crate::backend::DatabaseFile;
@@ -17,6 +17,8 @@ use crate::format::{
     self, BASE_TABLE, BLOCK_TABLE, KEY_TABLE, LEASE_TABLE, META_TABLE, NARROW_TABLE, PART_TABLE, RowKey,
     V2_EVENT_TABLE, V2_EXPIRATION_TABLE, V2_NODE_TABLE,
 };
+use crate::membership::Membership;
+use crate::tables;
 use crate::trim::SecondInstance;
 
 /// Enough for the branches above a leaf.
@@ -99,10 +101,28 @@ impl ScrubPass {
 
 /// The last entry that the database at `path` holds; `None` if that cannot be read. Changes nothing. Blocks on the disk.
 pub fn applied_of_database(disk: &(dyn Disk + '_), path: &Path) -> Option<(LogIndex, Term)> {
-    let file = DatabaseFile::new(disk.open(path, OpenMode::ReadOnly).ok()?);
-    let read = || crate::verify::state_record(&SecondInstance::open(file, CACHE_BYTES)?.database.begin_read()?);
-    let record = guarded(path, "reading", || Ok(read().ok().flatten())).ok()??;
+    let record = glance(disk, path, crate::verify::state_record)?;
     Some((record.applied_index, record.applied_term))
+}
+
+/// The revision and the members in the database at `path`, read like [`applied_of_database`].
+pub fn summary_of_database(disk: &(dyn Disk + '_), path: &Path) -> Option<(Revision, Membership)> {
+    glance(disk, path, |reading| {
+        let sealed = reading.open_table(tables::META)?.get(format::MEMBERSHIP)?.map(|value| value.value().to_vec());
+        let json = sealed.as_deref().and_then(|value| format::opened(META_TABLE, format::MEMBERSHIP.as_bytes(), value));
+        let revision = crate::verify::state_record(reading)?.map(|record| Revision(record.revision));
+        Ok(revision.zip(json.and_then(|json| serde_json::from_slice(json).ok())))
+    })
+}
+
+fn glance<T>(
+    disk: &(dyn Disk + '_),
+    path: &Path,
+    read: impl FnOnce(&ReadTransaction) -> Result<Option<T>, redb::Error>,
+) -> Option<T> {
+    let file = DatabaseFile::new(disk.open(path, OpenMode::ReadOnly).ok()?);
+    let read = || read(&SecondInstance::open(file, CACHE_BYTES)?.database.begin_read()?);
+    guarded(path, "reading", || Ok(read().ok().flatten())).ok()?
 }
 
 struct Slice<'a> {

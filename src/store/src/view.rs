@@ -133,6 +133,11 @@ impl View {
         Revision(self.rows.compact_finished())
     }
 
+    /// The revision with which the cluster has begun after its last raise or `--bump-revision`, if it has had one.
+    pub fn raised_to(&self) -> Option<Revision> {
+        self.index.get(b"").map(|nameless| Revision(nameless.row.main))
+    }
+
     /// Index and term of the last entry that this view contains.
     pub fn applied(&self) -> (LogIndex, Term) {
         (self.applied_index, self.applied_term)

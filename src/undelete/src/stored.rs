@@ -79,8 +79,22 @@ pub trait ArchivedPast {
     /// The revisions of a window up to its first hole, whatever the cluster has compacted meanwhile.
     fn history(&self, window: Window) -> Reading<'_, Box<dyn StoredPast>>;
 
+    /// The revisions that a recovery has skipped to get to `revision`, from the last one that existed. `None` if the archive
+    /// shows no such recovery.
+    fn skipped_to(&self, revision: i64) -> Reading<'_, Option<Span>>;
+
     /// The origins of those `revisions` whose entries are in the archive.
     fn origins<'a>(&'a self, revisions: &'a BTreeSet<i64>) -> Reading<'a, BTreeMap<i64, Origin>>;
+}
+
+impl dyn ArchivedPast + '_ {
+    /// Adds to `spans` what lies between them and has never existed, so that it is no gap.
+    pub async fn add_skipped(&self, spans: &mut Vec<Span>) -> Result<(), String> {
+        for (_, last) in Span::gaps(spans) {
+            spans.extend(self.skipped_to(last).await?);
+        }
+        Ok(())
+    }
 }
 
 /// A part of an archive: a series from one of its snapshots to its end.

@@ -91,7 +91,7 @@ func TestEtcdJoinsAForcedCluster(t *testing.T) {
 		t.Errorf("%s was not brought up by a snapshot", joiner)
 	}
 	fewPuts(&steps{t: t, c: c}, 4)
-	if hash := c.EqualHashes(); hash.CompactRevision < 1_000_000_000 {
+	if hash := c.EqualHashes(); hash.CompactRevision < 50_000_000 {
 		t.Errorf("%+v, although the revision was raised", hash)
 	}
 }

@@ -16,8 +16,8 @@
 //! - `prev_kv` is the row at the revision before. It is empty if the key is new, and may be empty if that revision was
 //!   compacted.
 //! - Fragments come only if they were asked for, and are joined before everything else is checked.
-//! - A cancellation has a reason: the client asked for it, the request is invalid, the next events were compacted, or
-//!   the user has no right to the keys.
+//! - A cancellation has a reason: the client asked for it, the request is invalid, the next events were compacted, the
+//!   user has no right to the keys, or the watch starts in the future of a recovered cluster.
 //! - When all faults are over, every change arrives within the recovery limit.
 //!
 //! `checkers::judge` runs this checker on the evidence of each run.
@@ -253,6 +253,11 @@ impl<'a> WatchJudge<'a> {
         }
         if response.compact_revision != 0 {
             let compacted = response.compact_revision;
+            // After a recovery, a watch from the future is taken to remember lost revisions.
+            let is_recovered = self.evidence.losses.iter().any(|loss| loss.at <= at) && request.start_revision > 2;
+            if is_recovered && self.truth.existence.by(request.start_revision - 1) > self.watch.start {
+                return Ok(());
+            }
             let asked = self.truth.compactions.iter().any(|by| by.revision == compacted && by.start <= at);
             return if !asked {
                 Err(format!("no call has compacted at {compacted}: {response:?}"))

@@ -11,6 +11,7 @@ use http::header::{HeaderName, HeaderValue};
 use http::{Method, Response, StatusCode};
 use http_body::Body as _;
 use quorate_proto::etcdserverpb::Request;
+use quorate_runtime::select;
 use quorate_serve::pages::response::{JSON, respond};
 use quorate_store::v2::{Action, ErrorCode, Event, LEVELS_MAX};
 use quorate_types::Error;
@@ -119,6 +120,17 @@ async fn try_answer(
         if elsewhere::ends_streams(api, false) {
             elsewhere::turn_away(api).await;
             return Err(invalid(ErrorCode::RaftInternal, STALE));
+        }
+        let since = i64::try_from(request.since).unwrap_or(i64::MAX);
+        let is_given_up = select! {
+            biased;
+            is = Box::pin(api.member.is_given_up(since, |view| view.v2_index().cast_signed())) => is,
+            _ = api.end_of_waiting() => return Err(invalid(ErrorCode::RaftInternal, STALE)),
+        };
+        if is_given_up {
+            let index = api.member.view().v2_index();
+            let cause = format!("the requested history has been cleared [{}/{since}]", index + 1);
+            return Err(quorate_store::v2::Error::new(ErrorCode::EventIndexCleared, cause, index).into());
         }
         let watcher = api.member.v2_watch(&request.path, request.recursive, request.stream, request.since)?;
         let index = watcher.index();

@@ -3,10 +3,10 @@
 //!
 //! 1. *Find the last committed entry.* An entry counts as committed if the hard state's commit index covers it, or if
 //!    the database holds it. The commit index alone is not enough, because it is not always synced. While this member
-//!    is the only voter, every entry in its log counts as committed, because no other member had to agree. So the flag
-//!    does no harm if it stays set for later starts.
+//!    is the only voter, every entry in its log counts as committed, because no other member had to agree.
 //! 2. *Drop the entries after it.* The other members may never have had them.
-//! 3. *Raise the revision,* unless this member was the only voter. The others may have given out later revisions.
+//! 3. *Note that the revision must rise* (`raise`). Later revisions may have been given out, even by an only voter: its
+//!    files may be a copy.
 //! 4. *Remove the other members, in the log.* One entry for each other member, voter or learner, is appended and counts
 //!    as committed at once. So the next start, without the flag, finds a cluster of one, to which members can be added.
 //!
@@ -40,7 +40,7 @@ use super::stopped::conf_change;
 use crate::config::MemberConfig;
 use crate::files::data_dir::DataDirError;
 use crate::files::start_error::StartError;
-use crate::raise;
+use crate::raise::note;
 
 /// The peer URL of a member whose own log does not have it (etcd `server/storage/util.go`).
 pub const UNKNOWN_PEER_URL: &str = "http://localhost:2380";
@@ -118,14 +118,12 @@ pub fn force(
     let changes = changes(&membership, own);
     let dropped = membership.members().iter().map(|member| member.id).filter(|id| *id != own).collect();
     log.hard_state.commit = Some(commit);
+    note::force(rt, config).map_err(|source| DataDirError::Io { path: note::path(config), source })?;
     if !changes.is_empty() && !bug!("forced-in-memory-only") {
-        let raise = (!is_only_voter(&membership, own)).then(|| raise::request(rt.wall_now()).encode_to_vec());
-        let raise = raise.map(|data| (raftpb::EntryType::EntryNormal, data));
-        let changes = changes.iter().map(|change| (raftpb::EntryType::EntryConfChange, change.encode_to_vec()));
         set_marker(rt, config)?;
-        append(own, log, raise.into_iter().chain(changes))?;
+        append(own, log, &changes)?;
     }
-    remove_marker(rt, config, marker(config))?;
+    remove_marker(rt, config)?;
     tracing::info!(
         cluster_id = %cluster_id,
         local_member_id = %own,
@@ -135,34 +133,6 @@ pub fn force(
     );
     config.audit_own(rt, "ForceNewCluster", format_args!("ID:{own} index:{commit}"));
     Ok(dropped)
-}
-
-/// Raises the revision at the first start of a copy of the only voter. The original may have served since the copy was
-/// made, and no other member has those writes.
-pub fn raise_in_copy(
-    rt: &Rt,
-    config: &MemberConfig,
-    own: MemberId,
-    store: &Store,
-    log: &mut RecoveredLog,
-) -> Result<(), StartError> {
-    let path = raise::copy_marker(config);
-    if !rt.exists(&path).map_err(|source| DataDirError::Io { path: path.clone(), source })? {
-        return Ok(());
-    }
-    let mut membership = store.membership();
-    let mut is_alone = is_only_voter(&membership, own);
-    for change in log.entries.iter().filter(|entry| entry.index() > store.durable_index().0).filter_map(conf_change) {
-        let _ = membership.apply(&change, config.max_learners);
-        is_alone &= is_only_voter(&membership, own);
-    }
-    if is_alone {
-        // The only voter commits all that it has.
-        log.hard_state.commit = log.entries.last().map(raftpb::Entry::index).max(log.hard_state.commit);
-        let raise = (raftpb::EntryType::EntryNormal, raise::request(rt.wall_now()).encode_to_vec());
-        append(own, log, std::iter::once(raise))?;
-    }
-    remove_marker(rt, config, path)
 }
 
 fn is_only_voter(membership: &Membership, own: MemberId) -> bool {
@@ -201,21 +171,18 @@ fn changes(membership: &Membership, own: MemberId) -> Vec<raftpb::ConfChange> {
     own_change.into_iter().chain(removals).collect()
 }
 
-/// Writes entries with these `contents` after the log's last entry, as committed entries.
-fn append(
-    own: MemberId,
-    log: &mut RecoveredLog,
-    contents: impl Iterator<Item = (raftpb::EntryType, Vec<u8>)>,
-) -> Result<(), StartError> {
+/// Writes `changes` after the log's last entry, as committed entries.
+fn append(own: MemberId, log: &mut RecoveredLog, changes: &[raftpb::ConfChange]) -> Result<(), StartError> {
     let commit = log.hard_state.commit();
     let term = log.hard_state.term() + 1;
-    let entries: Vec<raftpb::Entry> = contents
+    let entries: Vec<raftpb::Entry> = changes
+        .iter()
         .zip(commit + 1..)
-        .map(|((kind, data), index)| raftpb::Entry {
-            r#type: Some(kind as i32),
+        .map(|(change, index)| raftpb::Entry {
+            r#type: Some(raftpb::EntryType::EntryConfChange as i32),
             term: Some(term),
             index: Some(index),
-            data: Some(data.into()),
+            data: Some(change.encode_to_vec().into()),
         })
         .collect();
     let hard_state =
@@ -235,7 +202,8 @@ fn set_marker(rt: &Rt, config: &MemberConfig) -> Result<(), StartError> {
     set().map_err(|source| StartError::DataDir(DataDirError::Io { path: path.clone(), source }))
 }
 
-fn remove_marker(rt: &Rt, config: &MemberConfig, path: PathBuf) -> Result<(), StartError> {
+fn remove_marker(rt: &Rt, config: &MemberConfig) -> Result<(), StartError> {
+    let path = marker(config);
     let remove = || -> std::io::Result<()> {
         if rt.exists(&path)? {
             rt.remove_file(&path)?;

@@ -49,7 +49,7 @@ use crate::files::start_error::StartError;
 use crate::history::file::{self as history_file, HistoryFile};
 use crate::maintenance::disk_room::volume;
 use crate::maintenance::files_guard::{self, PinnedDirs};
-use crate::raise;
+use crate::raise::Recovery;
 use crate::testify;
 pub(crate) use alone::UNKNOWN_PEER_URL;
 pub use alone::{FORCING_NEW_CLUSTER, check_finished};
@@ -83,8 +83,8 @@ pub struct MemberData {
     pub pinned: Arc<PinnedDirs>,
     /// Keeps other processes from using the directory.
     pub lock: Box<dyn FileLock>,
-    /// True if the data were restored, and the revision must rise before the member serves.
-    pub awaits_raise: bool,
+    /// Whether the revision must rise before the member serves.
+    pub recovery: Recovery,
 }
 
 /// How a member gets its data.
@@ -237,14 +237,12 @@ fn restart(rt: &Rt, config: &MemberConfig, examined: Examined) -> Result<MemberD
             Vec::new()
         }
     };
-    alone::raise_in_copy(rt, config, id, &store, &mut log)?;
     if !dropped.is_empty() {
         history.branch(log.hard_state.commit());
     }
-    let marker = raise::keeps_revisions_marker(config);
-    let keeps_revisions = rt.exists(&marker).map_err(|source| DataDirError::Io { path: marker, source })?;
-    let awaits_raise = raise::is_due(&store) && !keeps_revisions && !bug!("restore-keeps-the-old-revision");
-    Ok(MemberData { dropped, history, awaits_raise, ..assemble(rt, config, (id, cluster_id), store, log, lock)? })
+    let recovery = Recovery::find(rt, config, &store, last)
+        .map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;
+    Ok(MemberData { dropped, history, recovery, ..assemble(rt, config, (id, cluster_id), store, log, lock)? })
 }
 
 /// The log, with its content. `base` is the position before the first of `entries`.
@@ -305,7 +303,7 @@ fn assemble(
         history_file: None,
         pinned: Arc::new(files_guard::pin(rt, config).unwrap_or_default()),
         lock,
-        awaits_raise: false,
+        recovery: Recovery::NONE,
     })
 }
 

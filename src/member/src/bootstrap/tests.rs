@@ -15,6 +15,7 @@ use quorate_store::{ApplyProgress, Command, Store};
 use quorate_types::{LogIndex, Term};
 
 use super::*;
+use crate::raise::Cause;
 
 /// The settings of the member `m1`, one of `founders` founders.
 fn config(founders: usize) -> MemberConfig {
@@ -319,10 +320,10 @@ fn a_forced_member_keeps_committed_entries_and_stays_alone_after_the_next_start(
     let written = log(&disk);
     assert_eq!(
         told(&written)[7..],
-        ["8@3".to_owned(), format!("9@3 -{:x}", others[0]), format!("10@3 -{:x}", others[1])]
+        [format!("8@3 -{:x}", others[0]), format!("9@3 -{:x}", others[1])]
     );
-    assert!(raise::is_raise(&written.entries[7]));
-    assert_eq!(written.hard_state, raftpb::HardState { term: Some(3), vote: Some(own.0), commit: Some(10) });
+    assert_eq!(data.recovery.cause, Some(Cause::Forced));
+    assert_eq!(written.hard_state, raftpb::HardState { term: Some(3), vote: Some(own.0), commit: Some(9) });
     assert_eq!(run(&mut data), ["a", "b", "c"]);
     assert!(data.node.status().is_leader);
     assert_eq!(ids(&data), [own]);
@@ -337,6 +338,7 @@ fn a_forced_member_keeps_committed_entries_and_stays_alone_after_the_next_start(
     assert_eq!(run(&mut again), ["a", "b", "c"]);
     assert!(again.node.status().is_leader);
     assert_eq!((ids(&again), again.dropped.len()), (vec![own], 0));
+    assert_eq!(again.recovery.cause, Some(Cause::Forced), "the revision has not risen yet");
 }
 
 #[test]

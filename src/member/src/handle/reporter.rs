@@ -5,7 +5,8 @@ use quorate_types::MemberId;
 
 use crate::Member;
 use crate::maintenance::disk_room;
-use crate::peers::report::{AGE, Age, Office, Question, Reply, Report};
+use crate::peers::report::{AGE, Age, Office, Question, RecoveryReport, Reply, Report};
+use crate::raise::Cause;
 
 /// The headers with which a process answers `GET /version` at the peer port while it waits to join, or repairs itself.
 pub fn report_without_data() -> HeaderMap {
@@ -17,7 +18,7 @@ impl Member {
     pub async fn report(&self, asked: &HeaderMap) -> HeaderMap {
         let report = match Question::of(asked) {
             None => return HeaderMap::new(),
-            Some(Question::Release) => Report::default(),
+            Some(Question::Release) => Report { recovery: Some(self.recovery()), ..Report::default() },
             Some(question) => {
                 if let Question::PriorityOf(id, priority) = question
                     && self.view().members().iter().any(|member| member.id == id)
@@ -43,6 +44,15 @@ impl Member {
     pub fn public_report(&self, asked: &HeaderMap) -> Option<(HeaderName, HeaderValue)> {
         Question::of(asked)?;
         Some((AGE, Report { age: self.reported_age(), ..Report::default() }.headers().remove(AGE)?))
+    }
+
+    fn recovery(&self) -> RecoveryReport {
+        let status = *self.parts.core.status.recovery();
+        // The revision of a backup is no news to the members that were restored from it too.
+        let own = if status.cause == Some(Cause::Restored) { 0 } else { self.view().revision().0 };
+        let guard_secs = status.guard_left(self.parts.core.rt.mono_now()).as_secs();
+        let is_copy = status.cause == Some(Cause::Copied);
+        RecoveryReport { is_open: status.is_open, is_copy, highest: status.highest.max(own), guard_secs }
     }
 
     fn office(&self) -> Office {

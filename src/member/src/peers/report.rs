@@ -24,6 +24,8 @@ const LAG: HeaderName = HeaderName::from_static("x-quorate-lag-ms");
 pub const AGE: HeaderName = HeaderName::from_static("x-quorate-age-ms");
 /// An [`Office`] in JSON.
 const OFFICE: HeaderName = HeaderName::from_static("x-quorate-office");
+/// A [`RecoveryReport`] in JSON.
+const RECOVERY: HeaderName = HeaderName::from_static("x-quorate-recovery");
 const V2: HeaderName = HeaderName::from_static(READS_V2);
 
 const PRIORITY_OF: &str = "priority of ";
@@ -32,7 +34,7 @@ const KEEP_ALARM: &str = "keep alarm";
 /// What one member asks another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Question {
-    /// Which release does it run, and what can it read? The report has nothing else.
+    /// Which release does it run, and what can it read? Besides, the report has only what needs no work: its [`RecoveryReport`].
     Release,
     /// How is it? If voters are named: does it also find a majority without them?
     State { without: Vec<MemberId> },
@@ -110,6 +112,21 @@ pub struct Report {
     pub age: Option<Age>,
     /// `None` from a member that knows neither priorities nor standbys.
     pub office: Option<Office>,
+    pub recovery: Option<RecoveryReport>,
+}
+
+/// What a member knows about a recovery of its cluster (`raise`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RecoveryReport {
+    /// It may yet raise the revision.
+    pub is_open: bool,
+    /// It has started on a copy of its files, and has not served yet.
+    pub is_copy: bool,
+    /// The highest revision that it has or has evidence of.
+    pub highest: i64,
+    /// For how long it goes on guarding watches.
+    pub guard_secs: u64,
 }
 
 /// What a member is meant to be, and what a successor must know if it leads.
@@ -150,6 +167,7 @@ impl Report {
             fitness: text(LAG).map(|ms| time(ms).map_or(Fitness::Unfit, Fitness::Lags)),
             age: text(AGE).and_then(age),
             office: text(OFFICE).and_then(|json| serde_json::from_str(json).ok()),
+            recovery: text(RECOVERY).and_then(|json| serde_json::from_str(json).ok()),
         }
     }
 
@@ -162,6 +180,7 @@ impl Report {
             (ROOM, Some(self.reply.word().to_owned())),
             (LAG, self.fitness.map(lag)),
             (OFFICE, self.office.as_ref().and_then(|office| serde_json::to_string(office).ok())),
+            (RECOVERY, self.recovery.and_then(|recovery| serde_json::to_string(&recovery).ok())),
             (AGE, self.age.map(|told| format!("{} {} {}", told.cluster, ms(told.age), told.compacted))),
         ];
         all.into_iter().filter_map(|(name, text)| Some((name, HeaderValue::try_from(text?).ok()?))).collect()
@@ -228,7 +247,8 @@ mod tests {
             let (fitness, age) =
                 (Some(fitness), Some(Age { cluster: ClusterId(0xabc), age: time, compacted: Revision(7) }));
             let office = Some(Office { id: 7, priority: -1, is_standby: true, is_pausing: true, reaches: vec![2, 3] });
-            let report = Report { release: None, reads_v2: true, reply, fitness, age, office };
+            let recovery = Some(RecoveryReport { is_open: true, is_copy: true, highest: 9, guard_secs: 60 });
+            let report = Report { release: None, reads_v2: true, reply, fitness, age, office, recovery };
             assert_eq!(Report::of(&report.headers(), b""), report);
         }
     }

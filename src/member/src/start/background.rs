@@ -4,7 +4,7 @@
 //! | task | what it does |
 //! |---|---|
 //! | `watches` | tells watchers of changes, one task for each reactor |
-//! | `publish` | tells the cluster this member's name and client URLs; after a restore, `raise` comes first |
+//! | `publish` | tells the cluster this member's name and client URLs; after a recovery, the raise comes first |
 //! | `cluster_version` | decides on the cluster's version |
 //! | `waiting` | logs what a member that cannot serve yet waits for |
 //! | `corruption` | compares the members' rows |
@@ -33,6 +33,7 @@ use crate::maintenance::disk_room::DiskRoom;
 use crate::maintenance::disk_room::monitor::DiskRoomMonitor;
 use crate::maintenance::{defragment, files_guard};
 use crate::parts::MemberParts;
+use crate::raise::Recovery;
 use crate::shared::Core;
 use crate::start::publish::Publisher;
 use crate::start::waiting::StartReporter;
@@ -40,12 +41,12 @@ use crate::tasks::{claim, survey};
 use crate::v2::ExpiryProposer;
 use crate::versions::cluster_version::VersionMonitor;
 
-/// Spawns all tasks. `ready` is set once the member may serve, which is after the raise if it `awaits_raise`.
+/// Spawns all tasks. `ready` is set once the member may serve, which is after the raise of a `recovery`.
 pub fn spawn(
     parts: &Arc<MemberParts>,
     ready: watch::Sender<bool>,
     pinned: Weak<files_guard::PinnedDirs>,
-    awaits_raise: bool,
+    recovery: Recovery,
 ) {
     let Core { rt, config, metrics, .. } = &parts.core;
     let (own, cluster_id) = (parts.core.own, parts.core.cluster_id);
@@ -65,16 +66,14 @@ pub fn spawn(
         stopping: stopping(),
         ready,
     };
-    let restored = awaits_raise.then(|| Arc::clone(parts));
+    super::recovery::announce(parts, &recovery);
+    let starting = Arc::clone(parts);
     rt.spawn(Box::pin(async move {
-        if let Some(parts) = restored {
-            select! {
-                biased;
-                () = parts.core.stopping.asked() => return,
-                () = Box::pin(super::restored::see_to_it(&parts)) => {}
-            }
+        select! {
+            biased;
+            () = starting.core.stopping.asked() => {}
+            () = Box::pin(super::recovery::run(&starting, recovery, publisher)) => {}
         }
-        publisher.run().await;
     }));
     let version_monitor = VersionMonitor {
         rt: rt.clone(),

@@ -1,4 +1,4 @@
-//! Publishes this member's name and client URLs to the cluster, by an entry of the log. `background` spawns the task.
+//! Publishes this member's name and client URLs to the cluster, by an entry of the log. `recovery` calls it.
 //!
 //! A member is ready to serve once its name is in the membership. It does not wait for the cluster's version
 //! (`cluster_version`), because that may depend on a founder that does not answer.
@@ -36,8 +36,8 @@ pub struct Publisher {
 }
 
 impl Publisher {
-    /// Runs until the member may serve, or stops.
-    pub async fn run(self) {
+    /// Returns false if the member stops first.
+    pub async fn publish(&self) -> bool {
         let attributes = membershippb::ClusterMemberAttrSetRequest {
             member_id: self.own.0,
             member_attributes: Some(membershippb::Attributes {
@@ -48,7 +48,7 @@ impl Publisher {
         let request =
             InternalRaftRequest { cluster_member_attr_set: Some(attributes), ..InternalRaftRequest::default() };
         if !self.propose_until_applied(&request).await {
-            return;
+            return false;
         }
         tracing::info!(
             local_member_id = %self.own,
@@ -56,7 +56,7 @@ impl Publisher {
             name = self.name,
             "published local member to cluster through raft"
         );
-        self.ready.send_replace(true);
+        true
     }
 
     /// Returns false if the member stops before the request is applied.

@@ -629,6 +629,12 @@ const UNSAFE: &[Flag] = &[
         "false",
         "Force a new cluster with this member alone, for disaster recovery after quorum loss. All other members are removed, and uncommitted entries are discarded. No effect while a quorum answers, or if the last start had this flag too.",
     ),
+    flag(
+        "bump-revision",
+        Uint,
+        "0",
+        "How much --force-new-cluster adds to the revision. If not set, a margin for all that the cluster can have lost. If set to 0, the revision and the old revisions stay.",
+    ),
     flag("unsafe-no-fsync", Bool, "false", "Disable fsync. A power failure then loses acknowledged writes."),
 ];
 

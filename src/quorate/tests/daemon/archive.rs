@@ -31,7 +31,7 @@ fn stop(daemon: Daemon) {
     assert_eq!(daemon.wait().0, Err(15), "it ends by the signal");
 }
 
-fn until(what: &str, holds: impl Fn() -> bool) {
+pub fn until(what: &str, holds: impl Fn() -> bool) {
     let began = Instant::now();
     while !holds() {
         assert!(began.elapsed() < PATIENCE, "{what}");

@@ -1,4 +1,4 @@
-//! Tests that a backup has all acknowledged writes, and that no restore or forced start uses a revision again.
+//! Tests that a backup has all acknowledged writes, or says that it is only a rescue copy.
 
 use std::fs::{self, File, Permissions};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -10,82 +10,33 @@ use super::client::{ctl, printed};
 use super::process::{Daemon, ProcessOutput, quorate, run, send, serving, start};
 
 /// Runs `quoratectl` with the words of `line`.
-fn ask(dir: &Path, address: &str, line: &str) -> ProcessOutput {
+pub fn ask(dir: &Path, address: &str, line: &str) -> ProcessOutput {
     run(ctl(dir, address).args(line.split(' ')))
 }
 
-fn utl(dir: &Path, line: &str) -> ProcessOutput {
+pub fn utl(dir: &Path, line: &str) -> ProcessOutput {
     run(quorate(dir).arg("quorateutl").args(line.split_whitespace()))
 }
 
 /// Writes a key, and returns its revision.
-fn put(dir: &Path, address: &str) -> i64 {
+pub fn put(dir: &Path, address: &str) -> i64 {
     let answer: Value = serde_json::from_str(&printed(ask(dir, address, "put k v -w json"))).unwrap();
     answer["header"]["revision"].as_i64().unwrap()
 }
 
-fn kill(daemon: Daemon) {
+pub fn kill(daemon: Daemon) {
     daemon.signal("-KILL");
     drop(daemon.wait());
 }
 
 /// Starts one of three members, whose peer URLs are sockets in `dir`.
-fn start_of_three(dir: &Path, name: &str, flags: &[&str]) -> Daemon {
+pub fn start_of_three(dir: &Path, name: &str, flags: &[&str]) -> Daemon {
     let peer_urls = |flag: &str| format!("--{flag}-peer-urls=unix://localhost:{name}");
     let cluster = "--initial-cluster=1=unix://localhost:1,2=unix://localhost:2,3=unix://localhost:3";
     let mut command = quorate(dir);
     command.args([&format!("--name={name}"), &format!("--data-dir=data-{name}"), cluster]);
     command.args(["--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:2379"]);
     Daemon::start(command.args([peer_urls("listen"), peer_urls("initial-advertise")]).args(flags))
-}
-
-#[test]
-fn each_restore_begins_above_all_earlier_revisions_unless_it_is_told_to_keep_them() {
-    let work = tempfile::tempdir().unwrap();
-    let dir = work.path();
-    let mut daemon = start(dir);
-    let address = serving(&mut daemon);
-    // A cluster without a key has no revision that tells it from a new one.
-    printed(ask(dir, &address, "snapshot save empty.db"));
-    let saved = put(dir, &address);
-    printed(ask(dir, &address, "snapshot save s.db"));
-    let mut seen = put(dir, &address);
-    kill(daemon);
-    let restored = |words: &str| {
-        fs::remove_dir_all(dir.join("data")).unwrap();
-        printed(utl(dir, &format!("snapshot restore --data-dir data {words}")));
-        let mut daemon = start(dir);
-        let address = serving(&mut daemon);
-        let found = (put(dir, &address), ask(dir, &address, "get k --rev 1").status.success());
-        kill(daemon);
-        found
-    };
-    let bumped = "s.db --bump-revision 1000000000 --mark-compacted";
-    for words in ["s.db", "s.db", bumped, bumped, "empty.db"] {
-        let (revision, has_old_revisions) = restored(words);
-        assert!(
-            (seen + 1..10_i64.pow(14)).contains(&revision) && !has_old_revisions,
-            "{words}: {revision} after {seen}"
-        );
-        seen = revision;
-    }
-    // A restart raises nothing.
-    assert_eq!(put(dir, &serving(&mut start(dir))), seen + 1);
-    assert_eq!(restored("s.db --bump-revision 0"), (saved + 1, true));
-}
-
-#[test]
-fn a_copy_of_the_only_voter_begins_above_the_revisions_of_the_original() {
-    let work = tempfile::tempdir().unwrap();
-    let dir = work.path();
-    put(dir, &serving(&mut start(dir)));
-    printed(utl(dir, "backup --data-dir data --to copy"));
-    let seen = put(dir, &serving(&mut start(dir)));
-    fs::remove_dir_all(dir.join("data")).unwrap();
-    fs::rename(dir.join("copy"), dir.join("data")).unwrap();
-    let after = put(dir, &serving(&mut start(dir)));
-    assert!(after > seen, "{after}");
-    assert_eq!(put(dir, &serving(&mut start(dir))), after + 1);
 }
 
 #[test]
@@ -119,7 +70,7 @@ fn a_survivor_gives_only_a_rescue_copy_and_continues_above_the_lost_revisions() 
     let after = put(dir, &address);
     assert!(after > seen + 1_000_000, "{after}");
     assert!(ask(dir, &address, &format!("get k --rev {seen}")).stderr.contains("has been compacted"));
-    // A sole voter loses nothing.
+    // The flag counts once.
     kill(forced);
     assert_eq!(put(dir, &serving(&mut start_of_three(dir, "3", &["--force-new-cluster"]))), after + 1);
 }

@@ -16,6 +16,7 @@ mod moving_in;
 mod process;
 mod proxies;
 mod refusals;
+mod revisions;
 mod running;
 mod small_files;
 mod undelete;

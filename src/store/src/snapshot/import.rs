@@ -243,6 +243,13 @@ enum ImportPurpose<'a> {
     Stopped(Term),
 }
 
+impl ImportPurpose<'_> {
+    /// `None` unless this is a restore.
+    fn bump(&self) -> Option<u64> {
+        if let Self::Restored(restoration) = self { Some(restoration.revision_bump) } else { None }
+    }
+}
+
 #[cfg(test)]
 pub(crate) fn import_on(
     disk: &(dyn Disk + '_),
@@ -311,7 +318,7 @@ fn import_for(
                 tables::commit(transaction, to)?;
                 true
             }
-            None => from.copy_v2(database, to, matches!(purpose, ImportPurpose::Restored(_)))?,
+            None => from.copy_v2(database, to, purpose.bump())?,
         };
         let record = StateRecord {
             applied_index: index,
@@ -421,7 +428,7 @@ impl SnapshotFile<'_> {
     }
 
     /// Copies the keys of the v2 API. False if there are none.
-    fn copy_v2(&self, database: &Database, to: &FileName, is_new_cluster: bool) -> Result<bool, StoreError> {
+    fn copy_v2(&self, database: &Database, to: &FileName, bump: Option<u64>) -> Result<bool, StoreError> {
         if self.reader.bucket(V2.as_bytes()).is_none() {
             return Ok(false);
         }
@@ -440,7 +447,7 @@ impl SnapshotFile<'_> {
             tables::commit(transaction, to)?;
         }
         let transaction = begin_unfinished(database, to)?;
-        if !import.finish(&transaction, to, is_new_cluster)? {
+        if !import.finish(&transaction, to, bump)? {
             return Err(self.invalid(V2, "incomplete"));
         }
         tables::commit(transaction, to)?;

@@ -110,7 +110,8 @@ pub struct Error {
 }
 
 impl Error {
-    pub(crate) fn new(code: ErrorCode, cause: impl Into<String>, index: u64) -> Self {
+    /// An error of the store at `index`.
+    pub fn new(code: ErrorCode, cause: impl Into<String>, index: u64) -> Self {
         Self { code, cause: cause.into(), index }
     }
 }

@@ -134,7 +134,7 @@ impl V2Replay {
                     let _ = membership.set_cluster_version(&version.ver);
                 }
             }
-            Command::Empty | Command::RefusedConfChange(_) => {}
+            Command::Empty | Command::RefusedConfChange(_) | Command::SkipTo(_) => {}
         }
         Ok(())
     }

@@ -167,17 +167,18 @@ impl V2Import {
         write().map_err(|error| StoreError::database(to, "writing v2 keys", error))
     }
 
-    /// Writes the store's record. With `is_new_cluster`, the cluster has new members, so the list of members that can
-    /// read v2 entries is cleared. False if the bucket was not complete.
+    /// Writes the store's record. A restore gives its `bump`, which the index takes like the revision. Its cluster has new
+    /// members, so the list of members that can read v2 entries is cleared. False if the bucket was not complete.
     pub(crate) fn finish(
         self,
         transaction: &WriteTransaction,
         to: &FileName,
-        is_new_cluster: bool,
+        bump: Option<u64>,
     ) -> Result<bool, StoreError> {
         let Some(mut record) = self.record else { return Ok(false) };
-        if is_new_cluster {
+        if let Some(bump) = bump {
             record.readers.clear();
+            record.index += bump;
         }
         tables::put_record(transaction, to, &record, None, None)?;
         Ok(true)

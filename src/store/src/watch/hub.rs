@@ -45,6 +45,8 @@ pub struct NewWatch {
     pub fragment: bool,
     /// The watch must be refused with this error, because the client may not watch these keys.
     pub forbidden: Option<Error>,
+    /// A recovery has given up the start revision, so the watch ends as if that were compacted.
+    pub is_given_up: bool,
 }
 
 /// Identifies a stream of this hub.
@@ -206,6 +208,13 @@ impl WatchHub {
             state: WatcherState::InStep,
         });
         self.streams[stream.0].watchers.insert(watch_id, watcher);
+        if asked.is_given_up {
+            self.watchers[watcher].state = WatcherState::Compacted;
+            self.push(stream, WatchAnswer::Created { watch_id, revision });
+            // Clients take 0 for no compaction.
+            self.push(stream, WatchAnswer::Compacted { watch_id, compact_revision: recent.compacted.max(1) });
+            return Ok(());
+        }
         if starts_in_past {
             self.slow += 1;
             self.wait(watcher);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use quorate_archive::names::Stamp;
-use quorate_archive::{Flaw, Moment, Point, RecordKind, Series};
+use quorate_archive::{ArchiveError, Flaw, Moment, Point, Record, RecordKind, Series};
 use quorate_member::offline::LoggedRequest;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, RangeRequest, RangeResponse};
 use quorate_proto::mvccpb::KeyValue;
@@ -241,6 +241,27 @@ impl ArchivedPast for ArchiveHistory {
             Ok(Box::new(PastCopy { times, ..PastCopy::of(replay.finish()?.0) }) as Box<dyn StoredPast>)
         };
         Box::pin(async move { replayed.await.map_err(text) })
+    }
+
+    fn skipped_to(&self, revision: i64) -> Reading<'_, Option<Span>> {
+        let read = async move {
+            // A forced member begins its series with the raise, and the first snapshot comes later.
+            for series in &self.series {
+                let mut before = None;
+                for Record { kind, data, revision: after, .. } in self.open.archive.records_at(series.id, revision).await? {
+                    if let (RecordKind::Request, true) = (kind, after == revision)
+                        && let Ok(LoggedRequest::V3(request)) = LoggedRequest::decode(data)
+                        && let Some(raise) = request.raise_revision
+                    {
+                        let oldest = if raise.to == revision { before } else { Some(revision - raise.by) };
+                        return Ok(oldest.map(|oldest| Span { oldest, newest: revision }));
+                    }
+                    before = Some(after);
+                }
+            }
+            Ok::<_, ArchiveError>(None)
+        };
+        Box::pin(async move { read.await.map_err(|error| error.to_string()) })
     }
 
     fn origins<'a>(&'a self, revisions: &'a BTreeSet<i64>) -> Reading<'a, BTreeMap<i64, Origin>> {

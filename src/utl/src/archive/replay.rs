@@ -167,6 +167,9 @@ impl Replay {
             }
             RecordKind::Request => match LoggedRequest::decode(data).map_err(|error| invalid(&error))? {
                 LoggedRequest::V2(request) => Command::V2(request),
+                LoggedRequest::V3(request) if self.keeps_history && request.raise_revision.is_some() => {
+                    Command::SkipTo(Revision(revision))
+                }
                 LoggedRequest::V3(request) => {
                     // A transaction that failed because it read a compacted revision would succeed without the compaction.
                     let is_idle_txn = request.txn.is_some() && revision == self.reached.revision;

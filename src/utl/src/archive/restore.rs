@@ -3,7 +3,7 @@
 //! The restored state is a part of the token from which the ids are computed. So members that were restored to different
 //! states refuse each other, and no member of the old cluster is accepted.
 
-use quorate_archive::Point;
+use quorate_archive::{Point, Series};
 use quorate_archive::times::Utc;
 use quorate_cli::terminal::{command, shell_word, wrapped};
 use quorate_cli::time::parse_time;
@@ -50,7 +50,8 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
     let (owner, parent) = ((founding.own, founding.cluster_id), archive.history(series.id).await?.id());
     begin_restored_history(rt, &config, owner, parent)
         .map_err(crate::failure::Failure::io("write in", &config.member_dir()))?;
-    let revision = restore::write_member(rt, &config, &founding, new, &exported, options.revision_bump)?;
+    let highest = catalog.series.iter().filter_map(Series::reached).fold(0, |most, end| most.max(end.revision));
+    let revision = restore::write_member(rt, &config, &founding, new, &exported, options.revision_bump, highest)?;
 
     let mut exact = vec![format!("--series {}", series.id), format!("--to-index {}", reached.index)];
     exact.extend(options.revision_bump.map(|bump| format!("--bump-revision {bump}")));
@@ -65,8 +66,11 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
     let flag = |name: &str, value: &str| format!("--{name} {}", shell_word(value));
     let data_dir = flag("data-dir", &options.data_dir.to_string_lossy());
     say(wrapped(&format!("Restored {reached}, from series {}.", series.id)))?;
-    let then =
-        if options.revision_bump == Some(0) { "keeps the revision" } else { "raises the revision at its first start" };
+    let then = match options.revision_bump {
+        Some(0) => "keeps the revision".to_owned(),
+        Some(_) if highest < revision.0 => format!("begins with revision {revision} or a higher one"),
+        _ => "raises the revision at its first start".to_owned(),
+    };
     say(format!("The new cluster {} {then}.", founding.cluster_id))?;
     flaws.iter().try_for_each(|flaw| say(wrapped(&format!("Note: {flaw}."))))?;
     if config.initial_cluster.len() > 1 {

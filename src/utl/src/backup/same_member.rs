@@ -16,7 +16,7 @@ use crate::stopped::ClaimedMember;
 use crate::{files, progress};
 
 /// The suffixes of the files that are copied. Other files are temporary.
-const COPIED: [&str; 5] = [".redb", ".wal", ".history", ".mending", "keeps-revisions"];
+const COPIED: [&str; 6] = [".redb", ".wal", ".history", ".mending", ".recovery", "keeps-revisions"];
 
 /// Copies the member.
 pub fn copy(rt: &Rt, claimed: &ClaimedMember, new_config: &MemberConfig) -> Outcome {

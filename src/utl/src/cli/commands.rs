@@ -274,8 +274,8 @@ static RESTORE: Command = Command {
         ),
         &number(
             "bump-revision",
-            "0 keeps the revision and the old revisions. Otherwise the first start raises the revision above all that \
-             clients have seen, and by at least this amount",
+            "How much to add to the revision; more if later revisions are known. Without this flag, the first start adds a \
+             margin for all that can be lost. 0 keeps the revision and the old revisions",
         ),
         &switch(
             "mark-compacted",

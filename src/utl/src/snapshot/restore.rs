@@ -12,7 +12,7 @@ use quorate_member::{MemberConfig, SERVER_VERSION};
 use quorate_proto::{raftpb, walpb};
 use quorate_raft::wal::{Wal, WalOptions};
 use quorate_runtime::{Rt, bug};
-use quorate_store::{Restoration, Store, StoreOptions, import_restored, member_ids_of_file, verify_database};
+use quorate_store::{Restoration, Store, StoreOptions, import_restored, member_ids_of_file, position_of_stopped, verify_database};
 use quorate_types::{LogIndex, Revision, Term, Url};
 
 use super::checksum::{self, Checksum};
@@ -38,7 +38,7 @@ pub struct RestoreOptions {
     pub skip_hash_check: bool,
     /// The files with the private keys, if the snapshot is encrypted.
     pub identity: String,
-    /// How much the revision rises now. The first leader raises it further, unless this is 0.
+    /// How much the revision rises now. Without it, the first leader chooses a margin.
     pub revision_bump: Option<u64>,
 }
 
@@ -60,7 +60,7 @@ pub async fn run(rt: &Rt, options: &RestoreOptions) -> Outcome {
         DatabaseKind::Bolt => &file.path,
         DatabaseKind::Redb => export(rt, &file.path, &exported).map(|()| &exported)?,
     };
-    let revision = write_member(rt, &config, &founding, new, snapshot, options.revision_bump)?;
+    let revision = write_member(rt, &config, &founding, new, snapshot, options.revision_bump, 0)?;
     tracing::info!(
         snapshot = %options.snapshot.display(),
         data_dir = %options.data_dir.display(),
@@ -97,6 +97,7 @@ pub async fn plan(rt: &Rt, config: &MemberConfig) -> Outcome<FoundingPlan> {
 }
 
 /// Writes the database and the log of the new member, and finishes its directory. Returns its revision.
+/// `highest` is the highest revision in the archive that is restored.
 pub fn write_member(
     rt: &Rt,
     config: &MemberConfig,
@@ -104,6 +105,7 @@ pub fn write_member(
     new: NewDir<'_>,
     snapshot: &Path,
     revision_bump: Option<u64>,
+    highest: i64,
 ) -> Outcome<Revision> {
     check_version(rt, snapshot)?;
     let (revision, conf_state) =
@@ -111,6 +113,9 @@ pub fn write_member(
     if revision_bump == Some(0) {
         files::write(rt, &offline::keeps_revisions_marker(config), b"")?;
     }
+    let (entries, is_bumped) = (position_of_stopped(rt, snapshot)?.index.0, revision_bump.is_some());
+    let note = offline::RecoveryNote::Restored { entries, highest, is_bumped };
+    note.write(rt, config).map_err(Failure::io("write in", &config.member_dir()))?;
     let old_ids = member_ids_of_file(rt, snapshot)?;
     files::remove(rt, &config.snap_dir().join(EXPORTED))?;
     write_log(rt, founding, conf_state, &config.wal_path(), config.wal_segment_bytes)?;

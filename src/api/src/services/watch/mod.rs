@@ -198,7 +198,12 @@ impl WatchCall {
                 let forbidden = self.rights.check(&self.api, &create).await.err();
                 self.api.audit_watch(&self.incoming.remote, &create, forbidden.map(grpc::status).as_ref());
                 self.record.ask(&self.api, &create);
-                self.watches.create(NewWatch { forbidden, ..new_watch(create) })
+                let is_given_up = select! {
+                    biased;
+                    is = Box::pin(self.api.member.is_given_up(create.start_revision, |view| view.revision().0)) => is,
+                    error = &mut self.end => return Err(ended(&self.api, error)),
+                };
+                self.watches.create(NewWatch { forbidden, is_given_up, ..new_watch(create) })
             }
             Some(RequestUnion::CancelRequest(cancel)) => {
                 self.watches.cancel(cancel.watch_id);
@@ -304,5 +309,6 @@ fn new_watch(request: WatchCreateRequest) -> NewWatch {
         key: request.key,
         range_end: request.range_end,
         forbidden: None,
+        is_given_up: false,
     }
 }

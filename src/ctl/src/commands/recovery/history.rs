@@ -112,6 +112,7 @@ impl Found {
                 break;
             }
         }
+        archive.add_skipped(&mut self.spans).await.map_err(Failure::error)?;
         let revisions = self.changes.keys().map(|(revision, _)| *revision).collect();
         self.origins = archive.origins(&revisions).await.map_err(Failure::error)?;
         Ok(())

@@ -189,6 +189,7 @@ impl Finder<'_> {
             }
         }
         let oldest = read.iter().map(|span| span.oldest).min().unwrap_or(1);
+        archive.add_skipped(&mut read).await.map_err(Failure::error)?;
         let whole = Span { oldest, newest: archive.end().revision };
         let Some((copy, span, found)) = best else {
             let gaps =

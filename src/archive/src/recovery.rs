@@ -1,0 +1,50 @@
+//! What an archive tells about recoveries: the revisions above which a cluster must begin, and the entry that has raised them.
+
+use quorate_types::ClusterId;
+use quorate_types::history::History;
+
+use crate::archive::Archive;
+use crate::error::ArchiveError;
+use crate::format::Record;
+use crate::names::SeriesId;
+
+/// Each is 0 if there is no such series.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Highest {
+    /// Of all series.
+    pub of_all: i64,
+    /// Of the series that may have begun with the same bootstrap or restore as a given member.
+    pub of_lineage: i64,
+}
+
+impl Archive {
+    /// The highest revisions, for a member of `cluster` with `history`. Reads only the end of each series, and tries once.
+    pub async fn highest(mut self, cluster: ClusterId, history: &History) -> Result<Highest, ArchiveError> {
+        self.insists = false;
+        let mut highest = Highest::default();
+        for name in self.series().await? {
+            let head = self.head(name.id).await?;
+            let pieces = self.pieces(name.id, head.map_or(0, |head| head.index)).await?;
+            let revision = pieces.iter().map(|piece| piece.last).chain(head).fold(0, |most, it| most.max(it.revision));
+            highest.of_all = highest.of_all.max(revision);
+            if name.cluster == cluster
+                && revision > highest.of_lineage
+                && !self.history(name.id).await?.is_unrelated_to(history)
+            {
+                highest.of_lineage = revision;
+            }
+        }
+        Ok(highest)
+    }
+
+    /// The entries of the first piece of `series` that reaches `revision`, even one from before its first snapshot. Empty if
+    /// that piece is missing or damaged.
+    pub async fn records_at(&self, series: SeriesId, revision: i64) -> Result<Vec<Record>, ArchiveError> {
+        let pieces = self.pieces(series, 0).await?;
+        let Some(name) = pieces.into_iter().find(|piece| piece.last.revision >= revision) else { return Ok(Vec::new()) };
+        match self.piece(series, name).await {
+            Err(error) if error.is_damage() => Ok(Vec::new()),
+            piece => Ok(piece?.records.into_iter().map(|(record, _)| record).collect()),
+        }
+    }
+}
