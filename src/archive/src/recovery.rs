@@ -41,7 +41,9 @@ impl Archive {
     /// that piece is missing or damaged.
     pub async fn records_at(&self, series: SeriesId, revision: i64) -> Result<Vec<Record>, ArchiveError> {
         let pieces = self.pieces(series, 0).await?;
-        let Some(name) = pieces.into_iter().find(|piece| piece.last.revision >= revision) else { return Ok(Vec::new()) };
+        let Some(name) = pieces.into_iter().find(|piece| piece.last.revision >= revision) else {
+            return Ok(Vec::new());
+        };
         match self.piece(series, name).await {
             Err(error) if error.is_damage() => Ok(Vec::new()),
             piece => Ok(piece?.records.into_iter().map(|(record, _)| record).collect()),

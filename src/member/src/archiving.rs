@@ -151,7 +151,9 @@ pub async fn highest_revisions(core: &Core) -> Highest {
     let archive = core.config.archive.as_ref().and_then(|settings| Archive::open(&core.rt, &settings.location).ok());
     let Some(archive) = archive else { return Highest::default() };
     let highest = archive.highest(core.cluster_id, &core.history.get()).await;
-    highest.inspect_err(|error| tracing::info!(%error, "cannot tell whether the archive has later revisions")).unwrap_or_default()
+    highest
+        .inspect_err(|error| tracing::info!(%error, "cannot tell whether the archive has later revisions"))
+        .unwrap_or_default()
 }
 
 /// Starts the archiver. `fingerprint` is that of the last applied entry. The receiver completes when it has ended.

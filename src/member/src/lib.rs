@@ -284,9 +284,8 @@ impl Member {
     /// that far. `current` gives the revision or the v2 index. Waits for a quorum if this member may only be behind.
     pub async fn is_given_up(&self, position: i64, current: impl Fn(&View) -> i64) -> bool {
         let core = &self.parts.core;
-        let is_ahead = || {
-            !core.status.recovery().guard_left(core.rt.mono_now()).is_zero() && position > current(&self.view()) + 1
-        };
+        let is_ahead =
+            || !core.status.recovery().guard_left(core.rt.mono_now()).is_zero() && position > current(&self.view()) + 1;
         while position > 0 && is_ahead() {
             match self.linearize().await {
                 Ok(()) => return is_ahead(),

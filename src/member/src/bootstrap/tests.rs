@@ -318,10 +318,7 @@ fn a_forced_member_keeps_committed_entries_and_stays_alone_after_the_next_start(
     let others: Vec<u64> = founders().into_iter().filter(|id| *id != own.0).collect();
     assert_eq!(data.dropped.iter().map(|id| id.0).collect::<Vec<_>>(), others);
     let written = log(&disk);
-    assert_eq!(
-        told(&written)[7..],
-        [format!("8@3 -{:x}", others[0]), format!("9@3 -{:x}", others[1])]
-    );
+    assert_eq!(told(&written)[7..], [format!("8@3 -{:x}", others[0]), format!("9@3 -{:x}", others[1])]);
     assert_eq!(data.recovery.cause, Some(Cause::Forced));
     assert_eq!(written.hard_state, raftpb::HardState { term: Some(3), vote: Some(own.0), commit: Some(9) });
     assert_eq!(run(&mut data), ["a", "b", "c"]);

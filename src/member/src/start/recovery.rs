@@ -107,15 +107,22 @@ async fn settle(parts: &MemberParts, recovery: &Recovery, archived: Highest) -> 
 
 /// Raises the revision as the leader of `term`, as far as the evidence of all members asks. Says whether this is a recovery;
 /// `None` if that needs another try.
-async fn lead(parts: &MemberParts, recovery: &Recovery, highest: i64, is_rolled_back: bool, term: Term) -> Option<bool> {
+async fn lead(
+    parts: &MemberParts,
+    recovery: &Recovery,
+    highest: i64,
+    is_rolled_back: bool,
+    term: Term,
+) -> Option<bool> {
     let (core, members) = (&parts.core, parts.core.reader.view().members().to_vec());
     let former = recovery.members.iter().filter(|former| members.iter().all(|member| member.id != former.id));
     let peers = members.iter().chain(former).filter(|member| member.id != core.own);
     let told = join_all(peers.map(async |peer| Some((peer.id, ask(parts, peer).await?)))).await;
     let told = BTreeMap::from_iter(told.into_iter().flatten());
     let voters = || members.iter().filter(|member| !member.is_learner).map(|voter| voter.id);
-    let are_majority =
-        |with: &dyn Fn(MemberId) -> bool| voters().filter(|id| *id == core.own || with(*id)).count() * 2 > voters().count();
+    let are_majority = |with: &dyn Fn(MemberId) -> bool| {
+        voters().filter(|id| *id == core.own || with(*id)).count() * 2 > voters().count()
+    };
 
     // A minority of copies has only moved, or is behind.
     if recovery.cause == Some(Cause::Copied) && !is_rolled_back {

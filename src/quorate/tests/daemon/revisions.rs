@@ -52,7 +52,10 @@ fn a_restore_adds_its_margin_or_the_given_bump_to_the_highest_known_revision() {
     };
     let day = || SystemTime::UNIX_EPOCH.elapsed().unwrap().as_secs() / 86_400;
     let (first_day, raised) = (day(), ["s.db", "s.db", "empty.db"].map(restored));
-    assert!(raised.iter().all(|(revision, has_old)| (seen + 1..BILLION / 7).contains(revision) && !has_old), "{raised:?}");
+    assert!(
+        raised.iter().all(|(revision, has_old)| (seen + 1..BILLION / 7).contains(revision) && !has_old),
+        "{raised:?}"
+    );
     assert!(raised.is_sorted_by(|a, b| a.0 < b.0) || day() != first_day, "{raised:?}");
     assert_eq!(put_after_start(dir, &[]), raised[2].0 + 1, "a restart raises nothing");
 

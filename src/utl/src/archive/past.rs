@@ -248,7 +248,9 @@ impl ArchivedPast for ArchiveHistory {
             // A forced member begins its series with the raise, and the first snapshot comes later.
             for series in &self.series {
                 let mut before = None;
-                for Record { kind, data, revision: after, .. } in self.open.archive.records_at(series.id, revision).await? {
+                for Record { kind, data, revision: after, .. } in
+                    self.open.archive.records_at(series.id, revision).await?
+                {
                     if let (RecordKind::Request, true) = (kind, after == revision)
                         && let Ok(LoggedRequest::V3(request)) = LoggedRequest::decode(data)
                         && let Some(raise) = request.raise_revision

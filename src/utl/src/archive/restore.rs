@@ -3,8 +3,8 @@
 //! The restored state is a part of the token from which the ids are computed. So members that were restored to different
 //! states refuse each other, and no member of the old cluster is accepted.
 
-use quorate_archive::{Point, Series};
 use quorate_archive::times::Utc;
+use quorate_archive::{Point, Series};
 use quorate_cli::terminal::{command, shell_word, wrapped};
 use quorate_cli::time::parse_time;
 use quorate_member::offline::begin_restored_history;

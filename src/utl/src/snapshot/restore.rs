@@ -12,7 +12,9 @@ use quorate_member::{MemberConfig, SERVER_VERSION};
 use quorate_proto::{raftpb, walpb};
 use quorate_raft::wal::{Wal, WalOptions};
 use quorate_runtime::{Rt, bug};
-use quorate_store::{Restoration, Store, StoreOptions, import_restored, member_ids_of_file, position_of_stopped, verify_database};
+use quorate_store::{
+    Restoration, Store, StoreOptions, import_restored, member_ids_of_file, position_of_stopped, verify_database,
+};
 use quorate_types::{LogIndex, Revision, Term, Url};
 
 use super::checksum::{self, Checksum};
