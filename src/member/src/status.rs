@@ -134,6 +134,11 @@ impl PublishedStatus {
         }
     }
 
+    /// True until a member that may have given up writes has raised the revision, or has found that it need not.
+    pub fn awaits_raise(&self) -> bool {
+        self.recovery().cause.is_some()
+    }
+
     /// How far this member is with a recovery.
     pub(crate) fn recovery(&self) -> MutexGuard<'_, RecoveryStatus> {
         self.recovery.lock().unwrap_or_else(PoisonError::into_inner)

@@ -61,6 +61,10 @@ async fn admit(parts: &Parts, request: Result<JoinRequest, Refusal>) -> Result<A
         return Err(Refusal::NotNow(why.to_owned()));
     }
     parts.linearizer.linearize().await.map_err(Refusal::no_majority)?;
+    // The new member would serve the old revisions.
+    if core.status.awaits_raise() {
+        return Err(Refusal::NotNow("it has yet to raise the revision after its recovery".to_owned()));
+    }
     trust::check(parts, request.proof)?;
     // The members are read before the call back. So none of them can be what that process has become since.
     let view = core.reader.view();
