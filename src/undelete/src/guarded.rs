@@ -21,8 +21,8 @@ use crate::plan::{BATCH_KEYS, get, present_pairs};
 
 /// The bytes in a transaction, unless one key has more. The default limit of a request is three times as much.
 const BATCH_BYTES: usize = 512 << 10;
-/// What a revision of a key takes of a quota, beside the key and its value.
-const ROW_BYTES: u64 = 100;
+/// What a revision of a key takes of a quota, beside the key and its value: a row's overhead, and its numbers with a lease.
+const ROW_BYTES: u64 = 64;
 
 /// What has become of the keys that a plan writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -14,7 +14,7 @@ use crate::export::Progress;
 use crate::live::{Live, Server, kv};
 use crate::past::UndeleteError;
 
-/// The most history that a raise may make: about two million revisions of a small key.
+/// The most history that a raise may make: about three million revisions of a small key.
 const RAISE_BYTES_MAX: u64 = 256_000_000;
 const PUTS_AT_ONCE: usize = 64;
 

@@ -18,7 +18,7 @@ use quorate_undelete::{
 use serde_json::{Value, json};
 
 use super::progress::Meter;
-use super::room::lack_of_room;
+use super::room::{hides_quotas, lack_of_room};
 use super::{DRY_RUN, Request, YES, cell};
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_client};
@@ -162,6 +162,11 @@ async fn carry_out(
     let (changes, is_dry_run) = (plan.changes(*rules), request.invocation.flag(&DRY_RUN));
     let obstacle = match plan.obstacle(*rules) {
         Some(obstacle) => Some(report.refusal(&obstacle)),
+        // The writes of a raise could fill the tenant's quota, and only root can compact them.
+        None if plan.raise.is_some() && Box::pin(hides_quotas(&cluster.0)).await => Some(format!(
+            "the cluster's revision must rise to the file's, and only root can see whether the quotas have room for that. \
+             Import as root, or add --keep-revision, and {RESTART_CLIENTS}"
+        )),
         None => {
             let lack = Box::pin(lack_of_room(&cluster.0, &request.argument, plan.bytes(*rules))).await;
             lack.map(|lack| report.without_room(&lack))

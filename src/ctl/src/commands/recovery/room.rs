@@ -33,3 +33,9 @@ pub(super) async fn lack_of_room(client: &GrpcClient, prefix: &[u8], bytes: u64)
     let (room, owner) = rooms.into_iter().min().filter(|(room, _)| *room < bytes)?;
     Some(format!("this needs {}, and the quota of {owner} has room for {}", HumanBytes(bytes), HumanBytes(room)))
 }
+
+/// True if this user may not see the quotas of prefixes.
+pub(super) async fn hides_quotas(client: &GrpcClient) -> bool {
+    let page = client.visit("/debug/usage?prefix=AA&depth=1&limit=1").await.page;
+    page.is_ok_and(|page| matches!(page.status(), 401 | 403))
+}
