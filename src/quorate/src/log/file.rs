@@ -75,7 +75,11 @@ impl LogFile {
         // A folder that is not made yet will be on the volume of its parent.
         let device =
             |folder: &PathBuf| folder.ancestors().find_map(|path| fs::metadata(Path::new(".").join(path)).ok());
-        let is_beside_data = data.iter().filter_map(device).any(|folder| folder.dev() == open.dev());
+        // Overlays, subvolumes and datasets have device numbers of their own, but no major one, and may share their space.
+        let is_apart = |folder: u64| {
+            folder != open.dev() && [folder, open.dev()].map(rustix::fs::major).iter().all(|major| *major != 0)
+        };
+        let is_beside_data = data.iter().filter_map(device).any(|folder| !is_apart(folder.dev()));
         // Some file systems tell no size.
         let free_bytes = if volume.f_blocks == 0 { u64::MAX } else { volume.f_bavail.saturating_mul(volume.f_frsize) };
         Ok((bytes, free_bytes.saturating_add(bytes) / if is_beside_data { DATA_VOLUME_PART } else { 1 }))
