@@ -125,7 +125,8 @@ fn origin_of(url: &str) -> Option<String> {
 
 /// True if `allowed` has the origin of the page at `url`.
 pub fn is_listed(allowed: &[String], url: &str) -> bool {
-    origin_of(url).is_some_and(|origin| allowed.iter().any(|known| known.eq_ignore_ascii_case(&origin)))
+    let origin = origin_of(url);
+    allowed.iter().any(|known| known == url || origin.as_ref().is_some_and(|origin| known.eq_ignore_ascii_case(origin)))
 }
 
 /// Removes the headers by which [`refusal`] knows a browser. A proxy that has allowed a request does this, so that the
