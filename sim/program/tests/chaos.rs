@@ -92,7 +92,8 @@ fn another_seed_or_one_flipped_bit_gives_another_trace() {
     let short = Options { seconds: Some(5), operations: Some(50), ..Options::new(9) };
     let plain = run(&short);
     assert_ne!(plain.hash, run(&Options { seed: 10, ..short.clone() }).hash);
-    let flipped = run(&Options { flip_value: Some(5), ..short });
+    // A later value may belong to a call that reaches no member.
+    let flipped = run(&Options { flip_value: Some(1), ..short });
     assert_ne!(plain.hash, flipped.hash);
 }
 
