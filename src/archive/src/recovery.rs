@@ -13,25 +13,29 @@ use crate::names::SeriesId;
 pub struct Highest {
     /// Of all series.
     pub of_all: i64,
-    /// Of the series that may have begun with the same bootstrap or restore as a given member.
-    pub of_lineage: i64,
+    /// The revision and the index, of the series of a given member's lineage and of all that follow them. Entries about v2
+    /// keys make no revision.
+    pub of_lineage: (i64, u64),
 }
 
 impl Archive {
     /// The highest revisions, for a member of `cluster` with `history`. Reads only the end of each series, and tries once.
     pub async fn highest(mut self, cluster: ClusterId, history: &History) -> Result<Highest, ArchiveError> {
         self.insists = false;
-        let mut highest = Highest::default();
+        let (mut highest, mut has_begun) = (Highest::default(), false);
         for name in self.series().await? {
             let head = self.head(name.id).await?;
             let pieces = self.pieces(name.id, head.map_or(0, |head| head.index)).await?;
-            let revision = pieces.iter().map(|piece| piece.last).chain(head).fold(0, |most, it| most.max(it.revision));
+            let ends = pieces.iter().map(|piece| piece.last).chain(head);
+            let (revision, index) = ends.map(|end| (end.revision, end.index)).max().unwrap_or_default();
+            // A member that has just joined may not know its lineage yet.
+            let is_own =
+                name.cluster == cluster && history.id() != 0 && !self.history(name.id).await?.is_unrelated_to(history);
+            // A restored cluster that has followed this one has served the same clients, but has indexes of its own.
+            has_begun |= is_own;
             highest.of_all = highest.of_all.max(revision);
-            if name.cluster == cluster
-                && revision > highest.of_lineage
-                && !self.history(name.id).await?.is_unrelated_to(history)
-            {
-                highest.of_lineage = revision;
+            if has_begun {
+                highest.of_lineage = highest.of_lineage.max((revision, if is_own { index } else { 0 }));
             }
         }
         Ok(highest)

@@ -146,14 +146,21 @@ pub async fn has_data(rt: &Rt, config: &MemberConfig) -> Result<bool, String> {
     Archive::open(rt, &settings.location)?.has_data().await.map_err(|error| error.to_string())
 }
 
-/// The highest revisions in the member's archive. An archive that cannot be read is no evidence.
-pub async fn highest_revisions(core: &Core) -> Highest {
-    let archive = core.config.archive.as_ref().and_then(|settings| Archive::open(&core.rt, &settings.location).ok());
-    let Some(archive) = archive else { return Highest::default() };
-    let highest = archive.highest(core.cluster_id, &core.history.get()).await;
-    highest
-        .inspect_err(|error| tracing::info!(%error, "cannot tell whether the archive has later revisions"))
-        .unwrap_or_default()
+/// The highest revisions in the member's archive. Fails while that cannot be read.
+pub async fn highest_revisions(parts: &MemberParts) -> Result<Highest, String> {
+    let core = &parts.core;
+    let Some(settings) = &core.config.archive else { return Ok(Highest::default()) };
+    let archive = Archive::open(&core.rt, &settings.location)?;
+    if parts
+        .defragmenter
+        .disk_room
+        .on_worker(|rt, config| Ok(archive_note::is_written(rt, config)))
+        .await
+        .is_ok_and(|is| is)
+    {
+        archive.expect_objects();
+    }
+    archive.highest(core.cluster_id, &core.history.get()).await.map_err(|error| error.to_string())
 }
 
 /// Starts the archiver. `fingerprint` is that of the last applied entry. The receiver completes when it has ended.

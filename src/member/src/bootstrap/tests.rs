@@ -411,11 +411,8 @@ fn a_forced_learner_becomes_the_only_voter() {
     assert_eq!(run(&mut data), ["a", "b"]);
     assert_eq!((ids(&data), data.node.status().is_leader), (vec![JOINER], true));
     assert!(!data.store.reader().view().members()[0].is_learner);
-    let expected = [
-        "5@3".to_owned(),
-        format!(r#"6@3 +{JOINER} {{"id":{},"peerURLs":null,"isPromote":true}}"#, JOINER.0),
-        "7@3 -7".to_owned(),
-    ];
+    let expected =
+        [format!(r#"5@3 +{JOINER} {{"id":{},"peerURLs":null,"isPromote":true}}"#, JOINER.0), "6@3 -7".to_owned()];
     assert_eq!(written[4..], expected);
 }
 
@@ -437,8 +434,8 @@ fn a_forced_member_that_its_log_does_not_know_is_added_with_etcds_default_url() 
     let view = data.store.reader().view();
     assert_eq!((view.members().len(), view.members()[0].id), (1, JOINER));
     assert_eq!(view.members()[0].peer_urls, ["http://localhost:2380"]);
-    let expected = format!(r#"4@3 +{JOINER} {{"id":{},"peerURLs":["http://localhost:2380"]}}"#, JOINER.0);
-    assert_eq!(written[2..], ["3@3".to_owned(), expected, "5@3 -7".to_owned()]);
+    let expected = format!(r#"3@3 +{JOINER} {{"id":{},"peerURLs":["http://localhost:2380"]}}"#, JOINER.0);
+    assert_eq!(written[2..], [expected, "4@3 -7".to_owned()]);
 }
 
 #[test]

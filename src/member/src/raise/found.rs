@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_runtime::disk::parent_dir;
 use quorate_runtime::{Rt, bug};
 use quorate_store::{Member as StoredMember, Store, summary_of_database};
-use quorate_types::Term;
+use quorate_types::{Revision, Term};
 
 use super::note::{self, Note};
 use super::{GUARD_TIME, Margin, has_published};
@@ -34,6 +34,8 @@ pub struct Recovery {
     pub highest: i64,
     /// The members before the start. A forced start removes them, but they may still know a later revision.
     pub members: Vec<StoredMember>,
+    /// The last raise before the start.
+    pub raised_to: Option<Revision>,
     /// What is left of the [`GUARD_TIME`] of an earlier recovery.
     pub guard_left: Duration,
     /// True if the directory has a note or a marker, which must go when it has served its purpose.
@@ -47,6 +49,7 @@ impl Recovery {
         margin: Margin::ForEntries(0),
         highest: 0,
         members: Vec::new(),
+        raised_to: None,
         guard_left: Duration::ZERO,
         has_files: false,
     };
@@ -65,7 +68,14 @@ impl Recovery {
                 // etcdutl marks its bump as compacted, and leaves the compaction to the member.
                 _ => {
                     let is_unfinished = view.finished_compact_revision() < view.compact_revision();
-                    (entries, is_unfinished && view.raised_to() == Some(view.revision()))
+                    let is_bumped = is_unfinished && view.raised_to() == Some(view.revision());
+                    // The next start would not see that. Without the note it only adds a margin.
+                    if is_bumped
+                        && let Err(error) = (Note::Restored { entries, highest: 0, is_bumped }).write(rt, config)
+                    {
+                        tracing::warn!(%error, "cannot write member/quorate.recovery");
+                    }
+                    (entries, is_bumped)
                 }
             };
             margin = match rt.exists(&note::keeps_revisions_marker(config))? {
@@ -93,7 +103,15 @@ impl Recovery {
             _ => Duration::ZERO,
         };
         let has_files = note.is_some() || is_copy;
-        Ok(Self { cause, margin, highest, members: view.members().to_vec(), guard_left, has_files })
+        Ok(Self {
+            cause,
+            margin,
+            highest,
+            members: view.members().to_vec(),
+            raised_to: view.raised_to(),
+            guard_left,
+            has_files,
+        })
     }
 }
 

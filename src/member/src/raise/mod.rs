@@ -52,10 +52,10 @@ impl RecoveryStatus {
     }
 }
 
-/// The request that raises the revision and the v2 index by `by`.
-pub fn request(by: i64) -> InternalRaftRequest {
+/// The request that raises the revision and the v2 index to `to`, or by `by` if they are there already.
+pub fn request(to: i64, by: i64) -> InternalRaftRequest {
     assert!(by > 0, "a raise skips a revision");
-    InternalRaftRequest { raise_revision: Some(RaiseRevisionRequest { to: 0, by }), ..InternalRaftRequest::default() }
+    InternalRaftRequest { raise_revision: Some(RaiseRevisionRequest { to, by }), ..InternalRaftRequest::default() }
 }
 
 /// True if `entry` raises the revision.
@@ -95,7 +95,7 @@ mod tests {
             let header = Some(RequestHeader { id: u64::MAX, ..RequestHeader::default() });
             Entry { data: Some(InternalRaftRequest { header, ..request }.encode_to_vec().into()), ..Entry::default() }
         };
-        let raise = entry(request(i64::MAX));
+        let raise = entry(request(i64::MAX, i64::MAX));
         let put = PutRequest { value: raise.data().to_vec().split_off(14).into(), ..PutRequest::default() };
         assert!(is_raise(&raise));
         assert!(!is_raise(&entry(InternalRaftRequest { put: Some(put), ..InternalRaftRequest::default() })));

@@ -25,8 +25,7 @@ pub enum Note {
         /// True if the database has the revision that `--bump-revision` asked for.
         is_bumped: bool,
     },
-    /// A forced start has not raised the revision yet. An empty file says so, because that fits on a full disk. A damaged
-    /// one counts alike, which costs a raise at most.
+    /// A forced start has not raised the revision yet. An empty file says so, because that fits on a full disk.
     #[serde(skip)]
     Forced,
     /// The recovery is over.
@@ -55,7 +54,9 @@ impl Note {
     pub(super) fn read(rt: &Rt, config: &MemberConfig) -> io::Result<Option<Self>> {
         match read_file(&**rt, &path(config)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            content => Ok(Some(Self::decode(&content?).unwrap_or(Self::Forced))),
+            Ok(content) if content.is_empty() => Ok(Some(Self::Forced)),
+            // The database shows a restore by itself, so damage can only have hidden that watches are guarded.
+            content => Ok(Some(Self::decode(&content?).unwrap_or(Self::Ended { guards_until: u64::MAX }))),
         }
     }
 

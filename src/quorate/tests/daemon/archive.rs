@@ -130,7 +130,10 @@ fn the_archive_records_that_a_rollback_was_undone() {
     printed(restore("before --to-revision 2"));
 
     write("real", "returned", "recorded that this series of the archive is written last");
-    assert!(printed(restore("a")).starts_with("Restored revision 4 at"));
+    // The original begins above the revisions that the rollback has given out.
+    let restored = printed(restore("a"));
+    let revision: i64 = restored.split_whitespace().nth(2).unwrap().parse().unwrap();
+    assert!(revision > 100_000_000 && restored.contains(" 1-"), "{restored}");
     printed(utl(dir, "archive verify --archive archive"));
 }
 

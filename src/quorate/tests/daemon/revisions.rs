@@ -74,6 +74,7 @@ fn a_restore_adds_its_margin_or_the_given_bump_to_the_highest_known_revision() {
 fn a_forced_start_of_the_only_voter_raises_once_and_takes_a_bump() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path();
+    assert_eq!([(); 2].map(|()| put_after_start(dir, &["--force-new-cluster"])), [2, 3], "a standing flag");
     let first = put_after_start(dir, &[]);
     assert_eq!(put_after_start(dir, &["--force-new-cluster", "--bump-revision=0"]), first + 1);
     assert_eq!(put_after_start(dir, &["--bump-revision=7"]), first + 2);
@@ -104,6 +105,15 @@ fn a_rollback_that_the_archive_shows_raises_the_revision() {
     let after = session(1);
     assert!(after > seen, "{after}");
     assert_eq!(session(1), after + 1);
+
+    // The archive's volume is mounted late.
+    copy(dir, "copy", "data");
+    fs::rename(dir.join("archive"), dir.join("away")).unwrap();
+    fs::create_dir(dir.join("archive")).unwrap();
+    let mut daemon = Daemon::start(quorate(dir).args(FREE_PORTS).arg("--archive=archive"));
+    let address = serving(&mut daemon);
+    fs::rename(dir.join("away"), dir.join("archive")).unwrap();
+    until("the revision is raised", || put(dir, &address) > after + 1);
 }
 
 #[test]
@@ -145,6 +155,18 @@ fn copies_raise_the_revision_only_if_they_are_a_majority() {
     let after = session();
     assert!(after > seen, "{after}");
     assert_eq!(session(), after + 3);
+
+    // The third member has been away since the copies were made, and wins the election.
+    names[..2].iter().copied().for_each(back_up);
+    let mut two = ["1", "2"].map(|name| start_of_three(dir, name, &[]));
+    let address = two.each_mut().map(serving)[0].clone();
+    let seen = (0..3).map(|_| put(dir, &address)).last().unwrap();
+    two.into_iter().for_each(kill);
+    names[..2].iter().copied().for_each(put_back);
+    let _third = start_of_three(dir, "3", &[]);
+    let mut two = ["1", "2"].map(|name| start_of_three(dir, name, &["--election-timeout=2000"]));
+    let address = two.each_mut().map(serving)[0].clone();
+    until("the revision is raised", || put(dir, &address) > seen + 1_000_000);
 }
 
 #[test]
@@ -210,6 +232,10 @@ fn skipped_revisions_are_no_gap_in_the_history_of_an_archive() {
 
         let mut forced = start("1", &["--force-new-cluster"]);
         let address = serving(&mut forced);
+        if names.len() > 1 {
+            // `localhost` does not prove that this is the machine of the archive's owner.
+            printed(utl(dir, "archive take-over --archive archive --peer-url unix://localhost:1"));
+        }
         let history: Value = serde_json::from_str(&printed(put_and_archive(&address))).unwrap();
         assert_eq!((history["changes"].as_array().unwrap().len(), &history["gaps"]), (3, &json!([])), "{history}");
         assert!(printed(ask(dir, &address, "undelete precious --from archive --dry-run")).contains("precious"));

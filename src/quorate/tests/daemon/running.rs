@@ -246,7 +246,7 @@ fn the_first_of_three_members_waits_and_can_be_forced_into_a_cluster_of_its_own(
     assert_eq!(how, Err(SIGTERM));
     assert_healthy(&log);
     let forced = log.iter().find(|line| line["msg"] == "forcing restart member").unwrap();
-    assert_eq!((&forced["wal-commit-index"], &forced["commit-index"]), (&3.into(), &6.into()));
+    assert_eq!((&forced["wal-commit-index"], &forced["commit-index"]), (&3.into(), &5.into()));
 }
 
 #[test]

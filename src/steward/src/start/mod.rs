@@ -234,8 +234,14 @@ impl Starting<'_> {
             }
             Action::Serve => {
                 if self.volume.files.is_none() {
-                    // The founders that the record names may be those of another history.
-                    self.note(|record| record.founders.clear()).await?;
+                    // A standing flag is no instruction for the second start of a cluster of one.
+                    let uses_flag = mender.config.force_new_cluster && mender.config.initial_cluster.len() == 1;
+                    self.note(move |record| {
+                        // They may be those of another history.
+                        record.founders.clear();
+                        record.has_used_flag |= uses_flag;
+                    })
+                    .await?;
                 }
                 run(self.volume.opened.take().map_or(Plan::ByFlags, Plan::Resume), false)
             }

@@ -255,8 +255,7 @@ impl ArchivedPast for ArchiveHistory {
                         && let Ok(LoggedRequest::V3(request)) = LoggedRequest::decode(data)
                         && let Some(raise) = request.raise_revision
                     {
-                        let oldest = if raise.to == revision { before } else { Some(revision - raise.by) };
-                        return Ok(oldest.map(|oldest| Span { oldest, newest: revision }));
+                        return Ok(Some(Span { oldest: before.unwrap_or(revision - raise.by), newest: revision }));
                     }
                     before = Some(after);
                 }

@@ -54,7 +54,10 @@ fn the_copy_of_a_running_member_is_a_new_cluster_with_its_data() {
         write_member(&rt, &from, MemberHistory::default()).await;
         let original = start(&rt, &from).await;
         super::run(&rt, &from, None, &to, Some(Duration::ZERO)).await.unwrap();
-        assert_eq!(rt.list_dir(&from.join("member")).unwrap(), ["quorate.history", "quorate.lock", "snap", "wal"]);
+        assert_eq!(
+            rt.list_dir(&from.join("member")).unwrap(),
+            ["quorate.history", "quorate.lock", "quorate.recovery", "snap", "wal"]
+        );
         assert_eq!(rt.list_dir(&to.join("member/snap")).unwrap(), ["db", "quorate.redb"]);
         assert_new_cluster_with_the_same_data(original, start(&rt, &to).await).await;
     });
