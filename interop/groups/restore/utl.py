@@ -127,7 +127,8 @@ def check_server(report, tools, work, kind):
         report.check(f"{title}: the same HashKV as with etcdutl", hashes["ours"] == hashes["theirs"], hashes)
         tools.ours("check", "--data-dir", restored)
         with tools.server("quorate", restored).start() as server:
-            compare_restored(report, f"{title}: the revision rises, and keys and leases stay", tools.state(server), expected)
+            found = tools.state(server)
+            compare_restored(report, f"{title}: the revision rises, and keys and leases stay", found, expected, 1000 if bump else None)
             server.stop()
         for program in ("ours", "theirs"):
             shutil.rmtree(work / f"{name}-{program}")

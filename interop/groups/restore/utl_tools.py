@@ -137,9 +137,10 @@ def convert(tools, data_dir, to, wal_dir=None):
         shutil.rmtree(path)
 
 
-def compare_restored(report, title, found, expected):
-    """A restored quorate has the same keys and leases, above all earlier revisions."""
-    is_raised = found["compacted"] == found["revision"] > expected["revision"] + 50_000_000
+def compare_restored(report, title, found, expected, bump=None):
+    """A restored quorate has the same keys and leases, above all earlier revisions: by exactly `bump`, or by the default margin."""
+    rise = found["revision"] - expected["revision"]
+    is_raised = found["compacted"] == found["revision"] and (rise == bump if bump else 50_000_000 < rise < 2**31)
     is_same = all(found[part] == expected[part] for part in ("keys", "leases"))
     report.check(title, is_raised and is_same, f"found    {found}\nexpected {expected}")
 
