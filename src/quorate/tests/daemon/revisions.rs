@@ -91,7 +91,7 @@ fn a_rollback_that_the_archive_shows_raises_the_revision() {
     let session = |puts: usize| {
         let mut daemon = Daemon::start(quorate(dir).args(FREE_PORTS).args(["--archive=archive"]));
         let address = serving(&mut daemon);
-        let revision = (0..puts).map(|_| put(dir, &address)).last().unwrap();
+        let revision = (0..puts).map(|_| put(dir, &address)).max().unwrap();
         let has_it = || printed(utl(dir, "archive list --archive archive -w json")).contains(&format!(":{revision},"));
         until("the archive has the put", || dir.join("archive/series").exists() && has_it());
         stop(daemon);
@@ -160,7 +160,7 @@ fn copies_raise_the_revision_only_if_they_are_a_majority() {
     names[..2].iter().copied().for_each(back_up);
     let mut two = ["1", "2"].map(|name| start_of_three(dir, name, &[]));
     let address = two.each_mut().map(serving)[0].clone();
-    let seen = (0..3).map(|_| put(dir, &address)).last().unwrap();
+    let seen = (0..3).map(|_| put(dir, &address)).max().unwrap();
     two.into_iter().for_each(kill);
     names[..2].iter().copied().for_each(put_back);
     let _third = start_of_three(dir, "3", &[]);
