@@ -1,18 +1,15 @@
 //! The audit log: one line of JSON for each call that an operator may have to account for. The API decides which calls
 //! these are, and the program (`quorate`) writes the lines out. A member also records where data or a vote leaves or changes
-//! without a client's call ([`MemberConfig::audit_own`]). docs/audit.md describes the fields.
+//! without a client's call (`MemberConfig::audit_own`). docs/audit.md describes the fields.
 
-use std::fmt::{self, Debug};
+use std::fmt::Debug;
 use std::io::Write as _;
 use std::sync::Arc;
 
-use quorate_runtime::Rt;
 use quorate_runtime::clock::WallTime;
 use quorate_runtime::net::Address;
 use quorate_types::escaped_key;
 use quorate_types::secrets::without_url_passwords;
-
-use crate::config::MemberConfig;
 
 /// A longer text is cut, so that a client cannot fill the log with few calls.
 const TEXT_BYTES_MAX: usize = 1024;
@@ -69,27 +66,6 @@ impl AuditLine<'_> {
     /// True if the call has failed without an effect.
     pub fn is_refusal(&self) -> bool {
         self.failure.is_some_and(|failure| !UNCERTAIN.contains(&failure))
-    }
-}
-
-impl MemberConfig {
-    /// Records an `operation` that no client has called.
-    pub fn audit_own(&self, rt: &Rt, operation: &str, request: fmt::Arguments<'_>) {
-        self.audit_outcome(rt, operation, request, None::<(&str, &str)>);
-    }
-
-    /// Like [`audit_own`](Self::audit_own), for an operation that may have ended with a failure's name and text.
-    pub fn audit_outcome(
-        &self,
-        rt: &Rt,
-        operation: &str,
-        request: fmt::Arguments<'_>,
-        failed: Option<(&str, impl fmt::Display)>,
-    ) {
-        let Some(log) = &self.audit else { return };
-        let (failure, error) = failed.map(|(failure, error)| (failure, error.to_string())).unzip();
-        let (request, error) = (&request.to_string(), &error.unwrap_or_default());
-        log.record(rt.wall_now(), &AuditLine { operation, request, failure, error, ..AuditLine::default() });
     }
 }
 

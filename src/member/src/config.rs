@@ -2,6 +2,7 @@
 //! the simulator make their own.
 
 pub(crate) mod desired;
+mod own_operations;
 pub mod prefix_rules;
 
 use std::fmt;

@@ -95,7 +95,6 @@ pub use files::data_dir::DataDirError;
 pub use files::start_error::StartError;
 pub use handle::reporter::report_without_data;
 pub use leases::{HAND_OVER_PATH, LeasePeerAnswer, TimeToLive};
-pub use maintenance::disk_use::{DiskUse, SPOOL_FILE, SharedDiskUse};
 pub use maintenance::save::{SavedSnapshot, SnapshotPiece};
 pub use membership::promotion::UNKNOWN_TOKEN;
 pub use membership::promotion::refusal_text;
@@ -108,6 +107,7 @@ pub use prefix_limits::{Admitted, NotAdmitted, PrefixLimits, PrefixRules, Prefix
 pub use readers::ReadLength;
 pub use status::RaftStatus;
 pub use status::append_traffic::AppendRate;
+pub use status::disk_use::{DiskUse, SPOOL_FILE, SharedDiskUse};
 pub use stopping::StopReason;
 pub use v2::V2Error;
 pub use version::{CLUSTER_VERSION, SERVER_VERSION};

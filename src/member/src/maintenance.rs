@@ -5,7 +5,6 @@ pub(crate) mod auto_compaction;
 pub(crate) mod corruption;
 pub(crate) mod defragment;
 pub(crate) mod disk_room;
-pub(crate) mod disk_use;
 pub(crate) mod erase;
 pub(crate) mod files_guard;
 pub(crate) mod full_quotas;

@@ -6,6 +6,7 @@
 
 pub mod ahead;
 pub mod append_traffic;
+pub mod disk_use;
 pub mod read_age;
 
 use std::sync::Arc;
@@ -16,11 +17,11 @@ use quorate_runtime::sync::{Notify, watch};
 use quorate_types::{LogIndex, MemberId, Term};
 
 use crate::health::SharedHealth;
-use crate::maintenance::disk_use::SharedDiskUse;
 use crate::promises::Promises;
 use crate::raise::RecoveryStatus;
 use crate::status::ahead::Revocations;
 use crate::status::append_traffic::AppendTraffic;
+use crate::status::disk_use::SharedDiskUse;
 use crate::status::read_age::ReadAge;
 
 /// Raft's state, as this member knows it.
