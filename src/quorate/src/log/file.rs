@@ -75,15 +75,16 @@ impl LogFile {
         // A folder that is not made yet will be on the volume of its parent.
         let device =
             |folder: &PathBuf| folder.ancestors().find_map(|path| fs::metadata(Path::new(".").join(path)).ok());
-        // Overlays, subvolumes and datasets have device numbers of their own, but no major one, and may share their space.
-        let is_apart = |folder: u64| {
-            folder != open.dev() && [folder, open.dev()].map(rustix::fs::major).iter().all(|major| *major != 0)
-        };
-        let is_beside_data = data.iter().filter_map(device).any(|folder| !is_apart(folder.dev()));
+        let is_beside_data = data.iter().filter_map(device).any(|folder| may_share(folder.dev(), open.dev()));
         // Some file systems tell no size.
         let free_bytes = if volume.f_blocks == 0 { u64::MAX } else { volume.f_bavail.saturating_mul(volume.f_frsize) };
         Ok((bytes, free_bytes.saturating_add(bytes) / if is_beside_data { DATA_VOLUME_PART } else { 1 }))
     }
+}
+
+/// True unless these are two block devices. Overlays, subvolumes and datasets have numbers of their own, but no major one.
+fn may_share(one: u64, other: u64) -> bool {
+    one == other || [one, other].map(rustix::fs::major).contains(&0)
 }
 
 pub fn append(path: &Path, mode: u32) -> io::Result<File> {
@@ -120,9 +121,12 @@ mod tests {
         fs::write(folder.path().join("a-2026-11-23T01-02-03.456.log.gz"), [0; 100]).unwrap();
         let mut file = LogFile::open(&folder.path().join("a.log"), 0o600, Some(&RotationConfig::default())).unwrap();
         file.write(b"line\n").unwrap();
-        let (apart, beside) = (file.space(&["/proc/data".into()]), file.space(&[folder.path().join("not/yet")]));
+        let (apart, beside) = (file.space(&[]), file.space(&[folder.path().join("not/yet")]));
         let (apart, beside) = (apart.unwrap(), beside.unwrap());
         assert_eq!((apart.0, beside.0), (105, 105));
         assert_eq!((apart.1 as f64 / beside.1 as f64).round(), 8.0);
+        let [disk, second_disk, overlay] =
+            [(8, 1), (8, 2), (0, 40)].map(|(major, minor)| rustix::fs::makedev(major, minor));
+        assert_eq!([disk, second_disk, overlay].map(|other| may_share(disk, other)), [true, false, true]);
     }
 }
