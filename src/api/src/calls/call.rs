@@ -4,6 +4,8 @@
 //! responses) and [`bidi`] (many messages each way). Each one receives and decodes the request, counts the call, lets
 //! [`admission`] decide on it, runs the handler, and makes the HTTP response. A call ends with an error when its
 //! client's deadline passes.
+//!
+//! Only decoding, the handler and encoding know the types of the messages. All else works on bytes, and is compiled once.
 
 use std::convert::Infallible;
 use std::pin::pin;
@@ -19,6 +21,7 @@ use quorate_serve::grpc::compression::Encoding;
 use quorate_serve::grpc::frame::{self, PREFIX_BYTES};
 use quorate_serve::grpc::reader::MessageReader;
 use quorate_serve::grpc::{self, respond};
+use quorate_store::RowList;
 use tonic::{Code, Status};
 
 use crate::audit::grpc::{Audited, AuditedCall};
@@ -68,6 +71,47 @@ pub fn now(response: Response<ApiBody>) -> ResponseFuture {
     Box::pin(std::future::ready(Ok(response)))
 }
 
+/// A decoded request.
+struct Decoded<T> {
+    learner_may: bool,
+    /// Runs the handler once it is polled.
+    handled: BoxFuture<'static, Result<T, Status>>,
+}
+
+/// Decodes the request of one method.
+type Decoder<T> = Box<dyn FnOnce(Arc<Api>, Bytes) -> Result<Decoded<T>, Status> + Send>;
+
+fn decoder<Q: Message + Default + 'static, T>(
+    learner_may: fn(&Q) -> bool,
+    handler: impl FnOnce(Arc<Api>, Q) -> BoxFuture<'static, Result<T, Status>> + Send + 'static,
+) -> Decoder<T> {
+    Box::new(move |api, message| {
+        let request = frame::decode(message)?;
+        Ok(Decoded { learner_may: learner_may(&request), handled: handler(api, request) })
+    })
+}
+
+/// The response of a unary call.
+enum Reply {
+    /// With its prefix.
+    Encoded(Bytes, Reservation),
+    /// It is long, or lacks rows.
+    InParts { encoder: Reserved<PartsEncoder>, is_long: bool },
+}
+
+type PartsEncoder = Box<dyn FnOnce(Option<&RowList>) -> Result<InParts, Status> + Send>;
+
+impl Reply {
+    fn of<M: Message + 'static>(api: &Api, reserved: Reserved<M>) -> Result<Self, Status> {
+        let is_long = reserved.encoded_len() > tunable!("encode-at-once-bytes", ENCODE_AT_ONCE_BYTES);
+        if !is_long && reserved.listed.is_none() {
+            return api.answers.encode(reserved).map(|(framed, reservation)| Self::Encoded(framed, reservation));
+        }
+        let encoder = reserved.map(|message| -> PartsEncoder { Box::new(|rows| parts::encode(message, rows)) });
+        Ok(Self::InParts { encoder, is_long })
+    }
+}
+
 /// Runs a call with one request and one response. `learner_may` says whether a learner may answer the request.
 pub fn unary<Q, A, M, F>(
     call: GrpcCall,
@@ -80,6 +124,16 @@ where
     M: Message + 'static,
     F: Future<Output = Result<A, Status>> + Send + 'static,
 {
+    let decoder = decoder(learner_may, |api, request| {
+        Box::pin(async move {
+            let reserved = handler(Arc::clone(&api), request).await?.into();
+            Reply::of(&api, reserved)
+        })
+    });
+    run_unary(call, decoder)
+}
+
+fn run_unary(call: GrpcCall, decoder: Decoder<Reply>) -> ResponseFuture {
     Box::pin(async move {
         let GrpcCall { api, method, remote, deadline, request } = call;
         let api = api.for_call(request.headers());
@@ -87,25 +141,26 @@ where
         let answered = {
             // Pinned here, or `in_time` would have a second copy of it.
             let answering = pin!(async {
-                let AdmittedCall { request, encoded, metered, reservation } =
-                    receive_and_admit(&api, method, &remote, request, learner_may, &mut audited).await?;
+                let AdmittedCall { handled, encoded, metered, reservation } =
+                    receive_and_admit(&api, method, &remote, request, decoder, &mut audited).await?;
                 // These calls may wait for days, and must not keep other requests waiting.
                 let _reservation = (!matches!(method, Method::Lock | Method::Campaign)).then_some(reservation);
                 // If the deadline passes, `metered` and `logged` are dropped. Then they record that the call was given up.
                 let mut metered = metered.with_deadline(deadline.clone());
                 let logged = LoggedCall::begin(Arc::clone(&api), method, remote, encoded);
-                let answered = match handler(Arc::clone(&api), request).await.map(Into::into) {
-                    Ok(answer) if answer.listed.is_some() || is_long(&answer.answer) => {
-                        Box::pin(encode_in_parts(&api, answer, logged, &mut audited)).await
+                let answered = match handled.await {
+                    Ok(Reply::InParts { encoder, is_long }) => {
+                        Box::pin(encode_in_parts(&api, encoder, is_long, logged, &mut audited)).await
                     }
-                    answered => {
-                        let encoded = answered.and_then(|answer| api.answers.encode(answer));
-                        let framed = encoded.as_ref().ok().map(|(framed, _)| framed);
-                        audited.as_mut().zip(framed).into_iter().for_each(|(call, framed)| call.answered(framed));
-                        logged.end(framed, framed.map_or(0, |framed| framed.len() - PREFIX_BYTES));
-                        encoded.map(|(framed, reservation)| {
-                            (framed.len() - PREFIX_BYTES, large_answer::message(&api.answers, framed, reservation))
-                        })
+                    Ok(Reply::Encoded(framed, reservation)) => {
+                        let size_bytes = framed.len() - PREFIX_BYTES;
+                        audited.iter_mut().for_each(|call| call.answered(&framed));
+                        logged.end(Some(&framed), size_bytes);
+                        Ok((size_bytes, large_answer::message(&api.answers, framed, reservation)))
+                    }
+                    Err(status) => {
+                        logged.end(None, 0);
+                        Err(status)
                     }
                 };
                 match &answered {
@@ -142,20 +197,16 @@ where
     unary::<_, _, M, _>(call, learner_may, move |api, request| handler(api, asker, request))
 }
 
-fn is_long(answer: &impl Message) -> bool {
-    answer.encoded_len() > tunable!("encode-at-once-bytes", ENCODE_AT_ONCE_BYTES)
-}
-
 /// Returns the size of the message, and the body.
-async fn encode_in_parts<M: Message + 'static>(
+async fn encode_in_parts(
     api: &Api,
-    answer: Reserved<M>,
+    encoder: Reserved<PartsEncoder>,
+    is_long: bool,
     logged: LoggedCall,
     audited: &mut Audited,
 ) -> Result<(usize, ApiBody), Status> {
-    let Reserved { answer, reservation, listed } = answer;
-    let is_long = is_long(&answer);
-    let encode = move || parts::encode(answer, listed.as_ref().map(|it| &it.rows)).map(|message| (message, listed));
+    let Reserved { answer: encode, reservation, listed } = encoder;
+    let encode = move || encode(listed.as_ref().map(|it| &it.rows)).map(|message| (message, listed));
     let begun = async {
         let encoded = if is_long { api.member.on_reader(ReadLength::Long, encode).await } else { Ok(encode()) };
         let (InParts { parts, size_bytes, outline }, listed) = encoded.map_err(grpc::status)??;
@@ -178,14 +229,18 @@ pub fn server_stream<Q>(
 where
     Q: Message + Default + 'static,
 {
+    run_server_stream(call, decoder(learner_may, |api, request| Box::pin(async { handler(api, request) })))
+}
+
+fn run_server_stream(call: GrpcCall, decoder: Decoder<Messages>) -> ResponseFuture {
     Box::pin(async move {
         let GrpcCall { api, method, remote, deadline, request } = call;
         let api = api.for_call(request.headers());
         let wants_leader = admission::wants_leader(request.headers());
         let mut audited = AuditedCall::begin(&api, method, &remote);
-        let admitted = receive_and_admit(&api, method, &remote, request, learner_may, &mut audited);
+        let admitted = receive_and_admit(&api, method, &remote, request, decoder, &mut audited);
         let admitted = deadline::in_time(deadline.as_ref(), admitted).await;
-        let AdmittedCall { request, encoded, metered, .. } =
+        let AdmittedCall { handled, encoded, metered, .. } =
             match admitted.unwrap_or_else(|| Err(deadline::time_is_over())) {
                 Ok(admitted) => admitted,
                 Err(status) => {
@@ -195,7 +250,7 @@ where
             };
         let mut metered = metered.with_deadline(deadline.clone());
         let leader_lost = api.leader_watch.lost(wants_leader);
-        Ok(match handler(Arc::clone(&api), request) {
+        Ok(match handled.await {
             Ok(messages) => {
                 let messages = api.count_stream(remote, method, &encoded, messages);
                 let messages = until_deadline(deadline, until_leader_lost(messages, leader_lost));
@@ -244,9 +299,9 @@ pub fn bidi(call: GrpcCall, handler: fn(Arc<Api>, RequestStream, LeaderLost) -> 
     })
 }
 
-/// A call that has passed `admission`, with its decoded request.
-struct AdmittedCall<Q> {
-    request: Q,
+/// A call that has passed `admission`.
+struct AdmittedCall<T> {
+    handled: BoxFuture<'static, Result<T, Status>>,
     /// The request as it was received.
     encoded: Bytes,
     metered: MeteredCall,
@@ -255,26 +310,23 @@ struct AdmittedCall<Q> {
 }
 
 /// Receives and decodes the request of a call, counts the call, and lets [`admission`] decide on it.
-async fn receive_and_admit<Q>(
-    api: &Api,
+async fn receive_and_admit<T>(
+    api: &Arc<Api>,
     method: Method,
     remote: &ClientAddress,
     request: Request<RequestBody>,
-    learner_may: fn(&Q) -> bool,
+    decoder: Decoder<T>,
     audited: &mut Audited,
-) -> Result<AdmittedCall<Q>, Status>
-where
-    Q: Message + Default + 'static,
-{
+) -> Result<AdmittedCall<T>, Status> {
     let (parts, body) = request.into_parts();
     let encoding = Encoding::of(&parts.headers)?;
     let asker = Asker { remote: remote.clone() };
     let (message, reservation) = receive(body, encoding, api.message_bytes_max, &api.requests, &asker).await?;
     elements::check(method, &message, api.elements_max)?;
-    let request: Q = frame::decode(message.clone())?;
+    let Decoded { learner_may, handled } = decoder(Arc::clone(api), message.clone())?;
     audited.iter_mut().for_each(|call| call.request = message.clone());
     let mut metered = api.metrics.begin(method, &parts.headers, message.len());
-    admit(api, &mut metered, &parts.headers, learner_may(&request)).await?;
+    admit(api, &mut metered, &parts.headers, learner_may).await?;
     // Boxed, because each call copies this future.
     if elsewhere::may_refuse(api)
         && let Some(status) = Box::pin(elsewhere::refusal(api, method, &parts.headers, &message)).await
@@ -282,5 +334,5 @@ where
         metered.finish(status.code());
         return Err(status);
     }
-    Ok(AdmittedCall { request, encoded: message, metered, reservation })
+    Ok(AdmittedCall { handled, encoded: message, metered, reservation })
 }
