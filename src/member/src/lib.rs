@@ -141,7 +141,12 @@ impl Member {
     /// See [`StartError`].
     pub async fn start(rt: Rt, config: MemberConfig) -> Result<Member, StartError> {
         let config = start::fit_to_volumes(&rt, config, &rt.worker("flush")).await;
-        let opened = Box::pin(start::open(rt, config, bootstrap::Plan::ByFlags, Vec::new())).await?;
+        let plan = match config.initial_cluster_state {
+            _ if files::data_dir::has_member(&rt, &config)? => bootstrap::Plan::Restart,
+            ClusterState::New => bootstrap::Plan::Found(bootstrap::plan_founding(&rt, &config).await?),
+            ClusterState::Existing => bootstrap::Plan::Join(bootstrap::plan_joining(&rt, &config).await?),
+        };
+        let opened = Box::pin(start::open(rt, config, plan, Vec::new())).await?;
         Ok(Member { parts: Box::pin(start::run(opened, None)).await?.parts })
     }
 

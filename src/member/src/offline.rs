@@ -5,7 +5,7 @@ pub use crate::bootstrap::{
     FORCING_NEW_CLUSTER, FoundingPlan, StoppedMember, check_finished, plan_founding, plan_restored,
 };
 pub use crate::files::data_dir::{
-    DirContent, LOCK, UNFINISHED, claim, has_member, is_locked, lock, lock_files, sync_names,
+    DbFile, DirContent, LOCK, Listing, UNFINISHED, claim, has_member, is_locked, lock, sync_names,
 };
 pub use crate::files::etcd_db::{DATABASE, NO_DATABASE, link as link_as_etcd_db};
 pub use crate::files::new_log::{Identity, NewLog};

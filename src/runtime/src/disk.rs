@@ -96,6 +96,11 @@ pub trait Disk {
         self.metadata(path).map(|_| path.to_path_buf())
     }
 
+    /// True if two existing paths lead to one directory, also through a bind mount.
+    fn is_same_dir(&self, one: &Path, other: &Path) -> io::Result<bool> {
+        Ok(self.real_path(one)? == self.real_path(other)?)
+    }
+
     /// Opens a directory, to notice later that another one has taken its name. `None` if this disk cannot tell.
     fn pin_dir(&self, _path: &Path) -> io::Result<Option<Box<dyn PinnedDir>>> {
         Ok(None)

@@ -54,6 +54,11 @@ impl Disk for TokioRuntime {
         }))
     }
 
+    fn is_same_dir(&self, one: &Path, other: &Path) -> io::Result<bool> {
+        let identity = |dir: &Path| fs::metadata(dir).map(|found| (found.dev(), found.ino()));
+        Ok(identity(one)? == identity(other)?)
+    }
+
     fn metadata(&self, path: &Path) -> io::Result<Metadata> {
         let found = fs::metadata(path)?;
         let is_dir = found.is_dir();

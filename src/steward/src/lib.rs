@@ -52,6 +52,7 @@ use quorate_runtime::Rt;
 use quorate_runtime::sync::mpsc;
 
 pub use lobby::Lobby;
+pub use look::disk::{Reading, inspect};
 pub use record::ask_for_repair;
 pub use wire::{JOIN_PATH, OWN_PROMOTION, REPAIR_PATH, STANDING_PATH};
 

@@ -1,8 +1,10 @@
 //! Tells the operator why a member does not serve, and which command decides.
 
+use quorate_member::MemberConfig;
 use quorate_member::inner::CHOOSE;
+use quorate_member::inner::data_dir::{DbFile, LOCK, Listing, UNFINISHED};
 
-use crate::decide::{Fault, Reason, WayOut};
+use crate::decide::{Fault, Reason, Unusable, WayOut};
 use crate::look::Own;
 use crate::look::peers::Around;
 
@@ -114,5 +116,60 @@ pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way:
         }
         Reason::Incurable(Fault::Database { .. }) => "--auto-repair is off".to_owned(),
         Reason::Incurable(Fault::Log | Fault::Removed) => "its log is not whole, and --auto-join is not set".to_owned(),
+    }
+}
+
+/// The sentences for a data directory on which no member can start.
+pub fn unusable(config: &MemberConfig, why: &Unusable) -> String {
+    let (data_dir, db, wal_dir) = (config.data_dir.display(), config.snap_dir().join("db"), config.wal_path());
+    match why {
+        Unusable::MemberAndProxy => "invalid datadir; both member and proxy directories exist".to_owned(),
+        Unusable::SnapshotBesideData => format!(
+            "{} is a snapshot, but this member's data are in quorate.redb and its log. Move the snapshot out of the \
+             directory. To restore it, also move `member` away, and run `quorateutl snapshot restore`. If it was copied over \
+             that name, it has replaced the database too, which only peers can repair",
+            db.display()
+        ),
+        Unusable::SecondLog => format!(
+            "{data_dir} was restored with its log in member/wal, but --wal-dir {} has another log, which would undo the \
+             restore. Move that one away",
+            wal_dir.display()
+        ),
+        Unusable::OnlyCopy => format!(
+            "{} is a database of Quorate, but quorate.redb and the log are missing. Move `member` away, and make a new \
+             member from the file: quorateutl snapshot restore FILE --skip-hash-check --data-dir {data_dir}",
+            db.display()
+        ),
+        Unusable::FailedRestore(original) => format!(
+            "there is no member, but the originals of a conversion are still in {}, and etcdutl restores nothing \
+             beside them. Move them out of the data directory. Then restore again, or start an empty cluster",
+            original.display()
+        ),
+        Unusable::Etcd(file) => format!(
+            "{}: this data directory belongs to etcd and was left untouched. Start with --convert, or run `quorateutl \
+             convert --data-dir {data_dir}{}`, to turn it into one of Quorate with all its keys, also those of the v2 API. \
+             In a cluster of etcd 3.4 or older, stop all members first",
+            file.as_ref().unwrap_or(&db).display(),
+            config.wal_dir.as_ref().map(|dir| format!(" --wal-dir {}", dir.display())).unwrap_or_default()
+        ),
+    }
+}
+
+/// Warns of unknown names in the data directory, as etcd does.
+pub fn warn_of_strays(config: &MemberConfig, found: &Listing) {
+    // `fixtures` has generated certificates.
+    let known = ["member", "proxy", "fixtures", LOCK, UNFINISHED, "member.quorate"];
+    for filename in found.names.iter().filter(|name| !known.contains(&name.as_str()) && !name.starts_with("member.etcd")) {
+        tracing::warn!(filename, data_dir = %config.data_dir.display(), "found invalid file under data directory");
+    }
+}
+
+/// Tells how to do without a repair, for a directory that lacks `quorate.redb`.
+pub fn warn_of_second_name(config: &MemberConfig, found: &Listing) {
+    if found.db == DbFile::Redb && found.segment.is_some() {
+        tracing::warn!(
+            file = %config.snap_dir().join("db").display(),
+            "quorate.redb is missing, but its second name is there; `ln db quorate.redb` would bring it back"
+        );
     }
 }

@@ -30,19 +30,25 @@ impl Owner {
     /// Finds out whose files are in `dir`, a folder such as `member` in a data directory. `None` if it has no member's
     /// files.
     pub fn of_member_dir(rt: &Rt, dir: &Path) -> Option<Self> {
-        let has = |name| rt.exists(&dir.join("snap").join(name)).unwrap_or(false);
-        if has(offline::DATABASE) || (has("db") && second_name::is_database(&**rt, &dir.join("snap/db"))) {
-            Some(Self::Quorate)
-        } else {
-            (has("db") || is_of_etcd_2(rt, dir, &dir.join("wal"))).then_some(Self::Etcd)
+        Self::with_log(rt, dir, None)
+    }
+
+    fn with_log(rt: &Rt, dir: &Path, wal_dir: Option<&Path>) -> Option<Self> {
+        let (found, _) = Listing::read(rt, dir, wal_dir);
+        if found.has_database || found.db == DbFile::Redb {
+            return Some(Self::Quorate);
         }
+        // Only etcd 2 has no database. A member of Quorate may have lost its own, but it has a lock file.
+        let has_files = found.segment.is_some() || found.snapshots.iter().any(|file| file.extension() == Some("snap".as_ref()));
+        let is_of_etcd_2 = has_files && !(found.has_lock && dir.ends_with("member"));
+        (is_of_etcd_2 || files::exists(rt, &dir.join("snap/db"))).then_some(Self::Etcd)
     }
 
     /// Finds the owner of a data directory. `wal_dir` is the log's own directory, if it has one. A directory without a
     /// member is an error, with the text that etcdutl has for it.
     pub fn of(rt: &Rt, data_dir: &Path, wal_dir: Option<&Path>) -> Outcome<Self> {
         let member = data_dir.join("member");
-        let with_log = || wal_dir.filter(|wal_dir| is_of_etcd_2(rt, &member, wal_dir)).map(|_| Self::Etcd);
+        let with_log = || Self::with_log(rt, &member, Some(wal_dir?));
         Self::of_member_dir(rt, &member).or_else(with_log).ok_or_else(|| {
             let database = data_dir.join("member/snap/db");
             match rt.metadata(&database) {
@@ -56,14 +62,6 @@ impl Owner {
             }
         })
     }
-}
-
-/// True if there are snapshots or a log, and no database. Only etcd 2 has no database. A member of Quorate that is
-/// founding a cluster may also have such files, but it has created `quorate.lock` before them.
-fn is_of_etcd_2(rt: &Rt, member_dir: &Path, wal_dir: &Path) -> bool {
-    let has = |dir: &Path, end: &str| rt.list_dir(dir).into_iter().flatten().any(|name| name.ends_with(end));
-    let is_ours = member_dir.ends_with("member") && !offline::lock_files(rt, &parent_dir(member_dir)).is_empty();
-    !is_ours && (has(&member_dir.join("snap"), ".snap") || has(wal_dir, ".wal"))
 }
 
 /// The data directory to which the file `path` belongs, if that is the database of Quorate under any of its names.

@@ -1,5 +1,4 @@
-//! Plans the founding of a cluster: its members' ids, and the first entries of its log. `bootstrap` calls it for a
-//! member without a log, and `quorateutl snapshot restore` calls it through `offline`.
+//! Plans the founding of a cluster: its members' ids, and the first entries of its log.
 //!
 //! Every founder derives the same ids from the same flags, and writes the same entries into its own log, exactly as
 //! etcd does. So the founders need not exchange anything. The entries are one `ConfChange` of the kind `AddNode` for
@@ -69,7 +68,7 @@ pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<FoundingPlan, StartE
                 if cluster.get(own).is_some_and(|member| !member.client_urls.is_empty())
                     && !bug!("empty-directory-taken-back") =>
             {
-                return Err(StartError::already_bootstrapped(own));
+                return Err(StartError::AlreadyBootstrapped { id: own });
             }
             Ok(_) => {}
             Err(reason) => tracing::debug!(reason, "asked a member whether this one has been running before"),

@@ -1,5 +1,4 @@
-//! Plans how a member joins a running cluster (`--initial-cluster-state existing`). `bootstrap` calls it for a member
-//! without a log.
+//! Plans how a member joins a running cluster (`--initial-cluster-state existing`).
 //!
 //! 1. An operator has added this member to the cluster by its peer URLs. The cluster has made an id for it, which this
 //!    member does not know.
@@ -83,7 +82,7 @@ async fn find_cluster(rt: &Rt, config: &MemberConfig) -> Result<(ClusterListing,
             Ok(cluster) => match find_own(rt, config, &cluster, deadline).await {
                 Ok(own) if has_been_running(&cluster, own) => {
                     tracing::warn!(address = url, cluster = %cluster, %own, "the cluster's member with this member's URLs has been running before");
-                    mismatch.get_or_insert(StartError::already_bootstrapped(own));
+                    mismatch.get_or_insert(StartError::AlreadyBootstrapped { id: own });
                 }
                 Ok(own) => return Ok((cluster, own)),
                 Err(why) => {

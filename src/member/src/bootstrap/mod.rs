@@ -2,10 +2,9 @@
 //!
 //! The start of a member calls [`open`] with a [`Plan`]. `quorate_steward` has decided by then that the member may run.
 //!
-//! *Founding, joining or restarting.* A directory with a log is a restart; the flags about founding and joining are
-//! ignored then. Without a log, `--initial-cluster-state` says whether the member founds a cluster ([`founding`]) or
-//! joins one ([`joining`]). Both ask the other members before they create anything. So a start that is refused, because
-//! of a wrong flag or because the member has been running before, leaves nothing behind.
+//! *Plans.* The plans for a bootstrap ([`founding`]) and for a member that was added ([`joining`]) ask the other members before
+//! anything is created. So a start that is refused, because of a wrong flag or because the member has been running before,
+//! leaves nothing behind.
 //!
 //! *Founding and joining.* The database is created first, then the log. A founder's log appears together with its
 //! founding entries. A joiner's log has only the ids, and the entries come from the leader. A crash between the two
@@ -42,7 +41,7 @@ use quorate_store::{Member as StoredMember, Store};
 use quorate_types::history::History;
 use quorate_types::{ClusterId, LogIndex, MemberId};
 
-use crate::config::{ClusterState, MemberConfig};
+use crate::config::MemberConfig;
 use crate::files::data_dir::{self, DataDirError, DirContent};
 use crate::files::etcd_db;
 use crate::files::start_error::StartError;
@@ -55,8 +54,7 @@ pub(crate) use alone::UNKNOWN_PEER_URL;
 pub use alone::{FORCING_NEW_CLUSTER, check_finished};
 pub use examined::{Examined, examine};
 pub use founding::{FoundingPlan, plan as plan_founding, plan_restored};
-pub use joining::JoinPlan;
-pub use joining::is_compatible;
+pub use joining::{JoinPlan, is_compatible, plan as plan_joining};
 pub use stopped::StoppedMember;
 use stopped::content;
 
@@ -89,8 +87,8 @@ pub struct MemberData {
 
 /// How a member gets its data.
 pub enum Plan {
-    /// Restart if there is a log. Otherwise found or join a cluster as the flags say, like etcd.
-    ByFlags,
+    /// Open the member's files, and restart.
+    Restart,
     /// Restart with files that are open already.
     Resume(Box<Examined>),
     /// Found a cluster, with others or alone.
@@ -105,18 +103,9 @@ pub async fn open(
     rt: &Rt,
     config: &Arc<MemberConfig>,
     worker: &Arc<dyn Worker>,
-    mut plan: Plan,
+    plan: Plan,
     founders: Vec<u64>,
 ) -> Result<MemberData, StartError> {
-    let gone = |_| unreachable!("the caller holds the worker");
-    let (job_rt, job_config) = (rt.clone(), Arc::clone(config));
-    let has_member = move || data_dir::has_member(&job_rt, &job_config);
-    if matches!(plan, Plan::ByFlags) && !spawn::run_on(&**worker, has_member).await.unwrap_or_else(gone)? {
-        plan = match config.initial_cluster_state {
-            ClusterState::New => Plan::Found(founding::plan(rt, config).await?),
-            ClusterState::Existing => Plan::Join(joining::plan(rt, config).await?),
-        };
-    }
     let (rt, config) = (rt.clone(), Arc::clone(config));
     let data = spawn::run_on(&**worker, move || boot(&rt, &config, plan, &founders)).await;
     data.unwrap_or_else(|_gone| unreachable!("the caller holds the worker"))
@@ -127,15 +116,15 @@ fn boot(rt: &Rt, config: &MemberConfig, plan: Plan, founders: &[u64]) -> Result<
     let explain = |error| volume::explain(rt, config, error);
     let mut data = match plan {
         Plan::Resume(examined) => restart(rt, config, *examined),
-        Plan::ByFlags => restart(rt, config, examine(rt, config, founders)?),
         plan => match (data_dir::claim(rt, config)?, plan) {
+            ((DirContent::Member, lock), Plan::Restart) => restart(rt, config, Examined::of(rt, config, founders, lock)?),
             ((DirContent::Nothing, lock), Plan::Found(founding)) => {
                 found_cluster(rt, config, &founding, lock).map_err(explain)
             }
             ((DirContent::Nothing, lock), Plan::Join(joining)) => {
                 join_cluster(rt, config, joining, lock).map_err(explain)
             }
-            ((_, lock), _) => restart(rt, config, Examined::of(rt, config, founders, lock)?),
+            _ => Err(DataDirError::Changed { path: config.wal_path() }.into()),
         },
     }?;
     data.history.note_founders(founders);

@@ -15,6 +15,7 @@ use quorate_store::{ApplyProgress, Command, Store};
 use quorate_types::{LogIndex, Term};
 
 use super::*;
+use crate::config::ClusterState;
 use crate::raise::Cause;
 
 /// The settings of the member `m1`, one of `founders` founders.
@@ -35,7 +36,7 @@ fn forced(founders: usize) -> MemberConfig {
 /// Starts a member whose other members do not answer.
 fn boot_alone(disk: &TestDisk, config: &MemberConfig) -> Result<MemberData, StartError> {
     let plan = match data_dir::has_member(&disk.rt(), config)? {
-        true => Plan::ByFlags,
+        true => Plan::Restart,
         false => Plan::Found(FoundingPlan::of(config)?),
     };
     boot(&disk.rt(), config, plan, &[])
@@ -62,7 +63,7 @@ fn joining() -> JoinPlan {
 fn boot_joiner(disk: &TestDisk) -> Result<MemberData, StartError> {
     let config = MemberConfig { initial_cluster_state: ClusterState::Existing, ..config(3) };
     let plan = match data_dir::has_member(&disk.rt(), &config)? {
-        true => Plan::ByFlags,
+        true => Plan::Restart,
         false => Plan::Join(joining()),
     };
     boot(&disk.rt(), &config, plan, &[])
@@ -294,7 +295,7 @@ fn a_joiner_that_starts_again_ignores_the_flags_and_waits_for_the_leader() {
     drop(first);
     // The flags say `new` and have other names, and no other member answers.
     let elsewhere = MemberConfig { name: "x".to_owned(), initial_cluster: Vec::new(), ..config(3) };
-    let mut again = boot(&disk.rt(), &elsewhere, Plan::ByFlags, &[]).unwrap();
+    let mut again = boot(&disk.rt(), &elsewhere, Plan::Restart, &[]).unwrap();
     assert_eq!(again.id, JOINER);
     // The leader's first heartbeat has its term and commits nothing.
     let heartbeat = raftpb::Message {

@@ -1,4 +1,4 @@
-//! Claims a data directory for this process, and finds out what it holds.
+//! Finds out what a data directory holds, and claims it for this process.
 //!
 //! | path in the data directory | content |
 //! |---|---|
@@ -17,11 +17,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_runtime::Rt;
-use quorate_runtime::disk::FileLock;
-use quorate_store::second_name;
+use quorate_runtime::disk::{FileLock, parent_dir};
 
 use crate::config::MemberConfig;
-use crate::files::etcd_db;
+use crate::files::etcd_db::DATABASE;
+pub use crate::files::etcd_db::DbFile;
 
 /// What a data directory holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +39,78 @@ pub const UNFINISHED: &str = "quorate.unfinished";
 
 /// The name of the lock file.
 pub const LOCK: &str = "quorate.lock";
+
+/// What a data directory shows before any of its files is opened as a database or a log.
+#[derive(Clone, Debug, Default)]
+pub struct Listing {
+    /// The names in the data directory itself.
+    pub names: Vec<String>,
+    /// The marker [`UNFINISHED`], in either of its places.
+    pub unfinished: Option<PathBuf>,
+    /// There is a lock file. Neither etcd nor a restore creates one.
+    pub has_lock: bool,
+    /// There is `quorate.redb`.
+    pub has_database: bool,
+    /// What is under the name of etcd's database.
+    pub db: DbFile,
+    /// The files in `snap` with the names of etcd's snapshots, if there is no `quorate.redb`.
+    pub snapshots: Vec<PathBuf>,
+    /// The first segment of the log. If there is one, a start ignores the flags about bootstrapping and joining.
+    pub segment: Option<PathBuf>,
+    /// The log has a directory of its own.
+    pub has_wal_dir: bool,
+    /// That directory has a log, and `member/wal` has another one.
+    pub has_second_log: bool,
+    /// The original files that a conversion has kept.
+    pub original: Option<PathBuf>,
+}
+
+impl Listing {
+    /// Reads `member_dir` and the data directory around it, and changes nothing. What cannot be read counts as missing, and
+    /// the first such error is returned too.
+    pub fn read(rt: &Rt, member_dir: &Path, wal_dir: Option<&Path>) -> (Self, Result<(), DataDirError>) {
+        fn or_missing<T: Default>(first: &mut Result<(), DataDirError>, read: Result<T, DataDirError>) -> T {
+            read.map_err(|error| *first = std::mem::replace(first, Ok(())).and(Err(error))).unwrap_or_default()
+        }
+        let (data_dir, snap, usual) = (parent_dir(member_dir), member_dir.join("snap"), member_dir.join("wal"));
+        let (exists, mut result) = (|path: &Path| rt.exists(path).map_err(at(path)), Ok(()));
+        let names = or_missing(&mut result, list(rt, &data_dir));
+        let segment = or_missing(&mut result, ending_with(rt, wal_dir.unwrap_or(&usual), &[".wal"])).into_iter().next();
+        let markers = [&data_dir, member_dir].map(|dir| dir.join(UNFINISHED));
+        let unfinished = markers.into_iter().find(|marker| or_missing(&mut result, exists(marker)));
+        let has_lock = [&data_dir, member_dir].iter().any(|dir| or_missing(&mut result, exists(&dir.join(LOCK))));
+        let has_database = or_missing(&mut result, exists(&snap.join(DATABASE)));
+        let db = snap.join("db");
+        let db = or_missing(&mut result, DbFile::read(rt, &db, has_database).map_err(at(&db)));
+        let snapshots = if has_database { Ok(Vec::new()) } else { ending_with(rt, &snap, &[".snap", ".snap.db"]) };
+        let snapshots = or_missing(&mut result, snapshots);
+        let is_second = |dir| has_log(rt, &usual).unwrap_or(false) && !rt.is_same_dir(dir, &usual).unwrap_or(false);
+        let (has_wal_dir, has_second_log) = (wal_dir.is_some(), segment.is_some() && wal_dir.is_some_and(is_second));
+        let mut originals = ["member.etcd", "member.quorate"].map(|name| data_dir.join(name)).into_iter();
+        let original = originals.find(|dir| rt.metadata(&dir.join("snap")).is_ok_and(|snap| snap.is_dir));
+        let found =
+            Self { names, unfinished, has_lock, has_database, db, snapshots, segment, has_wal_dir, has_second_log, original };
+        (found, result)
+    }
+
+    /// Reads the directory of a member. Refuses one that is unfinished or belongs to etcd, which nobody may claim.
+    pub fn of(rt: &Rt, config: &MemberConfig) -> Result<Self, DataDirError> {
+        let (found, result) = Self::read(rt, &config.member_dir(), config.wal_dir.as_deref());
+        if let Some(path) = found.unfinished {
+            return Err(DataDirError::Unfinished { path });
+        }
+        result?;
+        match found.db.is_etcds() && !found.has_database {
+            true => Err(DataDirError::Etcd { path: config.snap_dir().join("db") }),
+            false => Ok(found),
+        }
+    }
+
+    /// True if the data directory itself has `name`.
+    pub fn has(&self, name: &str) -> bool {
+        self.names.iter().any(|found| found == name)
+    }
+}
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -88,6 +160,12 @@ pub enum DataDirError {
         /// The log or database that is missing.
         missing: PathBuf,
     },
+    /// A log has appeared or disappeared since the start was decided.
+    #[error("{path}: the data directory has changed during the start. Start the member again", path = path.display())]
+    Changed {
+        /// The directory of the log.
+        path: PathBuf,
+    },
     /// The file system returned an error.
     #[error("{path}: {source}", path = path.display())]
     Io {
@@ -103,29 +181,26 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> DataDirError {
     move |source| DataDirError::Io { path, source }
 }
 
-/// True if the directory has a log. Then the start ignores the flags about founding and joining. Changes nothing.
+/// True if the directory has a log. Changes nothing.
 pub fn has_member(rt: &Rt, config: &MemberConfig) -> Result<bool, DataDirError> {
-    refuse_unusable(rt, config)?;
-    has_log(rt, &config.wal_path())
+    Ok(Listing::of(rt, config)?.segment.is_some())
 }
 
 /// Creates the directories, takes the lock, and returns whether the directory holds a member. Refuses a directory that
 /// belongs to etcd.
 pub fn claim(rt: &Rt, config: &MemberConfig) -> Result<(DirContent, Box<dyn FileLock>), DataDirError> {
-    refuse_unusable(rt, config)?;
+    Listing::of(rt, config)?;
     for dir in [&config.data_dir, &config.member_dir(), &config.snap_dir()] {
         rt.create_dir_all(dir).map_err(at(dir))?;
     }
     let lock = lock(rt, &config.data_dir)?;
-    let old_lock = config.data_dir.join(LOCK);
-    if rt.exists(&old_lock).map_err(at(&old_lock))? {
+    // Another process may have changed the files before this one got the lock.
+    let (found, database, wal) = (Listing::of(rt, config)?, config.database_path(), config.wal_path());
+    if found.has(LOCK) {
         // The member works with it, too.
-        let _ = rt.remove_file(&old_lock);
+        let _ = rt.remove_file(&config.data_dir.join(LOCK));
     }
-    let (database, wal) = (config.database_path(), config.wal_path());
-    let has_database = rt.exists(&database).map_err(at(&database))?;
-    let has_wal = has_log(rt, &wal)?;
-    match (has_database, has_wal) {
+    match (found.has_database, found.segment.is_some()) {
         (true, true) => {
             // The last process may have died between renaming a database and syncing that. A later power failure would
             // bring the old database back, for which the log is too short by then.
@@ -134,7 +209,7 @@ pub fn claim(rt: &Rt, config: &MemberConfig) -> Result<(DirContent, Box<dyn File
         }
         (false, true) => Err(DataDirError::Incomplete { present: wal, missing: database }),
         // It is a copy that somebody has put back, and a founding would overwrite it.
-        (false, false) if second_name::is_database(&**rt, &config.snap_dir().join("db")) => {
+        (false, false) if found.db == DbFile::Redb => {
             Err(DataDirError::Incomplete { present: config.snap_dir().join("db"), missing: wal })
         }
         // The database is created first, so an interrupted start may leave one without a log.
@@ -152,12 +227,6 @@ pub fn lock(rt: &Rt, data_dir: &Path) -> Result<Box<dyn FileLock>, DataDirError>
         io::ErrorKind::WouldBlock => DataDirError::Locked { path },
         _ => DataDirError::Io { path, source: error },
     })
-}
-
-/// The lock files that a member of this or an older release has left in `data_dir`, or holds.
-pub fn lock_files(rt: &Rt, data_dir: &Path) -> Vec<PathBuf> {
-    let paths = [data_dir.join("member").join(LOCK), data_dir.join(LOCK)];
-    paths.into_iter().filter(|path| rt.exists(path).unwrap_or(true)).collect()
 }
 
 /// True if a member or a tool holds the lock of `data_dir`. Changes nothing.
@@ -184,30 +253,20 @@ pub fn sync_names(rt: &Rt, config: &MemberConfig) -> Result<(), DataDirError> {
     Ok(())
 }
 
-fn refuse_unusable(rt: &Rt, config: &MemberConfig) -> Result<(), DataDirError> {
-    for unfinished in [&config.data_dir, &config.member_dir()].map(|dir| dir.join(UNFINISHED)) {
-        if rt.exists(&unfinished).map_err(at(&unfinished))? {
-            return Err(DataDirError::Unfinished { path: unfinished });
-        }
-    }
-    let (snap_dir, database) = (config.snap_dir(), config.database_path());
-    if let Some(path) = etcd_db::find(rt, &snap_dir).map_err(at(&snap_dir))? {
-        if !rt.exists(&database).map_err(at(&database))? {
-            return Err(DataDirError::Etcd { path });
-        }
-        // An etcd has been started on a directory of Quorate 0.1.0, and may still run.
-        if rt.is_locked(&path).map_err(at(&path))? {
-            return Err(DataDirError::Locked { path });
-        }
-    }
-    Ok(())
-}
-
 /// True if `dir` has a segment of a log.
 pub fn has_log(rt: &Rt, dir: &Path) -> Result<bool, DataDirError> {
+    Ok(!ending_with(rt, dir, &[".wal"])?.is_empty())
+}
+
+fn ending_with(rt: &Rt, dir: &Path, ends: &[&str]) -> Result<Vec<PathBuf>, DataDirError> {
+    let names = list(rt, dir)?.into_iter().filter(|name| ends.iter().any(|end| name.ends_with(end)));
+    Ok(names.map(|name| dir.join(name)).collect())
+}
+
+/// A missing directory is empty.
+fn list(rt: &Rt, dir: &Path) -> Result<Vec<String>, DataDirError> {
     match rt.list_dir(dir) {
-        Ok(names) => Ok(names.iter().any(|name| name.ends_with(".wal"))),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(at(dir)(error)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        listed => listed.map_err(at(dir)),
     }
 }

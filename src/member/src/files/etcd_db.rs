@@ -8,7 +8,7 @@
 //! On a file system without hard links it is a symbolic link, and without any links a short text that says what to do.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{OpenMode, read_file, remove_all};
@@ -24,26 +24,67 @@ pub const NO_DATABASE: &str = "This file has no data. The directory belongs to Q
 /// The name under which a database of etcd is kept that was found beside Quorate's.
 const LEFT_BY_ETCD: &str = "db.left-by-etcd";
 
-/// The number at offset 16 of a bbolt file, in little-endian order.
-const BBOLT_MAGIC: u32 = 0xED0C_DAED;
+/// The number at offset 16 of the first two pages of a bbolt file.
+const BBOLT_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
+/// Where those pages may begin. bbolt uses the page size of the machine that has created the file.
+const BBOLT_PAGES: [u64; 6] = [0, 4096, 8192, 16384, 32768, 65536];
 
-/// Returns the path of etcd's database, if `snap_dir` has one. A file that is too short to tell counts as etcd's.
-pub fn find(rt: &Rt, snap_dir: &Path) -> io::Result<Option<PathBuf>> {
-    let path = snap_dir.join("db");
-    if !rt.exists(&path)? {
-        return Ok(None);
+/// What the file `db` is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum DbFile {
+    /// There is none.
+    #[default]
+    Missing,
+    /// A database of Quorate.
+    Redb,
+    /// A database of etcd, or a file that is too short to tell.
+    Bolt,
+    /// A database of etcd with the checksum of a saved snapshot.
+    Snapshot,
+    /// Anything else, such as [`NO_DATABASE`].
+    Other,
+}
+
+impl DbFile {
+    /// `has_database` says that `quorate.redb` is beside the file, which is then most likely its second name.
+    pub(super) fn read(rt: &Rt, path: &Path, has_database: bool) -> io::Result<Self> {
+        if !rt.exists(path)? {
+            return Ok(Self::Missing);
+        }
+        let file = rt.open(path, OpenMode::ReadOnly)?;
+        let len_bytes = file.len_bytes()?;
+        let has_at = |offset: u64, magic: [u8; 4]| -> io::Result<bool> {
+            let mut found = [0; 4];
+            Ok(offset + 4 <= len_bytes && file.read_exact_at(&mut found, offset).map(|()| found == magic)?)
+        };
+        if has_at(0, *b"redb")? {
+            return Ok(Self::Redb);
+        }
+        // A database consists of whole sectors, and a saved snapshot has its SHA-256 after them.
+        let kind = if len_bytes % 512 == 32 { Self::Snapshot } else { Self::Bolt };
+        // The first page may be damaged. But a damaged second name may have any value at the place of the second page.
+        for page in if has_database && kind == Self::Bolt { &BBOLT_PAGES[..1] } else { &BBOLT_PAGES } {
+            if len_bytes < 20 || has_at(page + 16, BBOLT_MAGIC)? {
+                return Ok(kind);
+            }
+        }
+        Ok(Self::Other)
     }
-    let mut magic = [0; 4];
-    let is_etcds = match rt.open(&path, OpenMode::ReadOnly)?.read_exact_at(&mut magic, 16) {
-        Err(error) if error.kind() != io::ErrorKind::UnexpectedEof => return Err(error),
-        read => read.is_err() || u32::from_le_bytes(magic) == BBOLT_MAGIC,
-    };
-    Ok(is_etcds.then_some(path))
+
+    /// True if etcd has written the file.
+    pub fn is_etcds(self) -> bool {
+        matches!(self, Self::Bolt | Self::Snapshot)
+    }
+}
+
+/// True if an etcd has left its database beside Quorate's.
+fn is_left_by_etcd(rt: &Rt, snap_dir: &Path) -> io::Result<bool> {
+    DbFile::read(rt, &snap_dir.join("db"), true).map(DbFile::is_etcds)
 }
 
 /// True if `db` is another database of Quorate than the one beside it.
 pub fn is_other_database(rt: &Rt, snap_dir: &Path) -> io::Result<bool> {
-    Ok(second_name::is_foreign(&**rt, &snap_dir.join(DATABASE))? && find(rt, snap_dir)?.is_none())
+    Ok(second_name::is_foreign(&**rt, &snap_dir.join(DATABASE))? && !is_left_by_etcd(rt, snap_dir)?)
 }
 
 /// Makes `db` a link again if it is an equal file, as in a copy of the directory. Opening the database would make the two
@@ -58,7 +99,7 @@ pub fn link_equal_copy(rt: &Rt, snap_dir: &Path) -> io::Result<()> {
 /// it only after the member's own files were found whole.
 pub fn link(rt: &Rt, snap_dir: &Path) -> io::Result<()> {
     let path = snap_dir.join("db");
-    if find(rt, snap_dir)?.is_some() {
+    if is_left_by_etcd(rt, snap_dir)? {
         let kept = second_name::keep_as(&**rt, &path, LEFT_BY_ETCD)?;
         tracing::warn!(
             file = %kept.display(),

@@ -1,5 +1,4 @@
-//! Why a member cannot start. `Member::start` and the functions in `offline` return this error, and the program or the
-//! tool prints it.
+//! Why a member cannot start.
 
 use std::path::{Path, PathBuf};
 
@@ -19,6 +18,9 @@ pub enum StartError {
     /// The data directory cannot be used.
     #[error(transparent)]
     DataDir(#[from] DataDirError),
+    /// No member may start on what the data directory holds. The text says why, and what to do.
+    #[error("{0}")]
+    Unusable(String),
     /// The log is damaged or cannot be read.
     #[error(transparent)]
     Wal(#[from] WalError),
@@ -111,11 +113,6 @@ impl StartError {
              `member` away, and run `quorateutl snapshot restore FILE --skip-hash-check`"
         );
         Self::Mismatch { path: config.database_path(), what }
-    }
-
-    /// Refuses an empty directory for the member `id`, which has been running before.
-    pub(crate) fn already_bootstrapped(id: MemberId) -> Self {
-        Self::AlreadyBootstrapped { id }
     }
 
     /// What the operator can do, for errors whose text does not say it because it is etcd's.

@@ -1,6 +1,7 @@
-//! Finds out what the volume of a starting member holds. All functions block on the disk.
+//! Finds out what the volume of a starting member holds. [`Reading`] is pure, and the functions with an `Rt` block on the disk.
 
-use quorate_member::inner::{self, Examined, Finding, FoundingPlan, data_dir, history_file, record_file};
+use quorate_member::inner::data_dir::{DbFile, Listing};
+use quorate_member::inner::{self, Examined, Finding, FoundingPlan, history_file, record_file};
 use quorate_member::{AutoRepair, DataDirError, DesiredState, MemberConfig, StartError};
 use quorate_raft::wal::WalError;
 use quorate_runtime::Rt;
@@ -8,14 +9,63 @@ use quorate_store::{Member as StoredMember, ReadError, applied_of_database};
 use quorate_types::history::History;
 use quorate_types::{ClusterId, MemberId, Revision};
 
-use crate::decide::{Fault, Files, Survivor};
+use crate::decide::{self, Asked, Content, Fault, Files};
 use crate::record::Record;
 use crate::repair::WholeLog;
 use crate::wire::Refusal;
-use crate::{holdings, restore};
+use crate::{holdings, restore, words};
 
 /// What tells one volume from another, beside its number: whether it has a log, and its saved history.
 pub type Mark = (bool, Option<((MemberId, ClusterId), History)>);
+
+/// What was read from a volume. A field is false or `None` if its file was not read.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Reading {
+    /// There is a log.
+    pub has_log: bool,
+    /// There is a database, under either of its names.
+    pub has_database: bool,
+    /// An interrupted bootstrap or restore has left that database.
+    pub is_left_over: bool,
+    /// The finding in the record.
+    pub noted: Option<Finding>,
+    /// What the attempt to open the files, or to start with them, has found, if the settings allow a cure.
+    pub failed: Option<Finding>,
+    /// What the files show if they have opened; without [`Files::fault`].
+    pub opened: Option<Files>,
+    /// The membership in them has removed this member.
+    pub is_removed: bool,
+    /// The log beside a damaged database is damaged too.
+    pub is_log_damaged: bool,
+    /// That log is whole, and the other voters in it are too few for a majority.
+    pub lacks_company: bool,
+}
+
+impl Reading {
+    /// True if the files are to be opened. redb may abort the process over damage, so a member does not look again unless its
+    /// operator insists.
+    pub fn opens(&self, asked: Asked) -> bool {
+        self.has_log
+            && self.noted.is_none_or(|noted| if noted == Finding::Damage { asked.forces } else { asked.is_told_to_force() })
+    }
+
+    fn finding(&self, asked: Asked) -> Option<Finding> {
+        let has_lost_log = !self.has_log && asked.auto_join && self.has_database && !self.is_left_over;
+        let removal = (self.is_removed && asked.is_told_to_force()).then_some(Finding::Removal);
+        self.noted.or(self.failed).or(removal).or(has_lost_log.then_some(Finding::LostLog))
+    }
+
+    /// `None` if the volume holds no member.
+    pub fn files(&self, asked: Asked) -> Option<Files> {
+        let fault = match self.finding(asked) {
+            None => return self.opened,
+            Some(Finding::Damage) if !self.is_log_damaged => Fault::Database { has_company: !self.lacks_company },
+            Some(Finding::Damage | Finding::LostLog) => Fault::Log,
+            Some(Finding::Removal) => Fault::Removed,
+        };
+        Some(Files { fault: Some(fault), ..self.opened.unwrap_or_default() })
+    }
+}
 
 /// What a volume holds.
 #[derive(Default)]
@@ -41,16 +91,34 @@ pub struct Volume {
     pub unreadable: Option<Refusal>,
 }
 
-pub fn mark(rt: &Rt, config: &MemberConfig) -> Result<Mark, DataDirError> {
-    let saved =
-        history_file::read(rt, config).map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;
-    Ok((data_dir::has_member(rt, config)?, saved))
+/// Tells what the data directory holds, for a process that has not bound its ports yet. Changes nothing. Blocking.
+///
+/// # Errors
+/// No member can start on the directory. The text says why, and what to do.
+pub fn inspect(rt: &Rt, config: &MemberConfig) -> Result<Content, String> {
+    let (found, result) = Listing::read(rt, &config.member_dir(), config.wal_dir.as_deref());
+    words::warn_of_strays(config, &found);
+    match (content(config, &found), result) {
+        // The start of a member reports the files that it cannot read, and a proxy needs none of them.
+        (content, _) if found.has_database || found.has("proxy") => content,
+        (_, Err(error)) => Err(format!("failed to list data directory: {error}")),
+        (content, Ok(())) => content.inspect(|_| words::warn_of_second_name(config, &found)),
+    }
 }
 
-/// True if the operator tells this member to go on alone.
-pub fn is_told_to_force(config: &MemberConfig, desired: Option<&DesiredState>, record: &Record) -> bool {
-    let asked = super::asked(config, desired, record);
-    asked.forces || asked.survivor == Some(Survivor::This)
+fn content(config: &MemberConfig, found: &Listing) -> Result<Content, String> {
+    let asked = super::asked(config, None, &Record::default());
+    decide::directory(found, asked, config.initial_cluster.len()).map_err(|why| words::unusable(config, &why))
+}
+
+pub fn mark(rt: &Rt, config: &MemberConfig) -> Result<Mark, DataDirError> {
+    mark_and_listing(rt, config).map(|(mark, _)| mark)
+}
+
+fn mark_and_listing(rt: &Rt, config: &MemberConfig) -> Result<(Mark, Listing), DataDirError> {
+    let saved =
+        history_file::read(rt, config).map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;
+    Listing::of(rt, config).map(|found| ((found.segment.is_some(), saved), found))
 }
 
 /// Reads the volume. It changes only what each start does, such as the torn end of the log. `failed` is the error of a start
@@ -66,53 +134,58 @@ pub fn read(
     if let Some(fault) = record_file::fault(rt, config).map_err(io)? {
         tracing::info!(fault, "found a fault in member/quorate.mending");
     }
-    let (mark, record) = (mark(rt, config)?, Record::read(rt, config).map_err(io)?);
-    let (has_log, forces) = (mark.0, is_told_to_force(config, desired, &record));
+    let ((mark, found), record) = (mark_and_listing(rt, config)?, Record::read(rt, config).map_err(io)?);
+    // The volume may have been mounted after the process has begun.
+    content(config, &found).map_err(StartError::Unusable)?;
+    let (has_log, asked, noted) = (mark.0, super::asked(config, desired, &record), record.finding.clone());
     let id = mark.1.as_ref().map(|((id, _), _)| *id).filter(|_| has_log);
     let id = id.or_else(|| FoundingPlan::of(config).ok().map(|plan| plan.own)).unwrap_or_default().0;
-    let mut found = record.finding.clone().map(|(finding, reason)| (finding, reason, None));
-    // redb may abort the process over damage, so a member does not look again unless its operator insists.
-    let opens = match &found {
-        Some((Finding::Damage, ..)) => config.force_new_cluster && !record.has_used_flag,
-        Some(_) => forces,
-        None => true,
-    };
     let mut volume = Volume { id, mark, record, ..Volume::default() };
-    let opening = || volume.open(rt, config, forces).err();
-    if let Some(error) = failed.or((has_log && opens).then(opening).flatten()) {
-        match finding_of(config, &error) {
-            Some(finding) => found = found.or(Some((finding, error.to_string(), Some(error)))),
-            None if found.is_none() => return Err(error),
-            None => {}
-        }
+    let has_database = found.has_database || found.db != DbFile::Missing;
+    let mut reading = Reading { has_log, has_database, noted: noted.as_ref().map(|it| it.0), ..Reading::default() };
+    let opened = reading.opens(asked).then(|| volume.open(rt, config, asked.is_told_to_force())).transpose();
+    reading.opened = opened.as_ref().ok().copied().flatten();
+    reading.is_removed = volume.removed.contains(&MemberId(volume.id));
+    // An error that the record has foreseen adds nothing.
+    let error = failed.or(opened.err()).filter(|_| noted.is_none());
+    reading.failed = error.as_ref().and_then(|error| finding_of(config, error));
+    let error = match error {
+        Some(error) if reading.failed.is_none() => return Err(error),
+        error => error,
+    };
+    // The number alone proves nothing: a member that has waited with old files has one too.
+    if reading.noted.or(reading.failed).is_none() && !has_log && asked.auto_join && volume.record.volume.is_some() {
+        reading.is_left_over = is_left_over(rt, config).map_err(io)?;
     }
-    if volume.opened.take_if(|_| forces).is_some_and(|examined| examined.removed.contains(&examined.stopped.id)) {
-        found = found.or(Some((Finding::Removal, "it was removed".to_owned(), None)));
-    }
-    if !has_log && found.is_none() && config.auto_join && has_used_database(rt, config, &volume.record).map_err(io)? {
-        found = Some((Finding::LostLog, format!("the log in {} is missing", config.wal_path().display()), None));
-    }
-    if let Some((finding, reason, error)) = found {
-        volume.opened = None;
-        let fault = volume.look_closer(rt, config, finding)?;
-        volume.files.get_or_insert_default().fault = Some(fault);
+    let finding = reading.finding(asked);
+    volume.opened.take_if(|_| finding.is_some() || asked.is_told_to_force());
+    if let Some(finding) = finding {
+        volume.look_closer(rt, config, finding, &mut reading)?;
+        let reason = match (noted, &error) {
+            (Some((_, reason)), _) => reason,
+            (None, Some(error)) => error.to_string(),
+            (None, None) if finding == Finding::Removal => "it was removed".to_owned(),
+            (None, None) => format!("the log in {} is missing", config.wal_path().display()),
+        };
         // Only the first sentence: the advice after it is for a member that does not mend itself.
         volume.trouble = Some((reason.split(". ").next().unwrap_or_default().to_owned(), error));
     }
+    volume.files = reading.files(asked);
+    assert!(volume.files.is_some() || !has_log, "a log must never count as an empty volume");
     Ok(volume)
 }
 
 impl Volume {
-    fn open(&mut self, rt: &Rt, config: &MemberConfig, forces: bool) -> Result<(), StartError> {
+    fn open(&mut self, rt: &Rt, config: &MemberConfig, forces: bool) -> Result<Files, StartError> {
         // A forced start accepts files that no other start would.
         let config = MemberConfig { force_new_cluster: forces, ..config.clone() };
         let examined = inner::examine(rt, &config, &self.record.founders)?;
         let stopped = &examined.stopped;
-        self.files = Some(Files {
+        let files = Files {
             is_half_forced: (forces && self.record.forces.is_some()) || inner::check_finished(rt, &config).is_err(),
             lacks_history: examined.history.id() == 0 && stopped.store.revision() > Revision(1),
             ..Files::default()
-        });
+        };
         (self.id, self.log_end) = (stopped.id.0, Some((stopped.hard_state.term(), stopped.last_index().0)));
         (self.history, self.members) = (examined.history.clone(), Some(examined.members.clone()));
         self.removed.clone_from(&examined.removed);
@@ -120,41 +193,37 @@ impl Volume {
         let has_no_trace = self.mark.1.is_none() && self.record == Record::default();
         self.record.is_lost |= forces && has_no_trace && stopped.named_history().is_some();
         self.opened = Some(Box::new(examined));
-        Ok(())
+        Ok(files)
     }
 
-    /// The fault of files about which `finding` was found. Also reads how far their data reach.
-    fn look_closer(&mut self, rt: &Rt, config: &MemberConfig, finding: Finding) -> Result<Fault, StartError> {
+    /// Reads how far the data reach in files about which `finding` was found, and whether their log is whole.
+    fn look_closer(&mut self, rt: &Rt, config: &MemberConfig, finding: Finding, reading: &mut Reading) -> Result<(), WalError> {
         if self.members.is_none() && config.allows(finding) {
             match holdings::read(rt, config) {
                 Ok(held) => self.history = held,
                 Err(why) => self.unreadable = Some(why),
             }
         }
-        Ok(match finding {
-            Finding::Damage if config.allows(finding) => match WholeLog::examine(rt, config) {
-                Ok(log) => Fault::Database { has_company: self.whole_log.insert(log).has_company },
-                Err(error) if is_damage(&error) => Fault::Log,
-                Err(error) => return Err(error.into()),
-            },
-            Finding::Damage => Fault::Database { has_company: true },
-            Finding::LostLog => Fault::Log,
-            Finding::Removal => Fault::Removed,
-        })
+        if finding == Finding::Damage && config.allows(finding) {
+            match WholeLog::examine(rt, config) {
+                Ok(log) => reading.lacks_company = !self.whole_log.insert(log).has_company,
+                Err(error) if is_damage(&error) => reading.is_log_damaged = true,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 }
 
-/// A bootstrap or a restore that is interrupted leaves a database, and the number of its volume. The number alone proves
-/// nothing: a member that has waited with old files has one too.
-fn has_used_database(rt: &Rt, config: &MemberConfig, record: &Record) -> std::io::Result<bool> {
+/// True if a restore was interrupted, or no entry was ever applied to the database.
+fn is_left_over(rt: &Rt, config: &MemberConfig) -> std::io::Result<bool> {
     let is_restoring = config.desired.is_some() && restore::is_interrupted(rt, config)?;
     for path in [config.database_path(), config.snap_dir().join("db")] {
-        let is_unused = || applied_of_database(&**rt, &path).is_some_and(|(index, _)| index.0 == 0);
-        if rt.exists(&path)? && !(record.volume.is_some() && (is_restoring || is_unused())) {
-            return Ok(true);
+        if !is_restoring && rt.exists(&path)? && applied_of_database(&**rt, &path).is_none_or(|(index, _)| index.0 != 0) {
+            return Ok(false);
         }
     }
-    Ok(false)
+    Ok(true)
 }
 
 fn is_damage(error: &WalError) -> bool {

@@ -54,7 +54,7 @@ impl Starting<'_> {
             Ok(()) => {
                 let now_secs = self.mender.rt.wall_now().unix_secs();
                 self.note(move |record| record.finish(now_secs)).await?;
-                Ok(Step::Run(Ready { plan: Plan::ByFlags, forces: false }))
+                Ok(Step::Run(Ready::With(Plan::Restart)))
             }
         }
     }
@@ -88,7 +88,7 @@ impl Starting<'_> {
                 Ok(Some(admission)) => {
                     let plan =
                         join::enter(self.mender, admission, self.volume.files.map(|_| &self.volume.history)).await?;
-                    return Ok(Step::Run(Ready { plan: Plan::Join(plan), forces: false }));
+                    return Ok(Step::Run(Ready::With(Plan::Join(plan))));
                 }
                 Ok(None) => return Err(Refusal::Removed.into()),
                 Err(Refusal::Removed) => {

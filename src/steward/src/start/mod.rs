@@ -35,6 +35,8 @@ const SURVIVOR_WAITS_FOR: u32 = 2;
 /// The pause after the archive has prevented a bootstrap. Its requests may be billed.
 const ARCHIVE_PAUSE: Duration = Duration::from_secs(5);
 
+const HAS_CHANGED: &str = "the data directory has changed while this member waited; looking at it again";
+
 /// Starts a member; see [`Steward::start`](crate::Steward::start).
 pub async fn start(
     rt: &Rt,
@@ -50,6 +52,7 @@ pub async fn start(
         lobby.show(None);
         let Some(ready) = prepared? else { continue };
         match Box::pin(launch(&mender, ready, carrier.clone())).await {
+            Err(StartError::DataDir(DataDirError::Changed { .. })) => tracing::info!("{HAS_CHANGED}"),
             Err(error) if !is_second && disk::finding_of(&mender.config, &error).is_some() => failed = Some(error),
             started => return started,
         }
@@ -57,9 +60,12 @@ pub async fn start(
 }
 
 /// How a member begins to run.
-struct Ready {
-    plan: Plan,
-    forces: bool,
+enum Ready {
+    With(Plan),
+    Forced,
+    /// The plans of these two come from the flags and the peers, once the lobby is closed.
+    Bootstrapping,
+    Added,
 }
 
 /// Goes through the rounds for one volume. `None` if that volume has changed.
@@ -82,7 +88,7 @@ async fn prepare(mender: &Mender<'_>, failed: Option<StartError>) -> Result<Opti
     let patience = Some(PATIENCE).filter(|_| volume.trouble.is_some() && desired.is_none());
     let mut starting = Starting {
         mender,
-        is_told_to_force: disk::is_told_to_force(&mender.config, desired.as_ref(), &volume.record),
+        is_told_to_force: look::asked(&mender.config, desired.as_ref(), &volume.record).is_told_to_force(),
         desired,
         desired_error: None,
         volume,
@@ -212,10 +218,10 @@ impl Starting<'_> {
         let only_looks = matches!(action, Action::AskPeers | Action::AskArchive);
         // Without a wait or a question, the volume was read a moment ago.
         if !only_looks && (self.around.is_some() || self.archive.is_some()) && self.has_changed().await {
-            tracing::info!("the data directory has changed while this member waited; looking at it again");
+            tracing::info!("{HAS_CHANGED}");
             return Ok(Step::LookAgain);
         }
-        let run = |plan, forces| Ok(Step::Run(Ready { plan, forces }));
+        let run = |ready| Ok(Step::Run(ready));
         match action {
             Action::AskPeers => Box::pin(self.ask_peers()).await.map(|()| Step::Decide),
             Action::AskArchive => {
@@ -232,18 +238,17 @@ impl Starting<'_> {
                 self.archive = Some((mender.rt.mono_now(), found));
                 Ok(Step::Decide)
             }
-            Action::Serve => {
-                if self.volume.files.is_none() {
-                    // A standing flag is no instruction for the second start of a cluster of one.
-                    let uses_flag = mender.config.force_new_cluster && mender.config.initial_cluster.len() == 1;
-                    self.note(move |record| {
-                        // They may be those of another history.
-                        record.founders.clear();
-                        record.has_used_flag |= uses_flag;
-                    })
-                    .await?;
-                }
-                run(self.volume.opened.take().map_or(Plan::ByFlags, Plan::Resume), false)
+            Action::Serve => run(Ready::With(self.volume.opened.take().map_or(Plan::Restart, Plan::Resume))),
+            Action::BootstrapAsListed | Action::JoinAsAdded => {
+                // A standing flag is no instruction for the second start of a cluster of one.
+                let uses_flag = mender.config.force_new_cluster && mender.config.initial_cluster.len() == 1;
+                self.note(move |record| {
+                    // They may be those of another history.
+                    record.founders.clear();
+                    record.has_used_flag |= uses_flag;
+                })
+                .await?;
+                run(if action == Action::JoinAsAdded { Ready::Added } else { Ready::Bootstrapping })
             }
             Action::Bootstrap => {
                 let founders = self.founders();
@@ -254,13 +259,13 @@ impl Starting<'_> {
                     founders = mender.config.initial_cluster.len(),
                     "bootstrapping the cluster: no initial member had any data"
                 );
-                run(Plan::ByFlags, false)
+                run(Ready::Bootstrapping)
             }
             Action::Restore => {
                 let Some((_, Ok(Some(from)))) = self.archive.take() else { unreachable!("it is restorable") };
                 self.begin_cluster(Vec::new()).await?;
                 match Box::pin(restore::restore(mender, from, self.volume.record.volume.expect("it was drawn"))).await {
-                    Ok(()) => return run(Plan::ByFlags, false),
+                    Ok(()) => return run(Ready::With(Plan::Restart)),
                     Err(why) => {
                         self.archive = Some((mender.rt.mono_now(), Err(format!("the restore has failed: {why}"))))
                     }
@@ -271,7 +276,7 @@ impl Starting<'_> {
                 let wish = self.desired.as_ref().and_then(|state| state.continue_from.clone());
                 let token = wish.map(|wish| wish.token).filter(|_| !self.facts().asked.forces);
                 self.note(|record| record.forces = token).await?;
-                run(Plan::ByFlags, true)
+                run(Ready::Forced)
             }
             Action::Repair => Box::pin(self.repair()).await,
             Action::Join(via) => Box::pin(self.join(&via)).await,
@@ -295,7 +300,7 @@ impl Starting<'_> {
             Some((disk::mark(rt, config).ok()?, Record::read(rt, config).ok()?.volume))
         };
         self.mender.on_disk(look).await != Some((self.volume.mark.clone(), record.volume))
-            || disk::is_told_to_force(config, self.desired.as_ref(), record) != self.is_told_to_force
+            || look::asked(config, self.desired.as_ref(), record).is_told_to_force() != self.is_told_to_force
     }
 
     async fn note(&mut self, change: impl FnOnce(&mut Record) + Send + 'static) -> Result<(), Refusal> {
@@ -401,7 +406,13 @@ async fn launch(
     ready: Ready,
     carrier: Option<Arc<dyn Carrier>>,
 ) -> Result<Arc<Parts>, StartError> {
-    let (Ready { plan, forces }, has_flag) = (ready, mender.config.force_new_cluster);
+    let (forces, has_flag) = (matches!(ready, Ready::Forced), mender.config.force_new_cluster);
+    let plan = match ready {
+        Ready::With(plan) => plan,
+        Ready::Forced => Plan::Restart,
+        Ready::Bootstrapping => Plan::Found(Box::pin(inner::plan_founding(mender.rt, &mender.config)).await?),
+        Ready::Added => Plan::Join(Box::pin(inner::plan_joining(mender.rt, &mender.config)).await?),
+    };
     let is_new = matches!(plan, Plan::Join(_));
     let change = async |change: Box<dyn FnOnce(&mut Record) + Send>| {
         mender.change(change).await.map_err(|what| mender.mismatch(what))
@@ -411,6 +422,7 @@ async fn launch(
     let opened = Box::pin(inner::open(mender.rt.clone(), config, plan, founders)).await?;
     // The log may make promises from now on, so no founder may take this volume for an empty one any more.
     let record = change(Box::new(move |record| record.begin_to_run(has_flag, forces))).await?;
+    assert!(record.volume.is_none() && record.finding.is_none(), "{record:?}");
     let started = Box::pin(inner::run(opened, carrier)).await?;
     Ok(running::spawn(started, record, has_flag))
 }

@@ -215,11 +215,11 @@ fn act(world: &mut World, host: usize, action: Action, facts: &Facts<'_>) -> Res
         (Action::Stop(_), _) => Err(Process::Starting),
         (Action::Serve, Volume::Member(_)) => Ok(Data { yielded_to: None, ..own }),
         // etcd's check: "has already been bootstrapped".
-        (Action::Serve, _) if (0..HOSTS).any(|peer| calls(world, peer, host) && has_published(world, peer, flags)) => {
+        (Action::BootstrapAsListed, _) if (0..HOSTS).any(|peer| calls(world, peer, host) && has_published(world, peer, flags)) => {
             Err(Process::Starting)
         }
         (Action::Bootstrap, Volume::Empty { invited: Some(log), .. }) if is_invited(facts) => Ok(founder(log)),
-        (Action::Serve | Action::Bootstrap, Volume::Empty { has_vanished, .. }) => {
+        (Action::BootstrapAsListed | Action::Bootstrap, Volume::Empty { has_vanished, .. }) => {
             if flags == OWN_FLAGS && (world.archive.is_some() || has_vanished) && !world.is_served() {
                 return Err("an empty cluster is bootstrapped in the place of one with data".to_owned());
             }
