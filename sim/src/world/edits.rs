@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use quorate_member::{DesiredSource, DesiredState};
+use quorate_member::{DesiredSource, DesiredState, MemberConfig, Restore};
 use quorate_runtime::{BoxFuture, Rt};
 
 use crate::world::clock;
@@ -29,7 +29,7 @@ impl DesiredSource for EditedState {
         String::new()
     }
 
-    fn run_tool(&self, _: &Rt, words: Vec<String>) -> BoxFuture<'static, Result<String, String>> {
-        Box::pin(async move { Err(format!("this desired state restores nothing, so it does not run {words:?}")) })
+    fn restore(&self, _: &Rt, _: MemberConfig, _: Restore) -> BoxFuture<'static, Result<String, String>> {
+        unreachable!("this desired state restores nothing")
     }
 }

@@ -130,6 +130,10 @@ impl Spawn for SimRuntime {
         self.start(Box::pin(self.reactors.place(reactor, Box::pin(async move { start().await }))));
     }
 
+    fn spawn_apart(&self, _name: &str, start: quorate_runtime::spawn::MakeTask) {
+        madsim::task::spawn_local(async { start().await });
+    }
+
     fn yield_now(&self) -> BoxFuture<'static, ()> {
         let busy = busy_for(&self.wakes, &self.dice, self.busy_percent);
         Box::pin(async move {

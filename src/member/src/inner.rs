@@ -2,7 +2,8 @@
 
 pub use crate::auth::root_header;
 pub use crate::bootstrap::{
-    Examined, FoundingPlan, JoinPlan, Plan, check_finished, examine, is_compatible, plan_founding, plan_joining, wal_options,
+    Examined, FoundingPlan, JoinPlan, Plan, check_finished, examine, is_compatible, plan_founding, plan_joining,
+    wal_options,
 };
 pub use crate::files::{data_dir, kept};
 pub use crate::history::{CHOOSE, LogOutline, file as history_file, record_file};

@@ -3,7 +3,6 @@
 
 mod cgroup;
 pub mod config;
-pub mod data_dir;
 pub mod descriptors;
 pub mod flags;
 mod go_runtime;

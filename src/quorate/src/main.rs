@@ -6,7 +6,7 @@
 //!    configuration file.
 //! 2. [`log`] starts the log.
 //! 3. [`config`] makes etcd's checks, and refuses settings that need a missing feature.
-//! 4. [`data_dir`] inspects the data directory. Without `--convert`, a directory that belongs to etcd is refused and
+//! 4. [`launch`] inspects the data directory. Without `--convert`, a directory that belongs to etcd is refused and
 //!    left untouched, unless no etcd has run on it yet.
 //! 5. [`run`] runs the server of `quorate-server` until a signal or a failure.
 //!
@@ -51,7 +51,7 @@ use quorate_runtime_tokio::TokioRuntime;
 use quorate_serve::{Process, Profiler};
 #[cfg(feature = "tools")]
 use quorate_settings::server_metrics;
-use quorate_settings::{config, data_dir, descriptors, flags, launch, process, version};
+use quorate_settings::{config, descriptors, flags, launch, process, version};
 
 fn main() -> ExitCode {
     if let Some(status) = tools::run(std::env::args_os().collect()) {

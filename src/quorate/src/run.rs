@@ -10,10 +10,9 @@ use std::time::Duration;
 use quorate_member::{StartError, StopReason};
 use quorate_runtime::{Rt, select};
 use quorate_server::{StartFailure, discovery};
-use quorate_settings::launch;
+use quorate_settings::launch::{self, DataDirContent};
 
 use crate::config::Config;
-use crate::data_dir::DataDirContent;
 use crate::lifecycle::{ExitReason, notify_ready};
 use crate::log::fatal;
 use crate::{abort, memory, signals};

@@ -8,6 +8,7 @@
 //! job runs at once, and the disk model adds up how long its calls would take. The caller gets the result only after
 //! that simulated time. So a crash can happen between any write and its report.
 
+use std::pin::Pin;
 use std::sync::Arc;
 
 use tokio::sync::oneshot;
@@ -16,6 +17,9 @@ use crate::BoxFuture;
 
 /// The second part of a job, which delivers its result. It runs after the simulated duration of the job.
 pub type Report = Box<dyn FnOnce() + Send>;
+
+/// Makes a task on the thread that runs it.
+pub type MakeTask = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 
 /// Starts tasks and workers.
 pub trait Spawn {
@@ -35,6 +39,9 @@ pub trait Spawn {
     /// Starts a task on reactor `reactor`, counted from 0. `start` runs there and returns the task. So a stream or
     /// timer that `start` creates belongs to that reactor.
     fn spawn_on(&self, reactor: usize, start: Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send>);
+
+    /// Runs a task that may block, on a reactor of its own whose thread is `name`. The task is dropped if there can be none.
+    fn spawn_apart(&self, _name: &str, _start: MakeTask) {}
 
     /// Lets other tasks of this reactor run first. Long work calls it between two steps. In a simulation, time may pass
     /// meanwhile.

@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use quorate_runtime::BoxFuture;
-use quorate_runtime::spawn::{Report, Spawn, Worker};
+use quorate_runtime::spawn::{MakeTask, Report, Spawn, Worker};
 use tokio::runtime::Handle;
 
 use crate::TokioRuntime;
@@ -40,6 +40,13 @@ impl Spawn for TokioRuntime {
 
     fn spawn_on(&self, reactor: usize, start: Box<dyn FnOnce() -> BoxFuture<'static, ()> + Send>) {
         self.reactors[reactor].spawn(LazyTask::NotYet(Some(start)));
+    }
+
+    fn spawn_apart(&self, name: &str, start: MakeTask) {
+        self.worker(name).submit(Box::new(|| {
+            let _ = crate::event_loop().map(|reactor| reactor.block_on(async { start().await }));
+            Box::new(|| ())
+        }));
     }
 
     fn worker(&self, name: &str) -> Arc<dyn Worker> {

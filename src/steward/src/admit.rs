@@ -99,6 +99,7 @@ async fn admit(parts: &Parts, request: Result<JoinRequest, Refusal>) -> Result<A
     if request.is_trial {
         return Ok(admission(id.0, members));
     }
+    assert!(old.len() <= 1 && others.iter().all(|member| member.id != id), "one new ID replaces at most one member");
     if let Some(old) = old.first() {
         if bug!("empty-member-keeps-its-id") {
             return Ok(admission(old.id.0, members.clone()));

@@ -38,11 +38,13 @@ pub fn read(rt: &Rt, config: &MemberConfig) -> Result<History, Refusal> {
 
 /// Succeeds if the cluster whose history is `theirs` is a proven successor of `held`.
 pub fn prove(held: &History, theirs: &History) -> Result<(), Refusal> {
-    if theirs.contains(held) || bug!("replaced-without-a-proof") {
-        return Ok(());
-    }
+    if theirs.contains(held) || bug!("replaced-without-a-proof") { Ok(()) } else { Err(unproven(held, theirs)) }
+}
+
+/// The refusal of a cluster that is no proven successor.
+pub fn unproven(held: &History, theirs: &History) -> Refusal {
     let why = held.conflict(theirs).map_or_else(String::new, |why| format!(", and {why}"));
-    Err(Refusal::NotNow(format!(
+    Refusal::NotNow(format!(
         "it is not proven to contain this member's data: it has {theirs}, this member has {held}{why}. {CHOOSE}"
-    )))
+    ))
 }

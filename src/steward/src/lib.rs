@@ -1,7 +1,7 @@
 //! The steward of a member's data. It starts the member, and decides whether that member bootstraps, joins, is repaired or
 //! restored, goes on alone, or must not serve. docs/data-safety.md and docs/self-healing.md have the rules for operators.
 //!
-//! One pure function makes all these decisions ([`decide`]). A running member only stops when the answer changes. Its next
+//! The pure functions in [`decide`] make all these decisions. A running member only stops when the answer changes. Its next
 //! start does the work, with no file open and no part in Raft. So a crash at any point leads to a start that goes on.
 //!
 //! | file | who runs it | what it does |

@@ -1,4 +1,4 @@
-//! The decisions of a running member: when to leave for a repair, and when to ask for its own promotion.
+//! Tasks of a running member: it leaves for a repair when `decide` says so, and asks for its own promotion.
 
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use super::give::hashing_time;
 use super::repair::{self, Answer};
 use super::trust;
 use super::wire::{self, Confirmation, OWN_PROMOTION, Refusal, RepairRequest, Running, Standing};
+use crate::decide::{self, Damage, Remedy};
 use crate::parts::Parts;
 
 const LOOK_INTERVAL: Duration = Duration::from_millis(500);
@@ -45,8 +46,7 @@ pub fn standing(parts: &Parts) -> Running {
     }
 }
 
-/// Waits for damage, and leaves once a majority has confirmed that it can repair it. Until then this member serves what
-/// it can, and votes. A member that cannot be repaired stops when a read meets the damage.
+/// Waits for damage, and does what [`decide::on_damage`] says.
 pub async fn repair_damage(parts: &Parts) {
     let core = &parts.core;
     // After one failure redb refuses each read, and not every caller reports that first failure.
@@ -65,24 +65,25 @@ pub async fn repair_damage(parts: &Parts) {
     if trust::lacks_credential(parts) {
         tracing::error!(reason = trust::NO_CREDENTIAL, "self-healing cannot repair or replace this member");
     }
-    let mut is_spent = !has_repairs_left(parts);
+    let mut damage = Damage { is_spent: !has_repairs_left(parts), ..Damage::default() };
     loop {
         // Repairs count for a day.
-        is_spent &= check_count(parts).is_err();
-        if is_spent || !can_be_repaired(parts) {
-            match clock::timeout(&*core.rt, ASK_PAUSE, core.stopping.until_read_failed()).await {
-                Ok(failure) if can_be_repaired(parts) => reason = failure,
-                Ok(failure) => return core.stopping.fail_for(Finding::Damage, failure),
-                Err(clock::Elapsed) => continue,
+        damage.is_spent &= check_count(parts).is_err();
+        damage.is_repairable = can_be_repaired(parts);
+        match decide::on_damage(damage) {
+            Remedy::Serve => {
+                if let Ok(failure) = clock::timeout(&*core.rt, ASK_PAUSE, core.stopping.until_read_failed()).await {
+                    (reason, damage.has_failed_read) = (failure, true);
+                }
             }
+            Remedy::AskPeers => match confirmation(parts).await {
+                Some(_) => damage.is_confirmed = true,
+                None => core.rt.sleep(ASK_PAUSE + hashing_time(&core.reader.view())).await,
+            },
+            Remedy::Leave => return leave(parts, reason).await,
+            Remedy::Stop => return core.stopping.fail_for(Finding::Damage, reason),
         }
-        // A confirmation also shows that the quorum can spare this member.
-        if confirmation(parts).await.is_some() {
-            break;
-        }
-        core.rt.sleep(ASK_PAUSE + hashing_time(&core.reader.view())).await;
     }
-    if is_spent { core.stopping.fail_for(Finding::Damage, reason) } else { leave(parts, reason).await }
 }
 
 fn check_count(parts: &Parts) -> Result<(), String> {
@@ -100,7 +101,7 @@ fn can_be_repaired(parts: &Parts) -> bool {
     let voters = core.reader.view().conf_state().voters.clone();
     core.config.allows(Finding::Damage)
         && !trust::lacks_credential(parts)
-        && (voters.len() > 2 || !voters.contains(&core.own.0))
+        && decide::has_company(voters.len(), voters.contains(&core.own.0))
 }
 
 /// Stops a member that damage keeps from applying entries or serving watches. One compaction can show the damage of several
@@ -125,7 +126,7 @@ pub async fn vote_while_needed(parts: &Parts) {
                 _ => {}
             }
         }
-        if staying > voters.len() / 2 {
+        if decide::can_be_spared(voters.len(), staying) {
             break;
         }
         core.rt.sleep(tunable!("mending-look-interval", LOOK_INTERVAL)).await;

@@ -25,7 +25,7 @@ use sha2::{Digest as _, Sha256};
 
 use super::waiting::{Mender, PATIENCE, Rounds};
 use super::wire::{self, Confirmation, REPAIR_PATH, Refusal, RepairRequest, Standing};
-use super::{aside, holdings, trust};
+use super::{aside, decide, holdings, trust};
 
 /// The state is written in pieces of this size.
 const PIECE_BYTES: usize = 1 << 20;
@@ -74,7 +74,7 @@ impl WholeLog {
             id,
             cluster: ids.cluster_id(),
             base: newest.index(),
-            has_company: !voters.contains(&id) || voters.len() > 2,
+            has_company: decide::has_company(voters.len(), voters.contains(&id)),
         })
     }
 }

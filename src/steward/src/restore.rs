@@ -46,35 +46,25 @@ pub async fn backup_to_restore(mender: &Mender<'_>, desired: DesiredState) -> Re
 }
 
 /// Makes the empty volume with the number `volume` a restored member.
-pub async fn restore(mender: &Mender<'_>, from: Restore, volume: u64) -> Result<(), String> {
-    let (config, staged) = (&mender.config, staged(&mender.config));
-    let (source, urls) = (config.desired.as_ref().expect("it has asked for the restore"), &config.advertise_peer_urls);
+pub async fn restore(mender: &Mender<'_>, mut from: Restore, volume: u64) -> Result<(), String> {
+    let config = &mender.config;
+    let source = config.desired.as_ref().expect("it has asked for the restore");
     let io = |error: io::Error| format!("{}: {error}", config.member_dir().display());
     refuse_outdated(mender.rt, config, &from).await?;
-    let mut words = vec![
-        "snapshot".to_owned(),
-        "restore".to_owned(),
-        format!("--name={}", config.name),
-        format!("--data-dir={}", staged.data_dir.display()),
-        format!("--wal-dir={}", staged.wal_path().display()),
-        format!("--initial-advertise-peer-urls={}", urls.join(",")),
-        format!(
-            "--initial-cluster={}",
-            Vec::from_iter(urls.iter().map(|url| format!("{}={url}", config.name))).join(",")
-        ),
+    let member = MemberConfig {
+        initial_cluster: vec![(config.name.clone(), config.advertise_peer_urls.clone())],
         // New ids keep out the members of every earlier cluster.
-        format!("--initial-cluster-token={volume}"),
-    ];
-    let backup =
-        from.snapshot.unwrap_or_else(|| format!("--archive={}", from.archive.unwrap_or_else(|| source.archive())));
-    words.push(backup.clone());
-    words.extend(from.identity.map(|file| format!("--identity={file}")).into_iter().chain(from.flags));
+        initial_cluster_token: volume.to_string(),
+        ..staged(config)
+    };
+    let archive = || format!("--archive={}", from.archive.get_or_insert_with(|| source.archive()));
+    let backup = from.snapshot.clone().unwrap_or_else(archive);
     mender
         .on_disk(|rt, config| clear(rt, config).and_then(|()| rt.create_dir_all(&config.wal_path())))
         .await
         .map_err(io)?;
     tracing::info!("all volumes are empty; restoring the cluster");
-    let said = source.run_tool(mender.rt, words).await?;
+    let said = source.restore(mender.rt, member, from).await?;
     mender.on_disk(move_in).await.map_err(io)?;
     config.audit_own(mender.rt, "Restore", format_args!("{backup}"));
     tracing::info!(result = said.split("Then start").next(), "restored the cluster; the other members will join");

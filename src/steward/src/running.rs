@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use quorate_member::inner::{Finding, Started, ask, data_dir};
+use quorate_member::inner::{Started, ask, data_dir};
 use quorate_member::{Member, MemberConfig};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, clock, join, select, tunable};
 
-use crate::decide::{Action, Answer, Archive, Disk, Facts, Files, Peer, Phase, Reason, Resident, decide, way_out};
+use crate::decide::{self, Action, Answer, Archive, Disk, Facts, Files, Peer, Phase, Reason, Resident, way_out};
 use crate::look::peers::{self, Around};
 use crate::look::{self, Own};
 use crate::parts::Parts;
@@ -30,6 +30,7 @@ const LEADERLESS_FOR: u32 = 3;
 /// Spawns the steward's tasks beside the member. `has_flag` is true if the process has `--force-new-cluster`.
 pub fn spawn(started: Started, record: Record, has_flag: bool) -> Arc<Parts> {
     let Started { parts, flush_worker, history_file, gate, files } = started;
+    assert!(record.volume.is_none(), "a volume that makes promises must not show a number");
     let member = Member::from(parts);
     // Until its file is read, a member agrees with nobody.
     let digest = member.config().desired.is_some().into();
@@ -125,7 +126,7 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
             phase: Phase::Running { is_ready, has_leader: has_leader || core.status.leader().is_some() },
         };
         let say = |reason| words::reason(own, &around, "", reason, way_out(&facts));
-        match decide(&facts) {
+        match decide::decide(&facts) {
             Action::Serve => {}
             action @ (Action::Wait(reason) | Action::Stop(reason)) => {
                 if let Some((url, history)) = in_the_way(&around, reason) {
@@ -136,7 +137,10 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
                     _ => core.stopping.fail_and_start_again(say(reason)),
                 };
             }
-            _ => return core.stopping.fail_and_start_again("the cluster has continued from another member".to_owned()),
+            action => {
+                assert!(matches!(action, Action::Join(_)), "{action:?} is only for a starting member");
+                return core.stopping.fail_and_start_again("the cluster has continued from another member".to_owned());
+            }
         }
         let rival = around
             .peers
@@ -212,14 +216,9 @@ pub async fn leave_word(parts: &Parts) {
     let Some(files) = parts.files.lock().unwrap_or_else(PoisonError::into_inner).take() else { return };
     let (core, view) = (&parts.core, parts.core.reader.view());
     let voters = Vec::from_iter(view.members().iter().filter(|member| !member.is_learner).map(|voter| voter.id));
-    // A member that still replays its log may know only the first of its founders.
-    let may_know_more = view.applied().0 < core.status.raft().committed;
-    let can_be_helped = |finding| {
-        finding == Finding::Removal
-            || !voters.contains(&core.own)
-            || voters.len() > 2
-            || (finding == Finding::LostLog && may_know_more)
-    };
+    let has_company = decide::has_company(voters.len(), voters.contains(&core.own));
+    let is_replaying = view.applied().0 < core.status.raft().committed;
+    let can_be_helped = |finding| decide::is_left_to_next_start(finding, has_company, is_replaying);
     let peers = Vec::from_iter(ask::peers_of(&view, core.own).into_iter().flat_map(|peer| peer.urls));
     drop(view);
     if let Some(found) =

@@ -33,7 +33,7 @@ pub enum Standing {
     Joining {
         volume: u64,
         founds: Option<u64>,
-        /// `None` if it has no files, or its release does not tell.
+        /// `None` if it has no files.
         #[serde(default)]
         waits: Option<Box<Waits>>,
     },
@@ -74,7 +74,6 @@ pub struct Running {
     /// See `promises::Promises`.
     pub promises: Vec<(u64, (u64, u64))>,
     pub id: u64,
-    /// Empty if its release tells neither this nor the next three fields.
     pub name: String,
     pub members: Vec<StoredMember>,
     /// Its `--initial-cluster`.
@@ -84,7 +83,7 @@ pub struct Running {
     pub history: String,
     /// The members of its cluster, if it is ready and has a leader.
     pub serves_with: Vec<u64>,
-    /// The leader in which it believes; 0 if it has none, or its release does not tell.
+    /// The leader in which it believes; 0 if it has none.
     pub leader: u64,
     pub is_damaged: bool,
     /// It has no repairs left.
@@ -98,7 +97,7 @@ pub struct Running {
 pub struct Intent {
     /// Stands for the members and users that it wants; 0 if it has no desired state.
     pub digest: u64,
-    /// Stands for the names of the users to whom it gives passwords; 0 if its release does not tell.
+    /// Stands for the names of the users to whom it gives passwords.
     pub password_holders: u64,
     /// Stand for its passwords that are not in force; see `desired::passwords`.
     pub wanted_passwords: Vec<u64>,

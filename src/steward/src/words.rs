@@ -159,7 +159,9 @@ pub fn unusable(config: &MemberConfig, why: &Unusable) -> String {
 pub fn warn_of_strays(config: &MemberConfig, found: &Listing) {
     // `fixtures` has generated certificates.
     let known = ["member", "proxy", "fixtures", LOCK, UNFINISHED, "member.quorate"];
-    for filename in found.names.iter().filter(|name| !known.contains(&name.as_str()) && !name.starts_with("member.etcd")) {
+    for filename in
+        found.names.iter().filter(|name| !known.contains(&name.as_str()) && !name.starts_with("member.etcd"))
+    {
         tracing::warn!(filename, data_dir = %config.data_dir.display(), "found invalid file under data directory");
     }
 }

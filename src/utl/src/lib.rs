@@ -71,7 +71,9 @@ use failure::{ExitStatus, Failure, Outcome};
 use migrate::Release;
 use output::Out;
 use quorate_cli::files::BackupRequest;
-use quorate_runtime::Rt;
+use quorate_member::{MemberConfig, Restore};
+use quorate_runtime::sync::oneshot;
+use quorate_runtime::{BoxFuture, Rt};
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
 use snapshot::encrypted::Decrypted;
 use snapshot::restore::RestoreOptions;
@@ -115,12 +117,46 @@ pub async fn run_on(rt: &Rt, words: &[&str]) -> Result<(), String> {
 /// # Errors
 /// As [`run_on`], after what was printed.
 pub async fn output_on(rt: &Rt, words: &[&str]) -> Result<String, String> {
+    in_one_line(async |say| run_saying(rt, words, say, &output::write_out).await).await
+}
+
+async fn in_one_line(work: impl AsyncFnOnce(Say<'_>) -> Result<(), String>) -> Result<String, String> {
     let said = std::cell::RefCell::new(String::new());
     let say = |line: String| {
         said.borrow_mut().extend(line.split_whitespace().flat_map(|word| [word, " "]));
         Ok(())
     };
-    run_saying(rt, words, &say, &output::write_out).await.map_err(|error| said.take() + &error).map(|()| said.take())
+    work(&say).await.map_err(|error| said.take() + &error).map(|()| said.take())
+}
+
+/// Writes the files of `member` from a backup, and returns the report in one line. A restore blocks its reactor, so it gets one
+/// of its own, and the caller can go on answering probes.
+pub fn restore(rt: &Rt, member: MemberConfig, from: Restore) -> BoxFuture<'static, Result<String, String>> {
+    let cluster =
+        member.initial_cluster.iter().flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")));
+    let own = RestoreOptions {
+        initial_cluster: Vec::from_iter(cluster).join(","),
+        initial_advertise_peer_urls: member.advertise_peer_urls.join(","),
+        initial_cluster_token: member.initial_cluster_token,
+        name: member.name,
+        data_dir: member.data_dir,
+        wal_dir: member.wal_dir,
+        snapshot: from.snapshot.unwrap_or_default().into(),
+        archive: from.archive,
+        identity: from.identity.unwrap_or_default(),
+        ..RestoreOptions::default()
+    };
+    let (done, result) = oneshot::channel();
+    let on_own_reactor = async move |rt: Rt| {
+        let restoring = async |say: Say<'_>| {
+            let restored = async { restore_with(&rt, &cli::restore_flags(&from.flags)?, own, say).await };
+            restored.await.map_err(|failure| failure.text(". "))
+        };
+        let _ = done.send(in_one_line(restoring).await);
+    };
+    let its_rt = rt.clone();
+    rt.spawn_apart("restore", Box::new(move || Box::pin(on_own_reactor(its_rt))));
+    Box::pin(async { result.await.map_err(|_gone| "the process is stopping")? })
 }
 
 /// Runs `dump`, `hashkv` or `snapshot status` as [`run_on`] does, and returns what it prints.
@@ -219,10 +255,7 @@ async fn execute(rt: &Rt, program: &str, names: &[&str], values: &Values, say: S
                 _ => Box::pin(archive::verify::run(rt, &location, values, say)).await,
             }
         }
-        ["snapshot", "restore"] if values.is_given("archive") => {
-            Box::pin(archive::restore::run(rt, values, &restore_options(values)?, say)).await
-        }
-        ["snapshot", "restore"] => snapshot::restore::run(rt, &restore_options(values)?).await,
+        ["snapshot", "restore"] => Box::pin(restore_with(rt, values, RestoreOptions::default(), say)).await,
         ["hashkv"] => {
             let (path, revision) = (values.only_word()?, values.number("rev").unwrap_or(0));
             let file = decrypted(&path)?;
@@ -304,13 +337,16 @@ fn convert_options(values: &Values) -> Outcome<ConvertOptions> {
     })
 }
 
-fn restore_options(values: &Values) -> Outcome<RestoreOptions> {
+/// Restores as `values` say. `own` has what the caller sets in the place of the flags' defaults.
+async fn restore_with(rt: &Rt, values: &Values, own: RestoreOptions, say: Say<'_>) -> Outcome {
     let revision_bump = values.number("bump-revision");
     let mark_compacted = values.switch("mark-compacted");
     let skip_hash_check = values.switch("skip-hash-check");
     let bad = |what| Err(Failure::with_status(ExitStatus::BadArguments, what));
-    let words = values.words();
-    let has_archive = values.is_given("archive");
+    let is_set = |path: &PathBuf| !path.as_os_str().is_empty();
+    let words = Vec::from_iter(Some(own.snapshot).filter(is_set).into_iter().chain(values.words()));
+    let archive = values.is_given("archive").then(|| values.text("archive")).or(own.archive);
+    let has_archive = archive.is_some();
     if !has_archive && archive::restore::FLAGS.iter().any(|flag| values.is_given(flag)) {
         return bad("--to-time, --to-revision, --to-index and --series need --archive: a snapshot has only one state");
     }
@@ -323,16 +359,22 @@ fn restore_options(values: &Values) -> Outcome<RestoreOptions> {
     if (revision_bump > Some(0)) != mark_compacted && !has_archive {
         return bad("--mark-compacted required if --revision-bump > 0");
     }
-    Ok(RestoreOptions {
+    let text = |flag: &str, own: String| if own.is_empty() || values.is_given(flag) { values.text(flag) } else { own };
+    let options = RestoreOptions {
         snapshot: snapshot.clone(),
-        data_dir: data_dir(values),
-        wal_dir: values.path("wal-dir"),
-        initial_cluster: values.text("initial-cluster"),
-        initial_cluster_token: values.text("initial-cluster-token"),
-        initial_advertise_peer_urls: values.text("initial-advertise-peer-urls"),
+        archive,
+        data_dir: Some(own.data_dir).filter(is_set).unwrap_or_else(|| data_dir(values)),
+        wal_dir: own.wal_dir.or_else(|| values.path("wal-dir")),
+        initial_cluster: text("initial-cluster", own.initial_cluster),
+        initial_cluster_token: text("initial-cluster-token", own.initial_cluster_token),
+        initial_advertise_peer_urls: text("initial-advertise-peer-urls", own.initial_advertise_peer_urls),
         skip_hash_check,
-        identity: values.text("identity"),
+        identity: text("identity", own.identity),
         revision_bump,
-        name: values.text("name"),
-    })
+        name: text("name", own.name),
+    };
+    match has_archive {
+        true => Box::pin(archive::restore::run(rt, values, &options, say)).await,
+        false => snapshot::restore::run(rt, &options).await,
+    }
 }

@@ -4,11 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use quorate_member::offline::{self, StoppedMember};
+use quorate_member::offline::{self, DbFile, Listing, StoppedMember};
 use quorate_member::{DataDirError, MemberConfig};
 use quorate_runtime::Rt;
-use quorate_runtime::disk::{FileLock, OpenMode, parent_dir};
-use quorate_store::second_name;
+use quorate_runtime::disk::{FileLock, OpenMode};
 
 use crate::failure::{Failure, Outcome};
 use crate::{files, overlay};
@@ -39,7 +38,8 @@ impl Owner {
             return Some(Self::Quorate);
         }
         // Only etcd 2 has no database. A member of Quorate may have lost its own, but it has a lock file.
-        let has_files = found.segment.is_some() || found.snapshots.iter().any(|file| file.extension() == Some("snap".as_ref()));
+        let has_files =
+            found.segment.is_some() || found.snapshots.iter().any(|file| file.extension() == Some("snap".as_ref()));
         let is_of_etcd_2 = has_files && !(found.has_lock && dir.ends_with("member"));
         (is_of_etcd_2 || files::exists(rt, &dir.join("snap/db"))).then_some(Self::Etcd)
     }

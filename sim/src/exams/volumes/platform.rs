@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use quorate_member::{DesiredSource, DesiredState};
+use quorate_member::{DesiredSource, DesiredState, MemberConfig, Restore};
 use quorate_runtime::disk::OpenMode;
 use quorate_runtime::{BoxFuture, Rt};
 use quorate_serve::Method;
@@ -45,15 +45,12 @@ impl DesiredSource for Projection {
         String::new()
     }
 
-    fn run_tool(&self, rt: &Rt, words: Vec<String>) -> BoxFuture<'static, Result<String, String>> {
-        let (rt, backup) = (rt.clone(), lock(&self.backup).clone());
-        let tool = madsim::task::spawn_local(async move {
-            let file = words.iter().find(|word| word.ends_with(".db")).expect("a snapshot");
-            let written = rt.open(file.as_ref(), OpenMode::OpenOrCreate).and_then(|file| file.write_all_at(&backup, 0));
-            written.map_err(|error| error.to_string())?;
-            Box::pin(quorate_utl::output_on(&rt, &Vec::from_iter(words.iter().map(String::as_str)))).await
-        });
-        Box::pin(async { tool.await.map_err(|error| error.to_string())? })
+    fn restore(&self, rt: &Rt, member: MemberConfig, from: Restore) -> BoxFuture<'static, Result<String, String>> {
+        let file = rt.open(from.snapshot.as_deref().expect("a snapshot").as_ref(), OpenMode::OpenOrCreate);
+        match file.and_then(|file| file.write_all_at(&lock(&self.backup), 0)) {
+            Ok(()) => quorate_utl::restore(rt, member, from),
+            Err(error) => Box::pin(std::future::ready(Err(error.to_string()))),
+        }
     }
 }
 

@@ -117,7 +117,9 @@ fn boot(rt: &Rt, config: &MemberConfig, plan: Plan, founders: &[u64]) -> Result<
     let mut data = match plan {
         Plan::Resume(examined) => restart(rt, config, *examined),
         plan => match (data_dir::claim(rt, config)?, plan) {
-            ((DirContent::Member, lock), Plan::Restart) => restart(rt, config, Examined::of(rt, config, founders, lock)?),
+            ((DirContent::Member, lock), Plan::Restart) => {
+                restart(rt, config, Examined::of(rt, config, founders, lock)?)
+            }
             ((DirContent::Nothing, lock), Plan::Found(founding)) => {
                 found_cluster(rt, config, &founding, lock).map_err(explain)
             }

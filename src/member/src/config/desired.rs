@@ -9,6 +9,8 @@ use quorate_types::literal;
 use serde::de::{self, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::MemberConfig;
+
 /// The content of `--desired-state-file`; see docs/self-healing.md.
 #[derive(Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
@@ -161,8 +163,9 @@ pub trait DesiredSource: Debug + Send + Sync {
     /// The member's `--archive`, as it was given.
     fn archive(&self) -> String;
 
-    /// Runs `quorateutl`, which is a layer above the member. Returns its output or its error.
-    fn run_tool(&self, rt: &Rt, words: Vec<String>) -> BoxFuture<'static, Result<String, String>>;
+    /// Writes the files of `member` from a backup, with `quorate_utl`, which is a layer above the member. Returns what that has
+    /// to say, or its error.
+    fn restore(&self, rt: &Rt, member: MemberConfig, from: Restore) -> BoxFuture<'static, Result<String, String>>;
 }
 
 #[cfg(test)]

@@ -59,7 +59,7 @@ pub struct Listing {
     pub segment: Option<PathBuf>,
     /// The log has a directory of its own.
     pub has_wal_dir: bool,
-    /// That directory has a log, and `member/wal` has another one.
+    /// That directory has a log, and `member/wal` has another one. Only a directory without a lock file is searched for it.
     pub has_second_log: bool,
     /// The original files that a conversion has kept.
     pub original: Option<PathBuf>,
@@ -84,12 +84,24 @@ impl Listing {
         let db = or_missing(&mut result, DbFile::read(rt, &db, has_database).map_err(at(&db)));
         let snapshots = if has_database { Ok(Vec::new()) } else { ending_with(rt, &snap, &[".snap", ".snap.db"]) };
         let snapshots = or_missing(&mut result, snapshots);
-        let is_second = |dir| has_log(rt, &usual).unwrap_or(false) && !rt.is_same_dir(dir, &usual).unwrap_or(false);
-        let (has_wal_dir, has_second_log) = (wal_dir.is_some(), segment.is_some() && wal_dir.is_some_and(is_second));
+        let is_apart =
+            wal_dir.is_some_and(|dir| !has_lock && segment.is_some() && !rt.is_same_dir(dir, &usual).unwrap_or(false));
+        let (has_wal_dir, has_second_log) =
+            (wal_dir.is_some(), is_apart && or_missing(&mut result, has_log(rt, &usual)));
         let mut originals = ["member.etcd", "member.quorate"].map(|name| data_dir.join(name)).into_iter();
         let original = originals.find(|dir| rt.metadata(&dir.join("snap")).is_ok_and(|snap| snap.is_dir));
-        let found =
-            Self { names, unfinished, has_lock, has_database, db, snapshots, segment, has_wal_dir, has_second_log, original };
+        let found = Self {
+            names,
+            unfinished,
+            has_lock,
+            has_database,
+            db,
+            snapshots,
+            segment,
+            has_wal_dir,
+            has_second_log,
+            original,
+        };
         (found, result)
     }
 

@@ -4,9 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use quorate_member::{DesiredSource, DesiredState};
-use quorate_runtime::{BoxFuture, Rt, spawn};
-use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
+use quorate_member::{DesiredSource, DesiredState, MemberConfig, Restore};
+use quorate_runtime::{BoxFuture, Rt};
 
 use super::secret_file;
 use crate::flags::{Origin, Settings};
@@ -85,14 +84,7 @@ impl DesiredSource for StateFile {
         self.archive.clone()
     }
 
-    /// The tool blocks its reactor, so it gets a runtime of its own. The member goes on answering its probes.
-    fn run_tool(&self, rt: &Rt, words: Vec<String>) -> BoxFuture<'static, Result<String, String>> {
-        let (worker, options) = (rt.worker("restore"), RuntimeOptions { reactors: 1, source: None });
-        let tool = move || {
-            let words = Vec::from_iter(words.iter().map(String::as_str));
-            TokioRuntime::try_run(options, async |rt| Box::pin(quorate_utl::output_on(&rt, &words)).await)
-                .map_err(|error| error.to_string())?
-        };
-        Box::pin(async move { spawn::run_on(&*worker, tool).await.map_err(|_gone| "the process is stopping")? })
+    fn restore(&self, rt: &Rt, member: MemberConfig, from: Restore) -> BoxFuture<'static, Result<String, String>> {
+        quorate_utl::restore(rt, member, from)
     }
 }

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use quorate_types::TimeLimits;
 
-use crate::data_dir::DataDirContent;
 use crate::flags::Settings;
+use crate::launch::DataDirContent;
 
 /// The time limit for connecting if `--proxy-dial-timeout` is 0. This is Go's default.
 const DIAL_LIMIT_DEFAULT: Duration = Duration::from_secs(30);

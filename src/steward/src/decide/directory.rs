@@ -18,6 +18,17 @@ pub enum Content {
     Proxy,
 }
 
+impl Content {
+    /// The word for this content in etcd's log.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Empty => "empty",
+            Self::Member => "member",
+            Self::Proxy => "proxy",
+        }
+    }
+}
+
 /// Why no member can start on a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unusable {
@@ -61,7 +72,7 @@ fn content(found: &Listing) -> Result<Content, Unusable> {
         _ if found.has("proxy") => Ok(Content::Proxy),
         DbFile::Snapshot if found.has_database => Err(Unusable::SnapshotBesideData),
         // A restore writes no lock file. A member that has run may have an outdated copy of its log.
-        _ if found.has_database && found.has_second_log && !found.has_lock => Err(Unusable::SecondLog),
+        _ if found.has_database && found.has_second_log => Err(Unusable::SecondLog),
         _ if found.has_database => Ok(Content::Member),
         // The member repairs its database, if it has peers.
         DbFile::Redb if found.segment.is_some() => Ok(Content::Member),

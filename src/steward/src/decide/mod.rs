@@ -33,7 +33,8 @@ const WITHOUT_DATA: &[Rule] = &[
 ];
 
 /// The rules for a member's files. If none applies, the member serves. Damage is the last, unlike in the table, because the
-/// other rules can show that the peers which would repair it are the wrong ones.
+/// other rules can show that the peers which would repair it are the wrong ones. Data that a majority has outvoted, and another
+/// cluster's database, do not open at all: they end the start, or count as damage.
 const WITH_DATA: &[Rule] = &[
     with_data::forced_start_was_interrupted,
     with_data::has_not_asked,
@@ -54,7 +55,8 @@ const WITH_DATA: &[Rule] = &[
 /// # Panics
 /// If a running member has no files, or has not asked its peers.
 pub fn decide(facts: &Facts<'_>) -> Action {
-    let (has_data, is_starting) = (matches!(facts.disk, Disk::Member(_)), matches!(facts.phase, Phase::Starting { .. }));
+    let (has_data, is_starting) =
+        (matches!(facts.disk, Disk::Member(_)), matches!(facts.phase, Phase::Starting { .. }));
     assert!(is_starting || (has_data && facts.peers.is_some()), "{facts:?}");
     let first = |rules: &[Rule]| rules.iter().find_map(|rule| rule(facts));
     let action = match has_data {

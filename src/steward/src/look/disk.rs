@@ -46,7 +46,9 @@ impl Reading {
     /// operator insists.
     pub fn opens(&self, asked: Asked) -> bool {
         self.has_log
-            && self.noted.is_none_or(|noted| if noted == Finding::Damage { asked.forces } else { asked.is_told_to_force() })
+            && self
+                .noted
+                .is_none_or(|noted| if noted == Finding::Damage { asked.forces } else { asked.is_told_to_force() })
     }
 
     fn finding(&self, asked: Asked) -> Option<Finding> {
@@ -197,7 +199,13 @@ impl Volume {
     }
 
     /// Reads how far the data reach in files about which `finding` was found, and whether their log is whole.
-    fn look_closer(&mut self, rt: &Rt, config: &MemberConfig, finding: Finding, reading: &mut Reading) -> Result<(), WalError> {
+    fn look_closer(
+        &mut self,
+        rt: &Rt,
+        config: &MemberConfig,
+        finding: Finding,
+        reading: &mut Reading,
+    ) -> Result<(), WalError> {
         if self.members.is_none() && config.allows(finding) {
             match holdings::read(rt, config) {
                 Ok(held) => self.history = held,
@@ -219,7 +227,8 @@ impl Volume {
 fn is_left_over(rt: &Rt, config: &MemberConfig) -> std::io::Result<bool> {
     let is_restoring = config.desired.is_some() && restore::is_interrupted(rt, config)?;
     for path in [config.database_path(), config.snap_dir().join("db")] {
-        if !is_restoring && rt.exists(&path)? && applied_of_database(&**rt, &path).is_none_or(|(index, _)| index.0 != 0) {
+        if !is_restoring && rt.exists(&path)? && applied_of_database(&**rt, &path).is_none_or(|(index, _)| index.0 != 0)
+        {
             return Ok(false);
         }
     }

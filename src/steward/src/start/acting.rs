@@ -21,6 +21,7 @@ impl Starting<'_> {
                 _ => {}
             }
         }
+        assert!(self.volume.files.is_none(), "only an empty volume bootstraps");
         empty.sort_unstable();
         empty
     }
@@ -42,6 +43,7 @@ impl Starting<'_> {
 
     pub(super) async fn repair(&mut self) -> Result<Step, Failure> {
         self.begin_mending().await?;
+        assert!(self.volume.opened.is_none(), "the database that is replaced must be closed");
         let (reason, log) = (self.trouble(), self.volume.whole_log.expect("the log is whole"));
         tracing::warn!(reason, "the database is damaged or missing; this member repairs it from a majority");
         match repair::repair(self.mender, log, &self.volume.record.peers).await {
@@ -85,9 +87,12 @@ impl Starting<'_> {
             let url = self.around.as_ref().expect("they were asked").answers[*index].0.clone();
             match Box::pin(join::ask(self.mender, self.own(), &url, self.volume.files.is_some(), is_unwanted)).await {
                 Ok(Some(_)) if self.has_changed().await => return Ok(Step::LookAgain),
-                Ok(Some(admission)) => {
-                    let plan =
-                        join::enter(self.mender, admission, self.volume.files.map(|_| &self.volume.history)).await?;
+                Ok(Some((admission, successor))) => {
+                    assert!(
+                        self.lock.is_some() && self.volume.opened.is_none(),
+                        "files move only while locked and closed"
+                    );
+                    let plan = join::enter(self.mender, admission, self.volume.files.map(|_| successor)).await?;
                     return Ok(Step::Run(Ready::With(Plan::Join(plan))));
                 }
                 Ok(None) => return Err(Refusal::Removed.into()),

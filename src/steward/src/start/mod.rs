@@ -251,6 +251,7 @@ impl Starting<'_> {
                 run(if action == Action::JoinAsAdded { Ready::Added } else { Ready::Bootstrapping })
             }
             Action::Bootstrap => {
+                assert!(self.lock.is_some(), "another process could show this volume's number");
                 let founders = self.founders();
                 self.begin_cluster(founders).await?;
                 witness::recovers(self.volume.id, 1, 0, 0);
@@ -262,6 +263,7 @@ impl Starting<'_> {
                 run(Ready::Bootstrapping)
             }
             Action::Restore => {
+                assert!(self.lock.is_some(), "a restore removes what it finds");
                 let Some((_, Ok(Some(from)))) = self.archive.take() else { unreachable!("it is restorable") };
                 self.begin_cluster(Vec::new()).await?;
                 match Box::pin(restore::restore(mender, from, self.volume.record.volume.expect("it was drawn"))).await {
@@ -422,7 +424,6 @@ async fn launch(
     let opened = Box::pin(inner::open(mender.rt.clone(), config, plan, founders)).await?;
     // The log may make promises from now on, so no founder may take this volume for an empty one any more.
     let record = change(Box::new(move |record| record.begin_to_run(has_flag, forces))).await?;
-    assert!(record.volume.is_none() && record.finding.is_none(), "{record:?}");
     let started = Box::pin(inner::run(opened, carrier)).await?;
     Ok(running::spawn(started, record, has_flag))
 }

@@ -215,7 +215,9 @@ fn act(world: &mut World, host: usize, action: Action, facts: &Facts<'_>) -> Res
         (Action::Stop(_), _) => Err(Process::Starting),
         (Action::Serve, Volume::Member(_)) => Ok(Data { yielded_to: None, ..own }),
         // etcd's check: "has already been bootstrapped".
-        (Action::BootstrapAsListed, _) if (0..HOSTS).any(|peer| calls(world, peer, host) && has_published(world, peer, flags)) => {
+        (Action::BootstrapAsListed, _)
+            if (0..HOSTS).any(|peer| calls(world, peer, host) && has_published(world, peer, flags)) =>
+        {
             Err(Process::Starting)
         }
         (Action::Bootstrap, Volume::Empty { invited: Some(log), .. }) if is_invited(facts) => Ok(founder(log)),

@@ -29,8 +29,8 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
     let mut config = restore::member_config(rt, options)?;
     restore::plan(rt, &config).await?;
     NewDir::check(rt, &config)?;
-    let identity = values.text("identity");
-    let OpenArchive { archive, catalog, word } = OpenArchive::open(rt, &values.text("archive"), &identity).await?;
+    let (identity, location) = (&options.identity, options.archive.as_ref().expect("the caller has chosen by it"));
+    let OpenArchive { archive, catalog, word } = OpenArchive::open(rt, location, identity).await?;
     let (series, point) = catalog.choose(&archive, point, &values.text("series"), None).await?;
 
     let in_new_dir = config.clone();
@@ -76,7 +76,7 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
     if config.initial_cluster.len() > 1 {
         say("\nRestore the same state on each other member:".to_owned())?;
         let mut program = vec!["quorateutl snapshot restore".to_owned(), format!("--archive {word}")];
-        program.extend((!identity.is_empty()).then(|| flag("identity", &identity)));
+        program.extend((!identity.is_empty()).then(|| flag("identity", identity)));
         let cluster = [
             flag("initial-cluster", &options.initial_cluster),
             flag("initial-cluster-token", &options.initial_cluster_token),

@@ -51,6 +51,15 @@ pub fn parse(program: &str, words: Vec<Bytes>) -> Outcome<CliAction> {
     Ok(CliAction::Print(printed))
 }
 
+/// Parses the `flags` of a desired state's `restore`, which are those of `snapshot restore`.
+pub fn restore_flags(flags: &[String]) -> Outcome<Values> {
+    let words = ["snapshot", "restore"].into_iter().chain(flags.iter().map(String::as_str));
+    match parse("quorateutl", words.map(|word| Bytes::copy_from_slice(word.as_bytes())).collect())? {
+        CliAction::Command(_, values) => Ok(values),
+        CliAction::Print(_) => Err(Failure::new("the flags of `restore` ask for a help text")),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::path::Path;

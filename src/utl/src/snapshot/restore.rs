@@ -27,9 +27,11 @@ use crate::stopped::DatabaseKind;
 use crate::{files, overlay, progress};
 
 /// The flags of `snapshot restore`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestoreOptions {
     pub snapshot: PathBuf,
+    /// The archive that is restored instead of a snapshot.
+    pub archive: Option<String>,
     pub data_dir: PathBuf,
     /// A separate directory for the log.
     pub wal_dir: Option<PathBuf>,

@@ -38,6 +38,7 @@ async fn save(rt: &Rt, work: &Path, history: MemberHistory) -> PathBuf {
 fn options(snapshot: &Path, data_dir: &Path) -> RestoreOptions {
     RestoreOptions {
         snapshot: snapshot.to_path_buf(),
+        archive: None,
         data_dir: data_dir.to_path_buf(),
         wal_dir: None,
         name: "m1".to_owned(),
