@@ -25,12 +25,11 @@ use bytes::Bytes;
 use http::header::{HeaderName, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
-use quorate_member::{HAND_OVER_PATH, Member};
+use quorate_member::{HAND_OVER_PATH, JOIN_PATH, Member, REPAIR_PATH, STANDING_PATH};
 use quorate_raft::transport::ResponseBody;
 use quorate_serve::pages::response::{self, error, refuse_method};
 use quorate_serve::pages::whole_body;
 use quorate_serve::server::BoxError;
-use quorate_steward::{JOIN_PATH, REPAIR_PATH, STANDING_PATH};
 use quorate_store::ReadError;
 use quorate_types::Revision;
 use serde::{Deserialize, Serialize};
@@ -250,7 +249,7 @@ where
                 response::respond(StatusCode::OK, response::JSON, steward.standing())
             }
             (JOIN_PATH | REPAIR_PATH, &Method::POST) if let Some(steward) = self.api.steward().cloned() => {
-                return Box::pin(async move { Ok(mending::answer(&steward, request).await.map(PeerBody::Api)) });
+                return Box::pin(async move { Ok(mending::answer(&*steward, request).await.map(PeerBody::Api)) });
             }
             (LEAVE_PATH, &Method::POST) => {
                 let (api, request) = (self.api.clone(), request.map(RequestBody::new));

@@ -76,7 +76,7 @@ impl ApiService {
         Self { traffic, ..self.clone() }
     }
 
-    pub(crate) fn steward(&self) -> Option<&quorate_steward::Steward> {
+    pub(crate) fn steward(&self) -> Option<&Arc<dyn quorate_member::SelfHealing>> {
         self.api.steward.as_ref()
     }
 

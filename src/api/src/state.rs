@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use prometheus::Registry;
-use quorate_member::{Credentials, Member};
+use quorate_member::{Credentials, Member, SelfHealing};
 use quorate_proto::etcdserverpb::ResponseHeader;
 use quorate_runtime::clock::WallTime;
 use quorate_runtime::net::Address;
@@ -18,7 +18,6 @@ use quorate_runtime::sync::{Semaphore, watch};
 use quorate_runtime::{BoxFuture, Rt, select};
 use quorate_serve::pages::access::Access;
 use quorate_serve::{GoAway, Method, Process, grpc};
-use quorate_steward::Steward;
 use quorate_store::ReadError;
 use quorate_traces::{Span, Tracer};
 use quorate_types::Error;
@@ -50,7 +49,7 @@ const LEAVES_AT_ONCE: usize = 16;
 #[derive(Clone, Debug)]
 pub struct ApiOptions {
     /// The member's steward. Without one, no peer is admitted or repaired.
-    pub steward: Option<Steward>,
+    pub steward: Option<Arc<dyn SelfHealing>>,
     /// Further metrics for `/metrics`, such as those of the process.
     pub registries: Vec<Registry>,
     /// A watch that asks for progress notifications gets one after this time without an event. Each stream lengthens
@@ -141,7 +140,7 @@ impl Deref for Api {
 pub struct ApiState {
     pub(crate) rt: Rt,
     pub(crate) member: Member,
-    pub(crate) steward: Option<Steward>,
+    pub(crate) steward: Option<Arc<dyn SelfHealing>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) registries: Vec<Registry>,
     pub(crate) watch_progress_interval: Duration,

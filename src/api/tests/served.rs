@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_api::{ApiOptions, ApiService};
 use quorate_client::Connection;
-use quorate_member::{Member, MemberConfig};
+use quorate_member::{Lobby, Member, MemberConfig};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
 use quorate_runtime::net::{Address, ListenOptions};
@@ -16,7 +16,7 @@ use quorate_runtime::sync::watch;
 use quorate_runtime::{BoxFuture, Rt, clock, select};
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_serve::server::serve;
-use quorate_steward::{Lobby, Steward};
+use quorate_steward::Steward;
 
 /// How long tests wait for an event. All events come much earlier, even on a slow machine.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -58,7 +58,8 @@ pub fn with_member(
 fn start(rt: Rt, config: MemberConfig, options: ApiOptions) -> BoxFuture<'static, ServedMember> {
     Box::pin(async move {
         let steward = Steward::start(&rt, &config, None, &Lobby::default()).await.unwrap();
-        let (member, options) = (steward.member().clone(), ApiOptions { steward: Some(steward), ..options });
+        let (member, options) =
+            (steward.member().clone(), ApiOptions { steward: Some(std::sync::Arc::new(steward)), ..options });
         member.ready().await;
         let any_port = Address::Tcp(SocketAddr::from(([127, 0, 0, 1], 0)));
         let listener = rt.listen(any_port, ListenOptions::default()).await.unwrap();

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use quorate_api::LobbyPort;
 use quorate_http::ConnectionLimit;
+use quorate_member::Lobby;
 use quorate_runtime::net::{Address, Incoming, Listener};
 use quorate_runtime::sync::{Mutex, watch};
 use quorate_runtime::{BoxFuture, Rt, join};
 use quorate_serve::server::serve_peers;
-use quorate_steward::Lobby;
 
 use crate::config::ServerConfig;
 

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use quorate_api::{Api, ApiOptions, ApiService, PeerPort, Traffic, serve_member};
 use quorate_http::ConnectionLimit;
-use quorate_member::{DataDirError, StartError};
+use quorate_member::{DataDirError, Lobby, StartError};
 use quorate_raft::transport::Carrier;
 use quorate_runtime::net::{Address, ListenOptions, Listener};
 use quorate_runtime::{Rt, select};
 use quorate_serve::server::serve_peers;
-use quorate_steward::{Lobby, Steward};
+use quorate_steward::Steward;
 use quorate_tls::{Port, TlsServer};
 use quorate_traces::Tracer;
 use quorate_types::{GoDuration, Url};
@@ -122,8 +122,11 @@ impl Listening {
             config.api.tracer = Some(Tracer::start(&rt, traces.clone()));
         }
         config.api.registries.push(tls.watch_certificates());
-        let handlers =
-            Api::new(rt.clone(), member.clone(), ApiOptions { steward: Some(steward.clone()), ..config.api.clone() });
+        let handlers = Api::new(
+            rt.clone(),
+            member.clone(),
+            ApiOptions { steward: Some(Arc::new(steward.clone())), ..config.api.clone() },
+        );
         let api = ApiService::new(Arc::clone(&handlers));
         let [client_limit, peer_limit, metrics_limit] = ConnectionLimit::sharing(free_descriptors());
 
@@ -178,7 +181,7 @@ async fn start_member(
     let lobby = Arc::new(Lobby::default());
     let starting = async {
         loop {
-            match Box::pin(Steward::start(rt, &config.member, carrier.clone(), &lobby)).await {
+            match Steward::start(rt, &config.member, carrier.clone(), &lobby).await {
                 Err(StartError::DataDir(DataDirError::Locked { path })) => wait_for_lock(rt, &path).await,
                 started => return started,
             }

@@ -16,7 +16,7 @@
 //! | `monitor` | a running member | leaves for a repair when a majority can give one; asks for its own promotion |
 //! | `history` | a running member | saves its history, and completes it from the peers' |
 //! | `desired` | a running member | brings members and users to the desired state |
-//! | `lobby`, `wire`, `trust` | both | what a starting member answers, the requests between members, and their credential |
+//! | `wire`, `trust` | both | the requests between members, and their credential |
 //! | `record` | both | the file with the facts that must outlast a restart |
 
 mod admit;
@@ -28,7 +28,6 @@ mod give;
 mod history;
 mod holdings;
 mod join;
-mod lobby;
 mod look;
 mod monitor;
 mod parts;
@@ -46,15 +45,13 @@ mod words;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_member::{Member, MemberConfig, StartError, StopReason};
+use quorate_member::{Lobby, Member, MemberConfig, SelfHealing, StartError, StopReason};
 use quorate_raft::transport::Carrier;
-use quorate_runtime::Rt;
 use quorate_runtime::sync::mpsc;
+use quorate_runtime::{BoxFuture, Rt};
 
-pub use lobby::Lobby;
 pub use look::disk::{Reading, inspect};
 pub use record::ask_for_repair;
-pub use wire::{JOIN_PATH, OWN_PROMOTION, REPAIR_PATH, STANDING_PATH};
 
 /// A handle on a running member and its steward. Cheap to clone.
 #[derive(Clone)]
@@ -80,7 +77,7 @@ impl Steward {
         carrier: Option<Arc<dyn Carrier>>,
         lobby: &Lobby,
     ) -> Result<Self, StartError> {
-        Ok(Self { parts: Box::pin(start::start(rt, config, carrier, lobby)).await? })
+        Ok(Self { parts: start::start(rt, config, carrier, lobby).await? })
     }
 
     /// The member.
@@ -91,40 +88,37 @@ impl Steward {
     /// Waits until the member has stopped, notes what its next start must know, and releases the data directory.
     pub async fn stopped(&self) -> StopReason {
         self.member().stopped().await;
-        Box::pin(running::leave_word(&self.parts)).await;
+        running::leave_word(&self.parts).await;
         self.member().stopped().await
     }
 
-    /// With a desired state: why the platform must not count on this member yet, or any more.
-    pub fn unavailable(&self) -> Option<&'static str> {
+    /// With a desired state: tells the peers that this member is to stop, and waits until the quorum can spare it.
+    pub fn until_spared(&self) -> BoxFuture<'_, ()> {
+        Box::pin(desired::presence::until_spared(&self.parts))
+    }
+}
+
+impl SelfHealing for Steward {
+    fn unavailable(&self) -> Option<&'static str> {
         desired::presence::unavailable(&self.parts)
     }
 
-    /// With a desired state: tells the peers that this member is to stop, and waits until the quorum can spare it.
-    pub async fn until_spared(&self) {
-        Box::pin(desired::presence::until_spared(&self.parts)).await;
-    }
-
-    /// The answer to [`STANDING_PATH`].
-    pub fn standing(&self) -> Bytes {
+    fn standing(&self) -> Bytes {
         wire::encode(&wire::Standing::Running(Box::new(monitor::standing(&self.parts))))
     }
 
-    /// The answer to [`JOIN_PATH`].
-    pub async fn admit(&self, body: &[u8]) -> Bytes {
-        wire::encode(&admit::answer(&self.parts, body).await)
+    fn let_join(&self, body: Bytes) -> BoxFuture<'_, Bytes> {
+        Box::pin(async move { wire::encode(&admit::answer(&self.parts, &body).await) })
     }
 
-    /// True if `headers` are those of a learner that asks for its own promotion, and needs no login for that.
-    pub fn grants_own_promotion(&self, headers: &http::HeaderMap) -> bool {
-        let Some(shown) = headers.get(OWN_PROMOTION).filter(|_| self.parts.core.config.auto_promote) else {
+    fn give_state(&self, body: Bytes) -> mpsc::Receiver<Bytes> {
+        give::answer(&self.parts, body)
+    }
+
+    fn grants_own_promotion(&self, headers: &http::HeaderMap) -> bool {
+        let Some(shown) = headers.get(wire::OWN_PROMOTION).filter(|_| self.parts.core.config.auto_promote) else {
             return false;
         };
         trust::check(&self.parts, shown.to_str().ok().and_then(|proof| proof.parse().ok())).is_ok()
-    }
-
-    /// The pieces of the answer to [`REPAIR_PATH`].
-    pub fn give_state(&self, body: Bytes) -> mpsc::Receiver<Bytes> {
-        give::answer(&self.parts, body)
     }
 }

@@ -11,6 +11,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use http::StatusCode;
 use prost::Message as _;
 use quorate_member::MemberConfig;
+use quorate_member::REPAIR_PATH;
 use quorate_member::inner::wal_options;
 use quorate_member::peer_http::PeerConnection;
 use quorate_proto::raftpb::{self, ConfChangeType, EntryType};
@@ -24,7 +25,7 @@ use quorate_types::{GoDuration, HumanBytes, LogIndex};
 use sha2::{Digest as _, Sha256};
 
 use super::waiting::{Mender, PATIENCE, Rounds};
-use super::wire::{self, Confirmation, REPAIR_PATH, Refusal, RepairRequest, Standing};
+use super::wire::{self, Confirmation, Refusal, RepairRequest, Standing};
 use super::{aside, decide, holdings, trust};
 
 /// The state is written in pieces of this size.
@@ -156,7 +157,7 @@ async fn in_time<T, E: ToString>(
 /// Asks the others until one gives its state, and makes that the database. `known` are further peer URLs.
 pub async fn repair(mender: &Mender<'_>, log: WholeLog, known: &[String]) -> Result<(), Refusal> {
     let (rt, began_at) = (mender.rt, mender.rt.mono_now());
-    mender.lobby.show(Some(Standing::Repairing { id: log.id }));
+    mender.lobby.show(Some(("repairing", wire::encode(&Standing::Repairing { id: log.id }))));
     witness::repairs(log.id);
     let held = mender.on_disk(holdings::read).await?;
     let mut rounds = Rounds::new(rt, Some(PATIENCE));

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use quorate_member::DesiredState;
 use quorate_member::MemberConfig;
 use quorate_member::StartError;
+use quorate_member::{DesiredState, Lobby};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::{Rt, tunable};
 
-use super::lobby::Lobby;
 use super::record::Record;
 use super::wire::{self, Refusal, Standing};
 

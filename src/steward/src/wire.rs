@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderName, Method, StatusCode};
 use quorate_member::MemberConfig;
 use quorate_member::peer_http;
+use quorate_member::{JOIN_PATH, STANDING_PATH};
 use quorate_runtime::Rt;
 use quorate_store::Member as StoredMember;
 use quorate_types::Error;
@@ -15,13 +16,6 @@ use serde::{Deserialize, Serialize};
 
 use super::record::Continued;
 
-/// `GET`: answers a `Standing`.
-pub const STANDING_PATH: &str = "/members/standing";
-/// `POST` a `JoinRequest`: answers a `Result` with an `Admission`.
-pub const JOIN_PATH: &str = "/members/join";
-/// `POST` a `RepairRequest`: answers empty lines while it works, then a line with a `Result` with a `Confirmation`.
-/// If the state was asked for, a snapshot and its SHA-256 follow.
-pub const REPAIR_PATH: &str = "/members/repair";
 /// Marks the request of a learner for its own promotion. The value is its proof (`trust`).
 pub const OWN_PROMOTION: HeaderName = HeaderName::from_static("x-quorate-own-promotion");
 

@@ -10,13 +10,12 @@ use bytes::Bytes;
 use http::header::{CONNECTION, HeaderValue, ORIGIN};
 use http::{Method, Request, Response, StatusCode};
 use http_body::Body;
-use quorate_member::report_without_data;
+use quorate_member::{JOIN_PATH, Lobby, STANDING_PATH, SelfHealing, report_without_data};
 use quorate_runtime::Rt;
 use quorate_serve::pages::access::Access;
 use quorate_serve::pages::metrics::metrics_response;
 use quorate_serve::pages::response::{JSON, TEXT, error, respond};
 use quorate_serve::pages::{query, whole_body};
-use quorate_steward::{JOIN_PATH, Lobby, STANDING_PATH, Steward};
 use tower_service::Service;
 
 use super::QUESTION_BYTES_MAX;
@@ -26,7 +25,7 @@ use crate::v2::V2Path;
 use crate::{ApiBody, gateway};
 
 /// Answers a request to join, or for a repair.
-pub(super) async fn answer<B>(steward: &Steward, request: Request<B>) -> Response<ApiBody>
+pub(super) async fn answer<B>(steward: &dyn SelfHealing, request: Request<B>) -> Response<ApiBody>
 where
     B: Body<Data = Bytes, Error: Display>,
 {
@@ -35,7 +34,7 @@ where
         return error(StatusCode::BAD_REQUEST, "error reading body");
     };
     if is_join {
-        return respond(StatusCode::OK, JSON, steward.admit(&body).await);
+        return respond(StatusCode::OK, JSON, steward.let_join(body).await);
     }
     let mut pieces = steward.give_state(body);
     Response::new(ApiBody::Lines(Box::pin(futures_util::stream::poll_fn(move |context| pieces.poll_recv(context)))))

@@ -45,7 +45,8 @@ impl Starting<'_> {
             },
         });
         let (volume, waits) = (own.record.volume.unwrap_or_default(), waits.map(Box::new));
-        self.mender.lobby.show(Some(Standing::Joining { volume, founds: self.founds(), waits }));
+        let standing = Standing::Joining { volume, founds: self.founds(), waits };
+        self.mender.lobby.show(Some(("joining", wire::encode(&standing))));
     }
 
     pub(super) async fn ask_peers(&mut self) -> Result<(), Failure> {

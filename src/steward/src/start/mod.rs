@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_member::inner::{self, Finding, Plan, archiving, data_dir};
-use quorate_member::{DataDirError, DesiredState, MemberConfig, Restore, StartError};
+use quorate_member::{DataDirError, DesiredState, Lobby, MemberConfig, Restore, StartError};
 use quorate_raft::transport::Carrier;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::disk::FileLock;
@@ -16,7 +16,6 @@ use quorate_store::HashKv;
 use quorate_types::{ClusterId, MemberId};
 
 use crate::decide::{Action, Archive, Disk, Facts, Fault, Files, Phase, Reason, Resident, decide, way_out};
-use crate::lobby::Lobby;
 use crate::look::disk::{self, Volume};
 use crate::look::peers::Around;
 use crate::look::{self, Own};

@@ -10,15 +10,14 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::watch;
 use quorate_types::Url;
 
-use super::wire::{self, Standing};
-
 /// No cluster has more members.
 const CALLERS_MAX: usize = 32;
 
 /// The state of a member that waits for a repair, or to join. It is *open* during that time.
 #[derive(Debug, Default)]
 pub struct Lobby {
-    standing: watch::Sender<Option<Standing>>,
+    /// The step, and the encoded standing.
+    standing: watch::Sender<Option<(&'static str, Bytes)>>,
     /// The peer URLs of members that have tried to connect, each with the last time.
     callers: Mutex<BTreeMap<String, MonoTime>>,
     /// The ID of the member that the last of them has expected here.
@@ -34,16 +33,12 @@ impl Lobby {
 
     /// What the member is doing, in one word.
     pub fn step(&self) -> &'static str {
-        match *self.standing.borrow() {
-            Some(Standing::Repairing { .. }) => "repairing",
-            Some(_) => "joining",
-            None => "starting",
-        }
+        self.standing.borrow().as_ref().map_or("starting", |(step, _)| step)
     }
 
     /// The answer to [`STANDING_PATH`](crate::STANDING_PATH), while the lobby is open.
     pub fn standing(&self) -> Option<Bytes> {
-        self.standing.borrow().as_ref().map(wire::encode)
+        self.standing.borrow().as_ref().map(|(_, standing)| standing.clone())
     }
 
     /// Notes that a member with these peer URLs, separated by commas, takes this process for one of its cluster, and for
@@ -60,15 +55,18 @@ impl Lobby {
         }
     }
 
-    pub(crate) fn callers(&self) -> BTreeMap<String, MonoTime> {
+    /// The peer URLs that have called, each with the last time.
+    pub fn callers(&self) -> BTreeMap<String, MonoTime> {
         self.callers.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    pub(crate) fn was_called_as(&self, id: u64) -> bool {
+    /// True if the last caller has expected the member `id` here.
+    pub fn was_called_as(&self, id: u64) -> bool {
         self.called_as.load(Ordering::Relaxed) == id
     }
 
-    pub(crate) fn show(&self, standing: Option<Standing>) {
+    /// Opens the lobby with a step and a standing, or closes it.
+    pub fn show(&self, standing: Option<(&'static str, Bytes)>) {
         self.standing.send_replace(standing);
     }
 }
