@@ -1,7 +1,7 @@
 //! Serves a listener for clients with the HTTP server of `quorate_serve`.
 
 use quorate_runtime::sync::watch;
-use quorate_runtime::{Rt, net};
+use quorate_runtime::{BoxFuture, Rt, net};
 use quorate_serve::server::{ServerOptions, serve_placed};
 
 use crate::limits::windows::windows;
@@ -9,18 +9,21 @@ use crate::service::ApiService;
 
 /// Serves the clients of a member. See [`serve_placed`]. If the member has peers, no client runs on the reactor of the
 /// raft loop, so that no request can delay a heartbeat.
-pub async fn serve_member(
+pub fn serve_member(
     rt: Rt,
     listener: Box<dyn net::Listener>,
     service: ApiService,
     shutdown: watch::Receiver<bool>,
     options: ServerOptions,
-) {
-    let service = service.for_listener(&listener.local_address());
-    let own = service.clone();
-    let make = move |remote: &net::Address, certificate, go_away| {
-        service.for_client(remote, certificate).for_connection(go_away)
-    };
-    let windows = windows(own.budget_bytes());
-    serve_placed(rt, listener, make, shutdown, options, windows, &move |is_alone| is_alone && own.has_no_peers()).await;
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let service = service.for_listener(&listener.local_address());
+        let own = service.clone();
+        let make = move |remote: &net::Address, certificate, go_away| {
+            service.for_client(remote, certificate).for_connection(go_away)
+        };
+        let windows = windows(own.budget_bytes());
+        serve_placed(rt, listener, make, shutdown, options, windows, &move |is_alone| is_alone && own.has_no_peers())
+            .await;
+    })
 }

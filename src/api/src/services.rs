@@ -15,3 +15,6 @@ pub(crate) mod reflection;
 pub(crate) mod snapshot;
 pub(crate) mod timed_read;
 pub(crate) mod watch;
+
+/// The work of a handler. It is boxed, or each crate that calls the handler would compile it again.
+type Handled<R> = quorate_runtime::BoxFuture<'static, Result<R, tonic::Status>>;

@@ -222,7 +222,7 @@ async fn serve(
     };
     let reason = select! {
         biased;
-        reason = server.serve(asked, || { has_joined.send_replace(true); }) => reason,
+        reason = server.serve(Box::pin(asked), Box::new(|| _ = has_joined.send_replace(true))) => reason,
         never = announcing => never,
     };
     match reason {

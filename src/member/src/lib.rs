@@ -77,7 +77,7 @@ use std::time::Duration;
 
 use quorate_proto::etcdserverpb::{InternalRaftRequest, Request};
 use quorate_raft::transport::Transport;
-use quorate_runtime::Rt;
+use quorate_runtime::{BoxFuture, Rt};
 use quorate_store::v2::V2Watcher;
 use quorate_store::{Auth, AuthInfo, HashKv, KeyAccess, Member as StoredMember, ReadError, Response, StoreError, View};
 use quorate_types::usage::{Usage, UsageQuery};
@@ -141,15 +141,17 @@ impl Member {
     ///
     /// # Errors
     /// See [`StartError`].
-    pub async fn start(rt: Rt, config: MemberConfig) -> Result<Member, StartError> {
-        let config = start::fit_to_volumes(&rt, config, &rt.worker("flush")).await;
-        let plan = match config.initial_cluster_state {
-            _ if files::data_dir::has_member(&rt, &config)? => bootstrap::Plan::Restart,
-            ClusterState::New => bootstrap::Plan::Found(bootstrap::plan_founding(&rt, &config).await?),
-            ClusterState::Existing => bootstrap::Plan::Join(bootstrap::plan_joining(&rt, &config).await?),
-        };
-        let opened = Box::pin(start::open(rt, config, plan, Vec::new())).await?;
-        Ok(Member { parts: Box::pin(start::run(opened, None)).await?.parts })
+    pub fn start(rt: Rt, config: MemberConfig) -> BoxFuture<'static, Result<Member, StartError>> {
+        Box::pin(async move {
+            let config = start::fit_to_volumes(&rt, config, &rt.worker("flush")).await;
+            let plan = match config.initial_cluster_state {
+                _ if files::data_dir::has_member(&rt, &config)? => bootstrap::Plan::Restart,
+                ClusterState::New => bootstrap::Plan::Found(bootstrap::plan_founding(&rt, &config).await?),
+                ClusterState::Existing => bootstrap::Plan::Join(bootstrap::plan_joining(&rt, &config).await?),
+            };
+            let opened = start::open(rt, config, plan, Vec::new()).await?;
+            Ok(Member { parts: start::run(opened, None).await?.parts })
+        })
     }
 
     /// The member's parts, for its steward.

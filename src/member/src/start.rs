@@ -14,7 +14,7 @@ use quorate_raft::transport::{Carrier, Transport, TransportConfig, TransportLimi
 use quorate_runtime::disk::FileLock;
 use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::sync::{mpsc, oneshot, watch};
-use quorate_runtime::{Rt, tunable};
+use quorate_runtime::{BoxFuture, Rt, tunable};
 use quorate_store::Member as StoredMember;
 use quorate_types::{LogIndex, MemberId, Revision};
 
@@ -77,23 +77,29 @@ pub struct Started {
 ///
 /// # Errors
 /// See [`StartError`].
-pub async fn open(
+pub fn open(
     rt: Rt,
     config: Arc<MemberConfig>,
     plan: Plan,
     founders: Vec<u64>,
-) -> Result<Box<Opened>, StartError> {
-    let archive = archiving::open(&rt, &config).map_err(StartError::Archive)?;
-    let flush_worker = rt.worker("flush");
-    let data = bootstrap::open(&rt, &config, &flush_worker, plan, founders).await?;
-    Ok(Box::new(Opened { rt, config, archive, flush_worker, data }))
+) -> BoxFuture<'static, Result<Box<Opened>, StartError>> {
+    Box::pin(async move {
+        let archive = archiving::open(&rt, &config).map_err(StartError::Archive)?;
+        let flush_worker = rt.worker("flush");
+        let data = bootstrap::open(&rt, &config, &flush_worker, plan, founders).await?;
+        Ok(Box::new(Opened { rt, config, archive, flush_worker, data }))
+    })
 }
 
 /// Starts the loops on the reactor that calls this. Messages to other members go through `carrier`, if there is one.
 ///
 /// # Errors
 /// The initial corruption check has failed.
-pub async fn run(opened: Box<Opened>, carrier: Option<Arc<dyn Carrier>>) -> Result<Started, StartError> {
+pub fn run(opened: Box<Opened>, carrier: Option<Arc<dyn Carrier>>) -> BoxFuture<'static, Result<Started, StartError>> {
+    Box::pin(start_loops(opened, carrier))
+}
+
+async fn start_loops(opened: Box<Opened>, carrier: Option<Arc<dyn Carrier>>) -> Result<Started, StartError> {
     let Opened { rt, config, archive, flush_worker, data } = *opened;
     let wal_worker = rt.worker("wal");
     let MemberData {

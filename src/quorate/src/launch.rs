@@ -56,7 +56,7 @@ pub async fn listen(rt: &Rt, config: &Config, found: DataDirContent) -> Result<L
 
 /// Starts the member.
 pub async fn start(listening: Listening) -> Result<Server, StartFailure> {
-    listening.start(None, descriptors::free).await
+    listening.start(None, &descriptors::free).await
 }
 
 fn cores() -> usize {

@@ -67,7 +67,7 @@ pub async fn run(rt: Rt, config: Config, found: DataDirContent) -> ExitReason {
         received.inspect(|signal| tracing::info!(signal = signal.name(), "received signal; shutting down"));
     };
     let member = server.member().clone();
-    match server.serve(asked, notify_ready).await {
+    match server.serve(Box::pin(asked), Box::new(notify_ready)).await {
         _ if member.starts_again() && received.is_none() => {
             tracing::info!("starting again, to repair or replace this member");
             ExitReason::Again

@@ -9,11 +9,13 @@ use quorate_api::{Api, ApiService, Traffic, serve_member};
 use quorate_member::{Member, StopReason};
 use quorate_runtime::net::Address;
 use quorate_runtime::sync::{oneshot, watch};
-use quorate_runtime::{Rt, select, spawn};
+use quorate_runtime::{BoxFuture, Rt, select, spawn};
 use quorate_steward::Steward;
 
 use crate::config::ServerConfig;
 use crate::listeners::BoundListener;
+
+type OnReady<'a> = Box<dyn FnOnce() + Send + 'a>;
 
 /// A started member that serves its peers. [`Server::serve`] does the rest of its life.
 pub struct Server {
@@ -43,7 +45,11 @@ impl Server {
 
     /// Serves until `asked` completes or the member stops by itself, and then stops. Returns when all files and
     /// listeners are closed. `on_ready` is called once the member belongs to a working cluster, if it ever does.
-    pub async fn serve(mut self, asked: impl Future<Output = ()>, on_ready: impl FnOnce()) -> StopReason {
+    pub fn serve<'a>(self, asked: BoxFuture<'a, ()>, on_ready: OnReady<'a>) -> BoxFuture<'a, StopReason> {
+        Box::pin(self.serve_and_stop(asked, on_ready))
+    }
+
+    async fn serve_and_stop(mut self, asked: BoxFuture<'_, ()>, on_ready: OnReady<'_>) -> StopReason {
         let (member, steward) = (self.member.clone(), self.steward.clone());
         let is_asked = select! {
             biased;
@@ -54,7 +60,7 @@ impl Server {
         self.stop(is_asked).await
     }
 
-    async fn serve_clients(&mut self, on_ready: impl FnOnce()) -> Infallible {
+    async fn serve_clients(&mut self, on_ready: OnReady<'_>) -> Infallible {
         self.member.ready_or_without_quorum().await;
         if self.member.is_stopping() {
             return pending().await;

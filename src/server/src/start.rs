@@ -10,7 +10,7 @@ use quorate_http::ConnectionLimit;
 use quorate_member::{DataDirError, Lobby, StartError};
 use quorate_raft::transport::Carrier;
 use quorate_runtime::net::{Address, ListenOptions, Listener};
-use quorate_runtime::{Rt, select};
+use quorate_runtime::{BoxFuture, Rt, select};
 use quorate_serve::server::serve_peers;
 use quorate_steward::Steward;
 use quorate_tls::{Port, TlsServer};
@@ -27,6 +27,8 @@ use crate::tls::ListenerTls;
 /// Time between two attempts to lock the data directory.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
+type FreeDescriptors<'a> = dyn Fn() -> usize + Sync + 'a;
+
 /// A server whose listeners are bound, and whose member has not started. Connections wait until it has.
 pub struct Listening {
     /// The configuration, with the founders that DNS has named.
@@ -40,7 +42,11 @@ pub struct Listening {
 
 impl Listening {
     /// Binds all listeners of `config`, and looks up the founders if DNS has them.
-    pub async fn open(rt: &Rt, mut config: ServerConfig) -> Result<Self, StartFailure> {
+    pub fn open(rt: &Rt, config: ServerConfig) -> BoxFuture<'_, Result<Self, StartFailure>> {
+        Box::pin(Self::bind_all(rt, config))
+    }
+
+    async fn bind_all(rt: &Rt, mut config: ServerConfig) -> Result<Self, StartFailure> {
         if config.listen != ListenOptions::default() {
             let ListenOptions { reuse_address, reuse_port } = config.listen;
             tracing::info!(reuse_address, reuse_port, "configuring socket options");
@@ -92,10 +98,18 @@ impl Listening {
     ///
     /// Messages to peers go through `carrier`, if there is one. `free_descriptors` is asked once the member's files are
     /// open. The listeners share them, so that connections cannot take those that the log and the database need.
-    pub async fn start(
+    pub fn start<'a>(
         self,
         carrier: Option<Arc<dyn Carrier>>,
-        free_descriptors: impl FnOnce() -> usize,
+        free_descriptors: &'a FreeDescriptors<'a>,
+    ) -> BoxFuture<'a, Result<Server, StartFailure>> {
+        Box::pin(self.start_all(carrier, free_descriptors))
+    }
+
+    async fn start_all(
+        self,
+        carrier: Option<Arc<dyn Carrier>>,
+        free_descriptors: &FreeDescriptors<'_>,
     ) -> Result<Server, StartFailure> {
         let Self { mut config, rt, tls, peers, clients, metrics } = self;
         if let Some(discovery) = &config.discovery {

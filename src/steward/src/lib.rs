@@ -71,13 +71,13 @@ impl Steward {
     ///
     /// # Errors
     /// See [`StartError`].
-    pub async fn start(
-        rt: &Rt,
-        config: &MemberConfig,
+    pub fn start<'a>(
+        rt: &'a Rt,
+        config: &'a MemberConfig,
         carrier: Option<Arc<dyn Carrier>>,
-        lobby: &Lobby,
-    ) -> Result<Self, StartError> {
-        Ok(Self { parts: start::start(rt, config, carrier, lobby).await? })
+        lobby: &'a Lobby,
+    ) -> BoxFuture<'a, Result<Self, StartError>> {
+        Box::pin(async move { Ok(Self { parts: start::start(rt, config, carrier, lobby).await? }) })
     }
 
     /// The member.
@@ -86,10 +86,12 @@ impl Steward {
     }
 
     /// Waits until the member has stopped, notes what its next start must know, and releases the data directory.
-    pub async fn stopped(&self) -> StopReason {
-        self.member().stopped().await;
-        running::leave_word(&self.parts).await;
-        self.member().stopped().await
+    pub fn stopped(&self) -> BoxFuture<'_, StopReason> {
+        Box::pin(async move {
+            self.member().stopped().await;
+            running::leave_word(&self.parts).await;
+            self.member().stopped().await
+        })
     }
 
     /// With a desired state: tells the peers that this member is to stop, and waits until the quorum can spare it.

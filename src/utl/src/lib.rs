@@ -68,6 +68,7 @@ use convert::{ConvertOptions, Say};
 use dump::db::RecordFilter;
 use dump::wal::EntryFilter;
 use failure::{ExitStatus, Failure, Outcome};
+use futures_util::future::LocalBoxFuture;
 use migrate::Release;
 use output::Out;
 use quorate_cli::files::BackupRequest;
@@ -108,16 +109,16 @@ pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
 ///
 /// # Errors
 /// The text says what is wrong, and what the operator can do.
-pub async fn run_on(rt: &Rt, words: &[&str]) -> Result<(), String> {
-    run_saying(rt, words, &convert::say_in_log, &output::write_out).await
+pub fn run_on<'a>(rt: &'a Rt, words: &'a [&'a str]) -> LocalBoxFuture<'a, Result<(), String>> {
+    Box::pin(async move { run_saying(rt, words, &convert::say_in_log, &output::write_out).await })
 }
 
 /// Runs a command about an archive as [`run_on`] does, and returns what it prints, in one line.
 ///
 /// # Errors
 /// As [`run_on`], after what was printed.
-pub async fn output_on(rt: &Rt, words: &[&str]) -> Result<String, String> {
-    in_one_line(async |say| run_saying(rt, words, say, &output::write_out).await).await
+pub fn output_on<'a>(rt: &'a Rt, words: &'a [&'a str]) -> LocalBoxFuture<'a, Result<String, String>> {
+    Box::pin(async move { in_one_line(async |say| run_saying(rt, words, say, &output::write_out).await).await })
 }
 
 async fn in_one_line(work: impl AsyncFnOnce(Say<'_>) -> Result<(), String>) -> Result<String, String> {
@@ -163,22 +164,26 @@ pub fn restore(rt: &Rt, member: MemberConfig, from: Restore) -> BoxFuture<'stati
 ///
 /// # Errors
 /// As [`run_on`].
-pub async fn answer_on(rt: &Rt, words: &[&str]) -> Result<String, String> {
-    let answer = std::cell::RefCell::new(String::new());
-    let out = |text: &str| {
-        answer.borrow_mut().push_str(text);
-        Ok(())
-    };
-    run_saying(rt, words, &convert::say_in_log, &out).await.map(|()| answer.take())
+pub fn answer_on<'a>(rt: &'a Rt, words: &'a [&'a str]) -> LocalBoxFuture<'a, Result<String, String>> {
+    Box::pin(async move {
+        let answer = std::cell::RefCell::new(String::new());
+        let out = |text: &str| {
+            answer.borrow_mut().push_str(text);
+            Ok(())
+        };
+        run_saying(rt, words, &convert::say_in_log, &out).await.map(|()| answer.take())
+    })
 }
 
 /// Examines a data directory as `check` does, on a runtime of the caller. Returns a text for each fault.
 ///
 /// # Errors
 /// The directory could not be examined.
-pub async fn check_on(rt: &Rt, data_dir: &std::path::Path) -> Result<Vec<String>, String> {
-    let report = check::examine(rt, data_dir, None, Some(std::time::Duration::ZERO)).await;
-    report.map(|report| report.faults).map_err(|failure| failure.text(". "))
+pub fn check_on<'a>(rt: &'a Rt, data_dir: &'a std::path::Path) -> LocalBoxFuture<'a, Result<Vec<String>, String>> {
+    Box::pin(async move {
+        let report = check::examine(rt, data_dir, None, Some(std::time::Duration::ZERO)).await;
+        report.map(|report| report.faults).map_err(|failure| failure.text(". "))
+    })
 }
 
 async fn run_saying(rt: &Rt, words: &[&str], say: Say<'_>, out: Out<'_>) -> Result<(), String> {
@@ -196,8 +201,12 @@ async fn run_saying(rt: &Rt, words: &[&str], say: Say<'_>, out: Out<'_>) -> Resu
 ///
 /// # Errors
 /// As [`run_on`].
-pub async fn back_up_on(rt: &Rt, request: BackupRequest) -> Result<(), String> {
-    backup::copy_with_new_ids(rt, request, &|text| tracing::info!("{text}")).await.map_err(|failure| failure.text(". "))
+pub fn back_up_on(rt: &Rt, request: BackupRequest) -> LocalBoxFuture<'_, Result<(), String>> {
+    Box::pin(async move {
+        backup::copy_with_new_ids(rt, request, &|text| tracing::info!("{text}"))
+            .await
+            .map_err(|failure| failure.text(". "))
+    })
 }
 
 /// Runs a command on the real disk, so that the member can open all files that it creates.

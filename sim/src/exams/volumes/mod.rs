@@ -324,7 +324,7 @@ async fn restore(site: &mut Site, hosts: &[usize], backup: &[u8], flags: &str) -
             config.name,
             url(*host, PEER_PORT)
         );
-        Box::pin(quorate_utl::output_on(&rt, &Vec::from_iter(command.split(' ')))).await?;
+        quorate_utl::output_on(&rt, &Vec::from_iter(command.split(' '))).await?;
     }
     hosts.iter().for_each(|host| site.start(*host));
     Ok(())

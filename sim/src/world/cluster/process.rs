@@ -88,7 +88,7 @@ pub(super) async fn live(
         let listening = Listening::open(&rt, config).await?;
         let metered = listening.layered(|listener| Box::new(MeteredListener::new(net, machine.machine, listener)));
         let carrier = frames.clone().map(|frames| frames as Arc<dyn Carrier>);
-        metered.start(carrier, || net.free_descriptors(machine.machine)).await
+        metered.start(carrier, &|| net.free_descriptors(machine.machine)).await
     };
     let server = match Box::pin(started).await {
         Ok(server) => server,
@@ -145,7 +145,7 @@ pub(super) async fn live(
         drop(signalled.await);
         tracing::info!(target: DAEMON, signal = "terminated", "received signal; shutting down");
     };
-    let reason = server.serve(asked, on_ready).await;
+    let reason = server.serve(Box::pin(asked), Box::new(on_ready)).await;
     match &reason {
         _ if member.starts_again() => {
             tracing::info!(target: DAEMON, "starting again, to repair or replace this member")

@@ -20,6 +20,7 @@ use quorate_serve::grpc::status;
 use quorate_store::{AuthAnswer, Response};
 use tonic::Status;
 
+use crate::services::Handled;
 use crate::services::proposal::mismatch;
 use crate::state::Api;
 
@@ -85,8 +86,8 @@ macro_rules! handlers {
     ($($(#[$doc:meta])* $name:ident $request:ident $field:ident $response:ident;)*) => {
         impl Api {$(
             $(#[$doc])*
-            pub async fn $name(self: Arc<Self>, request: $request) -> Result<$response, Status> {
-                self.auth(InternalRaftRequest { $field: Some(request), ..Default::default() }).await
+            pub fn $name(self: Arc<Self>, request: $request) -> Handled<$response> {
+                Box::pin(async move { self.auth(InternalRaftRequest { $field: Some(request), ..Default::default() }).await })
             }
         )*}
     };
@@ -125,35 +126,41 @@ handlers! {
 
 impl Api {
     /// Auth.Authenticate. Needs no login.
-    pub async fn authenticate(self: Arc<Self>, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
-        let token = self.member.log_in(request.name, request.password).await.map_err(status)?;
-        let mut response = AuthenticateResponse { header: None, token };
-        self.fill(&mut response.header);
-        Ok(response)
+    pub fn authenticate(self: Arc<Self>, request: AuthenticateRequest) -> Handled<AuthenticateResponse> {
+        Box::pin(async move {
+            let token = self.member.log_in(request.name, request.password).await.map_err(status)?;
+            let mut response = AuthenticateResponse { header: None, token };
+            self.fill(&mut response.header);
+            Ok(response)
+        })
     }
 
     /// Auth.UserAdd. The password itself never gets into the log.
-    pub async fn user_add(self: Arc<Self>, mut request: AuthUserAddRequest) -> Result<AuthUserAddResponse, Status> {
-        if !request.options.is_some_and(|options| options.no_password) {
-            let password = match bug!("passwords-in-proposals") {
-                true => request.password.clone(),
-                false => std::mem::take(&mut request.password),
-            };
-            request.hashed_password = self.member.hash_password(password).await.map_err(status)?;
-        }
-        self.auth(InternalRaftRequest { auth_user_add: Some(request), ..Default::default() }).await
+    pub fn user_add(self: Arc<Self>, mut request: AuthUserAddRequest) -> Handled<AuthUserAddResponse> {
+        Box::pin(async move {
+            if !request.options.is_some_and(|options| options.no_password) {
+                let password = match bug!("passwords-in-proposals") {
+                    true => request.password.clone(),
+                    false => std::mem::take(&mut request.password),
+                };
+                request.hashed_password = self.member.hash_password(password).await.map_err(status)?;
+            }
+            self.auth(InternalRaftRequest { auth_user_add: Some(request), ..Default::default() }).await
+        })
     }
 
     /// Auth.UserChangePassword. As in etcd, a client may also send the hash instead of the password.
-    pub async fn user_change_password(
+    pub fn user_change_password(
         self: Arc<Self>,
         mut request: AuthUserChangePasswordRequest,
-    ) -> Result<AuthUserChangePasswordResponse, Status> {
-        if !request.password.is_empty() {
-            let password = std::mem::take(&mut request.password);
-            request.hashed_password = self.member.hash_password(password).await.map_err(status)?;
-        }
-        self.auth(InternalRaftRequest { auth_user_change_password: Some(request), ..Default::default() }).await
+    ) -> Handled<AuthUserChangePasswordResponse> {
+        Box::pin(async move {
+            if !request.password.is_empty() {
+                let password = std::mem::take(&mut request.password);
+                request.hashed_password = self.member.hash_password(password).await.map_err(status)?;
+            }
+            self.auth(InternalRaftRequest { auth_user_change_password: Some(request), ..Default::default() }).await
+        })
     }
 
     async fn auth<R: AuthResponse>(&self, mut request: InternalRaftRequest) -> Result<R, Status> {

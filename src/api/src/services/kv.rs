@@ -41,6 +41,7 @@ use crate::limits::memory_budget::{Reservation, Reserved};
 use crate::limits::stream_pieces::Pieces;
 use crate::limits::turns::{self, Asker, Turn};
 use crate::limits::unread::Listed;
+use crate::services::Handled;
 use crate::services::check;
 use crate::services::timed_read::TimedRead;
 use crate::state::Api;
@@ -57,9 +58,11 @@ const VIEW_HELD_MAX: Duration = Duration::from_secs(1);
 
 impl Api {
     /// KV.Range.
-    pub async fn range(self: Arc<Self>, request: RangeRequest) -> Result<RangeResponse, Status> {
-        let asker = self.asker.clone();
-        self.range_for(asker, request).await?.whole().await
+    pub fn range(self: Arc<Self>, request: RangeRequest) -> Handled<RangeResponse> {
+        Box::pin(async move {
+            let asker = self.asker.clone();
+            self.range_for(asker, request).await?.whole().await
+        })
     }
 
     /// KV.Range, for a client to which the response is sent.
@@ -110,9 +113,11 @@ impl Api {
     }
 
     /// KV.Put.
-    pub async fn put(self: Arc<Self>, request: PutRequest) -> Result<PutResponse, Status> {
-        let asker = self.asker.clone();
-        self.put_for(asker, request).await?.whole().await
+    pub fn put(self: Arc<Self>, request: PutRequest) -> Handled<PutResponse> {
+        Box::pin(async move {
+            let asker = self.asker.clone();
+            self.put_for(asker, request).await?.whole().await
+        })
     }
 
     pub(crate) async fn put_for(
@@ -128,9 +133,11 @@ impl Api {
     }
 
     /// KV.DeleteRange.
-    pub async fn delete_range(self: Arc<Self>, request: DeleteRangeRequest) -> Result<DeleteRangeResponse, Status> {
-        let asker = self.asker.clone();
-        self.delete_range_for(asker, request).await?.whole().await
+    pub fn delete_range(self: Arc<Self>, request: DeleteRangeRequest) -> Handled<DeleteRangeResponse> {
+        Box::pin(async move {
+            let asker = self.asker.clone();
+            self.delete_range_for(asker, request).await?.whole().await
+        })
     }
 
     pub(crate) async fn delete_range_for(
@@ -144,9 +151,11 @@ impl Api {
     }
 
     /// KV.Txn.
-    pub async fn txn(self: Arc<Self>, request: TxnRequest) -> Result<TxnResponse, Status> {
-        let asker = self.asker.clone();
-        self.txn_for(asker, request).await?.whole().await
+    pub fn txn(self: Arc<Self>, request: TxnRequest) -> Handled<TxnResponse> {
+        Box::pin(async move {
+            let asker = self.asker.clone();
+            self.txn_for(asker, request).await?.whole().await
+        })
     }
 
     pub(crate) async fn txn_for(
@@ -186,16 +195,18 @@ impl Api {
     }
 
     /// KV.Compact. A physical compaction returns once this member has removed the rows.
-    pub async fn compact(self: Arc<Self>, request: CompactionRequest) -> Result<CompactionResponse, Status> {
-        self.require_admin().await?;
-        let proposal = InternalRaftRequest { compaction: Some(request), ..Default::default() };
-        let mut response: CompactionResponse = self.propose(proposal).await?;
-        if request.physical {
-            self.member.compacted(Revision(request.revision)).await.map_err(status)?;
-        }
-        response.header = Some(ResponseHeader { revision: self.member.view().revision().0, ..Default::default() });
-        self.fill(&mut response.header);
-        Ok(response)
+    pub fn compact(self: Arc<Self>, request: CompactionRequest) -> Handled<CompactionResponse> {
+        Box::pin(async move {
+            self.require_admin().await?;
+            let proposal = InternalRaftRequest { compaction: Some(request), ..Default::default() };
+            let mut response: CompactionResponse = self.propose(proposal).await?;
+            if request.physical {
+                self.member.compacted(Revision(request.revision)).await.map_err(status)?;
+            }
+            response.header = Some(ResponseHeader { revision: self.member.view().revision().0, ..Default::default() });
+            self.fill(&mut response.header);
+            Ok(response)
+        })
     }
 }
 

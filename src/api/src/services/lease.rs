@@ -31,6 +31,7 @@ use tonic::{Code, Status};
 use crate::calls::leader_watch::LeaderLost;
 use crate::calls::messages::{Chunk, Messages};
 use crate::calls::request_stream::RequestStream;
+use crate::services::Handled;
 use crate::state::{Api, ClientAddress};
 use crate::top::tally::Counts;
 
@@ -42,48 +43,51 @@ const WAITING_MAX: usize = 64 << 10;
 
 impl Api {
     /// Lease.LeaseGrant. If the request has the id 0, this member chooses an id.
-    pub async fn lease_grant(self: Arc<Self>, mut request: LeaseGrantRequest) -> Result<LeaseGrantResponse, Status> {
-        if request.id == 0 {
-            request.id = self.member.new_lease_id().0;
-        }
-        let request = Box::new(InternalRaftRequest { lease_grant: Some(request), ..Default::default() });
-        self.member.admit_to_quota(&request).await.map_err(status)?;
-        self.require_login().await?;
-        self.propose(request).await
+    pub fn lease_grant(self: Arc<Self>, mut request: LeaseGrantRequest) -> Handled<LeaseGrantResponse> {
+        Box::pin(async move {
+            if request.id == 0 {
+                request.id = self.member.new_lease_id().0;
+            }
+            let request = Box::new(InternalRaftRequest { lease_grant: Some(request), ..Default::default() });
+            self.member.admit_to_quota(&request).await.map_err(status)?;
+            self.require_login().await?;
+            self.propose(request).await
+        })
     }
 
     /// Lease.LeaseRevoke.
-    pub async fn lease_revoke(self: Arc<Self>, request: LeaseRevokeRequest) -> Result<LeaseRevokeResponse, Status> {
-        self.require_login().await?;
-        let request = Box::new(InternalRaftRequest { lease_revoke: Some(request), ..Default::default() });
-        self.propose(request).await
+    pub fn lease_revoke(self: Arc<Self>, request: LeaseRevokeRequest) -> Handled<LeaseRevokeResponse> {
+        Box::pin(async move {
+            self.require_login().await?;
+            let request = Box::new(InternalRaftRequest { lease_revoke: Some(request), ..Default::default() });
+            self.propose(request).await
+        })
     }
 
     /// Lease.LeaseTimeToLive. The TTL of a lease that does not exist is -1.
-    pub async fn lease_time_to_live(
-        self: Arc<Self>,
-        request: LeaseTimeToLiveRequest,
-    ) -> Result<LeaseTimeToLiveResponse, Status> {
-        self.require_login().await?;
-        let checked_at = self.member.auth().revision();
-        if request.keys {
-            self.check_lease_keys(KeyAccess::Read, Some(LeaseId(request.id))).await?;
-        }
-        let mut response = LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() };
-        match self.member.lease_time_to_live(LeaseId(request.id), request.keys).await {
-            Ok(left) => {
-                response.ttl = left.left_secs;
-                response.granted_ttl = left.granted_secs;
-                response.keys = left.keys;
+    pub fn lease_time_to_live(self: Arc<Self>, request: LeaseTimeToLiveRequest) -> Handled<LeaseTimeToLiveResponse> {
+        Box::pin(async move {
+            self.require_login().await?;
+            let checked_at = self.member.auth().revision();
+            if request.keys {
+                self.check_lease_keys(KeyAccess::Read, Some(LeaseId(request.id))).await?;
             }
-            Err(Error::LeaseNotFound) => {}
-            Err(error) => return Err(status(error)),
-        }
-        if request.keys {
-            self.check_shown_keys(checked_at, &response.keys).await?;
-        }
-        self.fill(&mut response.header);
-        Ok(response)
+            let mut response = LeaseTimeToLiveResponse { id: request.id, ttl: -1, ..Default::default() };
+            match self.member.lease_time_to_live(LeaseId(request.id), request.keys).await {
+                Ok(left) => {
+                    response.ttl = left.left_secs;
+                    response.granted_ttl = left.granted_secs;
+                    response.keys = left.keys;
+                }
+                Err(Error::LeaseNotFound) => {}
+                Err(error) => return Err(status(error)),
+            }
+            if request.keys {
+                self.check_shown_keys(checked_at, &response.keys).await?;
+            }
+            self.fill(&mut response.header);
+            Ok(response)
+        })
     }
 
     /// Refuses an answer if users or roles have changed since the auth revision `checked_at`, or if keys were attached
@@ -106,12 +110,14 @@ impl Api {
     }
 
     /// Lease.LeaseLeases. Lists the leases that this member knows, without asking the leader.
-    pub async fn lease_leases(self: Arc<Self>, _: LeaseLeasesRequest) -> Result<LeaseLeasesResponse, Status> {
-        self.check_lease_keys(KeyAccess::Read, None).await?;
-        let leases = self.member.leases().into_iter().map(|id| LeaseStatus { id: id.0 }).collect();
-        let mut response = LeaseLeasesResponse { header: None, leases };
-        self.fill(&mut response.header);
-        Ok(response)
+    pub fn lease_leases(self: Arc<Self>, _: LeaseLeasesRequest) -> Handled<LeaseLeasesResponse> {
+        Box::pin(async move {
+            self.check_lease_keys(KeyAccess::Read, None).await?;
+            let leases = self.member.leases().into_iter().map(|id| LeaseStatus { id: id.0 }).collect();
+            let mut response = LeaseLeasesResponse { header: None, leases };
+            self.fill(&mut response.header);
+            Ok(response)
+        })
     }
 
     /// Refuses the call unless the caller has the right `access` to all keys that are attached to a lease, or to any

@@ -420,9 +420,9 @@ async fn launch(
     };
     let founders = change(Box::new(move |record| record.founders.retain(|_| !is_new))).await?.founders;
     let config = Arc::new(MemberConfig { force_new_cluster: forces, ..MemberConfig::clone(&mender.config) });
-    let opened = Box::pin(inner::open(mender.rt.clone(), config, plan, founders)).await?;
+    let opened = inner::open(mender.rt.clone(), config, plan, founders).await?;
     // The log may make promises from now on, so no founder may take this volume for an empty one any more.
     let record = change(Box::new(move |record| record.begin_to_run(has_flag, forces))).await?;
-    let started = Box::pin(inner::run(opened, carrier)).await?;
+    let started = inner::run(opened, carrier).await?;
     Ok(running::spawn(started, record, has_flag))
 }

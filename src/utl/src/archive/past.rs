@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use quorate_archive::names::Stamp;
 use quorate_archive::{ArchiveError, Flaw, Moment, Point, Record, RecordKind, Series};
 use quorate_member::offline::LoggedRequest;
@@ -133,47 +134,51 @@ impl ArchiveHistory {
     ///
     /// # Errors
     /// The text says what is wrong, and what is possible.
-    pub async fn open(
-        rt: &Rt,
-        location: &str,
-        identity: &str,
+    pub fn open<'a>(
+        rt: &'a Rt,
+        location: &'a str,
+        identity: &'a str,
         point: Point,
-        named: &str,
+        named: &'a str,
         cluster: Option<u64>,
-    ) -> Result<Self, String> {
-        let opened = async {
-            let open = OpenArchive::open(rt, location, identity).await?;
-            // Entries without a revision change no key, so the exact point does not matter.
-            let (chosen, _) = open.catalog.choose(&open.archive, point, named, cluster.map(ClusterId)).await?;
-            let mut series = vec![chosen.clone()];
-            // Within one log, the entries give the order.
-            let place = |of: &Series| (of.end().map(|end| end.index), of.turn);
-            let is_before = |other: &&Series| other.id != chosen.id && place(other) <= place(chosen);
-            let mut before = Vec::from_iter(open.catalog.series.iter().filter(is_before));
-            before.sort_unstable_by_key(|other| place(other));
-            for earlier in before.into_iter().rev().filter(|_| named.is_empty()) {
-                if earlier.shares_log_with(&series[series.len() - 1], &open.archive).await? {
-                    series.push(earlier.clone());
+    ) -> LocalBoxFuture<'a, Result<Self, String>> {
+        Box::pin(async move {
+            let opened = async {
+                let open = OpenArchive::open(rt, location, identity).await?;
+                // Entries without a revision change no key, so the exact point does not matter.
+                let (chosen, _) = open.catalog.choose(&open.archive, point, named, cluster.map(ClusterId)).await?;
+                let mut series = vec![chosen.clone()];
+                // Within one log, the entries give the order.
+                let place = |of: &Series| (of.end().map(|end| end.index), of.turn);
+                let is_before = |other: &&Series| other.id != chosen.id && place(other) <= place(chosen);
+                let mut before = Vec::from_iter(open.catalog.series.iter().filter(is_before));
+                before.sort_unstable_by_key(|other| place(other));
+                for earlier in before.into_iter().rev().filter(|_| named.is_empty()) {
+                    if earlier.shares_log_with(&series[series.len() - 1], &open.archive).await? {
+                        series.push(earlier.clone());
+                    }
                 }
-            }
-            let flaws = open.catalog.all_flaws(&open.archive, Some(chosen.cluster)).await?;
-            Ok(Self { rt: rt.clone(), open, series, flaws })
-        };
-        opened.await.map_err(text)
+                let flaws = open.catalog.all_flaws(&open.archive, Some(chosen.cluster)).await?;
+                Ok(Self { rt: rt.clone(), open, series, flaws })
+            };
+            opened.await.map_err(text)
+        })
     }
 
     /// The state at the `point` for which the archive was opened.
     ///
     /// # Errors
     /// As [`ArchiveHistory::open`].
-    pub async fn copy_at(&self, point: Point) -> Result<PastCopy, String> {
-        let replayed = async {
-            let (archive, series) = (&self.open.archive, &self.series[0]);
-            let mut replay = Replay::before(&self.rt, archive, series, point, None).await?;
-            replay.reach(series, point).await?;
-            Ok(PastCopy::of(replay.finish()?.0))
-        };
-        replayed.await.map_err(text)
+    pub fn copy_at(&self, point: Point) -> LocalBoxFuture<'_, Result<PastCopy, String>> {
+        Box::pin(async move {
+            let replayed = async {
+                let (archive, series) = (&self.open.archive, &self.series[0]);
+                let mut replay = Replay::before(&self.rt, archive, series, point, None).await?;
+                replay.reach(series, point).await?;
+                Ok(PastCopy::of(replay.finish()?.0))
+            };
+            replayed.await.map_err(text)
+        })
     }
 }
 

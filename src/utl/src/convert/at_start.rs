@@ -5,6 +5,7 @@
 
 use std::path::Path;
 
+use futures_util::future::LocalBoxFuture;
 use quorate_member::{ClusterState, MemberConfig, offline};
 use quorate_raft::wal;
 use quorate_runtime::Rt;
@@ -23,46 +24,48 @@ use crate::{files, hashkv, ownership};
 /// files on which no etcd has run are converted. `prepare_tls` is called before other members are asked.
 ///
 /// The text of an error says what to do. Nothing is printed; the log has the steps.
-pub async fn prepare_start(
-    rt: &Rt,
-    config: &MemberConfig,
+pub fn prepare_start<'a>(
+    rt: &'a Rt,
+    config: &'a MemberConfig,
     has_asked: bool,
-    prepare_tls: &dyn Fn() -> Result<(), String>,
-) -> Result<(), String> {
-    let (data_dir, wal_dir) = (config.data_dir.as_path(), config.wal_dir.as_deref());
-    let (writing, text) = (ownership::for_member_in(rt, data_dir), |failure: Failure| failure.text(". "));
-    if let Some(wal_dir) = wal_dir {
-        move_restored_log(&writing, data_dir, wal_dir).map_err(text)?;
-    }
-    let database = config.snap_dir().join("db");
-    let has_log = |dir: &Path| wal::exists(rt, dir).unwrap_or(true);
-    let original = if Owner::of(rt, data_dir, wal_dir) == Ok(Owner::Etcd)
-        && files::exists(rt, &database)
-        && !has_log(&config.wal_path())
-        && !has_log(&data_dir.join("member/wal"))
-        && !files::exists(rt, &config.member_dir().join(offline::UNFINISHED))
-    {
-        let is_snapshot = checksum::verify(rt, &database).map_err(text)? == Checksum::Right;
-        if !is_snapshot && !has_asked {
-            return Ok(());
+    prepare_tls: &'a dyn Fn() -> Result<(), String>,
+) -> LocalBoxFuture<'a, Result<(), String>> {
+    Box::pin(async move {
+        let (data_dir, wal_dir) = (config.data_dir.as_path(), config.wal_dir.as_deref());
+        let (writing, text) = (ownership::for_member_in(rt, data_dir), |failure: Failure| failure.text(". "));
+        if let Some(wal_dir) = wal_dir {
+            move_restored_log(&writing, data_dir, wal_dir).map_err(text)?;
         }
-        prepare_tls()?;
-        found_on(&writing, config, &database, is_snapshot).await.map_err(text)?
-    } else if needs_conversion(rt, data_dir, wal_dir, has_asked) {
-        prepare_tls()?;
-        let is_restored = is_just_restored(rt, data_dir, wal_dir);
-        let Some(original) = convert_for_start(rt, data_dir, wal_dir).await? else { return Ok(()) };
-        // They are only a copy of a snapshot, and etcdutl would refuse the next restore beside them.
-        if is_restored && original.log.iter().chain([&original.member]).all(|dir| files::remove(rt, dir).is_ok()) {
-            tracing::info!(%original, "converted the restored data directory, and removed the original files");
+        let database = config.snap_dir().join("db");
+        let has_log = |dir: &Path| wal::exists(rt, dir).unwrap_or(true);
+        let original = if Owner::of(rt, data_dir, wal_dir) == Ok(Owner::Etcd)
+            && files::exists(rt, &database)
+            && !has_log(&config.wal_path())
+            && !has_log(&data_dir.join("member/wal"))
+            && !files::exists(rt, &config.member_dir().join(offline::UNFINISHED))
+        {
+            let is_snapshot = checksum::verify(rt, &database).map_err(text)? == Checksum::Right;
+            if !is_snapshot && !has_asked {
+                return Ok(());
+            }
+            prepare_tls()?;
+            found_on(&writing, config, &database, is_snapshot).await.map_err(text)?
+        } else if needs_conversion(rt, data_dir, wal_dir, has_asked) {
+            prepare_tls()?;
+            let is_restored = is_just_restored(rt, data_dir, wal_dir);
+            let Some(original) = convert_for_start(rt, data_dir, wal_dir).await? else { return Ok(()) };
+            // They are only a copy of a snapshot, and etcdutl would refuse the next restore beside them.
+            if is_restored && original.log.iter().chain([&original.member]).all(|dir| files::remove(rt, dir).is_ok()) {
+                tracing::info!(%original, "converted the restored data directory, and removed the original files");
+                return Ok(());
+            }
+            original
+        } else {
             return Ok(());
-        }
-        original
-    } else {
-        return Ok(());
-    };
-    tracing::info!(%original, "converted the data directory; remove the original files when you no longer need them");
-    Ok(())
+        };
+        tracing::info!(%original, "converted the data directory; remove the original files when you no longer need them");
+        Ok(())
+    })
 }
 
 /// Moves the log that a restore has written to `member/wal` into `wal_dir`, unless another log is there.

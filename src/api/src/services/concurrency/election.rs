@@ -25,6 +25,7 @@ use super::{
     waiter_error,
 };
 use crate::calls::messages::{Chunk, Messages};
+use crate::services::Handled;
 use crate::state::Api;
 
 const NOT_LEADER: &str = "election: not leader";
@@ -36,58 +37,62 @@ impl Api {
     ///
     /// # Errors
     /// The errors of its transactions and reads, with the code `Unknown` or `Unavailable`.
-    pub async fn campaign(self: Arc<Self>, request: CampaignRequest) -> Result<CampaignResponse, Status> {
-        let lease = self.session(request.lease).await?;
-        let prefix = queue_prefix(&request.name);
-        let key = queue_key(&prefix, lease);
-        let put = PutRequest { key: key.clone(), value: request.value.clone(), lease, ..Default::default() };
-        let queue = TxnRequest {
-            compare: vec![created_at(&key, 0)],
-            success: vec![put_op(put.clone())],
-            failure: vec![range_op(get(&key))],
-        };
-        let queued = Arc::clone(&self).txn(queue).await.map_err(client_error)?;
-        let (create_revision, has_value) = match queued.succeeded {
-            true => (revision_of(queued.header.as_ref()), true),
-            false => {
-                let mine = read_in(&queued.responses, 0)?.pop().ok_or_else(|| unexpected_part(None))?;
-                (mine.create_revision, mine.value == request.value)
+    pub fn campaign(self: Arc<Self>, request: CampaignRequest) -> Handled<CampaignResponse> {
+        Box::pin(async move {
+            let lease = self.session(request.lease).await?;
+            let prefix = queue_prefix(&request.name);
+            let key = queue_key(&prefix, lease);
+            let put = PutRequest { key: key.clone(), value: request.value.clone(), lease, ..Default::default() };
+            let queue = TxnRequest {
+                compare: vec![created_at(&key, 0)],
+                success: vec![put_op(put.clone())],
+                failure: vec![range_op(get(&key))],
+            };
+            let queued = Arc::clone(&self).txn(queue).await.map_err(client_error)?;
+            let (create_revision, has_value) = match queued.succeeded {
+                true => (revision_of(queued.header.as_ref()), true),
+                false => {
+                    let mine = read_in(&queued.responses, 0)?.pop().ok_or_else(|| unexpected_part(None))?;
+                    (mine.create_revision, mine.value == request.value)
+                }
+            };
+            let mut queued_key = QueuedKey::new(&self, key.clone(), create_revision);
+            // As in etcd, the response has the revision at which this call entered the queue, or found its key there.
+            let header = queued.header;
+            if !has_value {
+                self.put_as_leader(put, create_revision).await?;
             }
-        };
-        let mut queued_key = QueuedKey::new(&self, key.clone(), create_revision);
-        // As in etcd, the response has the revision at which this call entered the queue, or found its key there.
-        let header = queued.header;
-        if !has_value {
-            self.put_as_leader(put, create_revision).await?;
-        }
-        if !bug!("campaign-won-at-once")
-            && let Err(status) = queued_key.wait_for_turn(&prefix).await
-        {
-            // A key from an earlier call may lead, and then its owner relies on it.
-            let may_lead = !queued.succeeded && !queued_key.has_waited();
-            // Without a quorum, a deletion could be applied after the client has begun its next campaign.
-            let lacks_quorum = status.code() == Code::Unavailable && !is_stopped(&status);
-            if may_lead || lacks_quorum {
-                queued_key.keep();
-            } else {
-                queued_key.leave().await;
+            if !bug!("campaign-won-at-once")
+                && let Err(status) = queued_key.wait_for_turn(&prefix).await
+            {
+                // A key from an earlier call may lead, and then its owner relies on it.
+                let may_lead = !queued.succeeded && !queued_key.has_waited();
+                // Without a quorum, a deletion could be applied after the client has begun its next campaign.
+                let lacks_quorum = status.code() == Code::Unavailable && !is_stopped(&status);
+                if may_lead || lacks_quorum {
+                    queued_key.keep();
+                } else {
+                    queued_key.leave().await;
+                }
+                return Err(waiter_error(status));
             }
-            return Err(waiter_error(status));
-        }
-        queued_key.keep();
-        let leader = LeaderKey { name: request.name, key, rev: create_revision, lease };
-        Ok(CampaignResponse { header, leader: Some(leader) })
+            queued_key.keep();
+            let leader = LeaderKey { name: request.name, key, rev: create_revision, lease };
+            Ok(CampaignResponse { header, leader: Some(leader) })
+        })
     }
 
     /// Election.Proclaim. Sets a new value for the leader.
     ///
     /// # Errors
     /// If the caller does not lead any more, or the request has no leader key.
-    pub async fn proclaim(self: Arc<Self>, request: ProclaimRequest) -> Result<ProclaimResponse, Status> {
-        let leader = request.leader.ok_or_else(|| Status::unknown(MISSING_LEADER_KEY))?;
-        let lease = self.session(leader.lease).await?;
-        let put = PutRequest { key: leader.key, value: request.value, lease, ..Default::default() };
-        Ok(ProclaimResponse { header: self.put_as_leader(put, leader.rev).await? })
+    pub fn proclaim(self: Arc<Self>, request: ProclaimRequest) -> Handled<ProclaimResponse> {
+        Box::pin(async move {
+            let leader = request.leader.ok_or_else(|| Status::unknown(MISSING_LEADER_KEY))?;
+            let lease = self.session(leader.lease).await?;
+            let put = PutRequest { key: leader.key, value: request.value, lease, ..Default::default() };
+            Ok(ProclaimResponse { header: self.put_as_leader(put, leader.rev).await? })
+        })
     }
 
     /// Puts a value if its key still has the create revision `create_revision`.
@@ -109,22 +114,26 @@ impl Api {
     ///
     /// # Errors
     /// If there is no leader.
-    pub async fn leader(self: Arc<Self>, request: LeaderRequest) -> Result<LeaderResponse, Status> {
-        let mut first = self.range(first_of(&queue_prefix(&request.name))).await.map_err(client_error)?;
-        let kv = first.kvs.pop().ok_or_else(|| Status::unknown(NO_LEADER))?;
-        Ok(LeaderResponse { header: first.header, kv })
+    pub fn leader(self: Arc<Self>, request: LeaderRequest) -> Handled<LeaderResponse> {
+        Box::pin(async move {
+            let mut first = self.range(first_of(&queue_prefix(&request.name))).await.map_err(client_error)?;
+            let kv = first.kvs.pop().ok_or_else(|| Status::unknown(NO_LEADER))?;
+            Ok(LeaderResponse { header: first.header, kv })
+        })
     }
 
     /// Election.Resign. It also succeeds if the caller does not lead any more.
     ///
     /// # Errors
     /// If the request has no leader key.
-    pub async fn resign(self: Arc<Self>, request: ResignRequest) -> Result<ResignResponse, Status> {
-        let leader = request.leader.ok_or_else(|| Status::unknown(MISSING_LEADER_KEY))?;
-        self.session(leader.lease).await?;
-        let answer =
-            Arc::clone(&self).txn(delete_if_created_at(&leader.key, leader.rev)).await.map_err(client_error)?;
-        Ok(ResignResponse { header: answer.header })
+    pub fn resign(self: Arc<Self>, request: ResignRequest) -> Handled<ResignResponse> {
+        Box::pin(async move {
+            let leader = request.leader.ok_or_else(|| Status::unknown(MISSING_LEADER_KEY))?;
+            self.session(leader.lease).await?;
+            let answer =
+                Arc::clone(&self).txn(delete_if_created_at(&leader.key, leader.rev)).await.map_err(client_error)?;
+            Ok(ResignResponse { header: answer.header })
+        })
     }
 
     /// Election.Observe. Sends the current leader's key and value, and then each change. If the caller may not read the
