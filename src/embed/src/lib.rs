@@ -42,8 +42,7 @@ use quorate_runtime::{Rt, pin, select};
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_server::StartFailure;
 use quorate_settings::config::Config;
-use quorate_settings::launch;
-use quorate_settings::launch::DataDirContent;
+use quorate_settings::launch::{self, DataDirContent};
 
 pub use settings::Settings;
 

@@ -61,6 +61,7 @@ mod with_disk;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
+use std::pin::Pin;
 use std::process::ExitCode;
 
 use cli::{CliAction, Values};
@@ -146,16 +147,15 @@ pub fn restore(rt: &Rt, member: MemberConfig, from: Restore) -> BoxFuture<'stati
         identity: from.identity.unwrap_or_default(),
         ..RestoreOptions::default()
     };
-    let (done, result) = oneshot::channel();
-    let on_own_reactor = async move |rt: Rt| {
-        let restoring = async |say: Say<'_>| {
-            let restored = async { restore_with(&rt, &cli::restore_flags(&from.flags)?, own, say).await };
-            restored.await.map_err(|failure| failure.text(". "))
+    let ((done, result), its_rt, flags) = (oneshot::channel(), rt.clone(), from.flags);
+    let start = move || -> Pin<Box<dyn Future<Output = ()>>> {
+        let restoring = async move |say: Say<'_>| {
+            let values = cli::restore_flags(&flags).map_err(|failure| failure.text(". "))?;
+            restore_with(&its_rt, &values, own, say).await.map_err(|failure| failure.text(". "))
         };
-        let _ = done.send(in_one_line(restoring).await);
+        Box::pin(async { _ = done.send(in_one_line(restoring).await) })
     };
-    let its_rt = rt.clone();
-    rt.spawn_apart("restore", Box::new(move || Box::pin(on_own_reactor(its_rt))));
+    rt.spawn_apart("restore", Box::new(start));
     Box::pin(async { result.await.map_err(|_gone| "the process is stopping")? })
 }
 

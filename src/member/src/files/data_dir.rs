@@ -74,34 +74,29 @@ impl Listing {
         }
         let (data_dir, snap, usual) = (parent_dir(member_dir), member_dir.join("snap"), member_dir.join("wal"));
         let (exists, mut result) = (|path: &Path| rt.exists(path).map_err(at(path)), Ok(()));
-        let names = or_missing(&mut result, list(rt, &data_dir));
-        let segment = or_missing(&mut result, ending_with(rt, wal_dir.unwrap_or(&usual), &[".wal"])).into_iter().next();
-        let markers = [&data_dir, member_dir].map(|dir| dir.join(UNFINISHED));
-        let unfinished = markers.into_iter().find(|marker| or_missing(&mut result, exists(marker)));
-        let has_lock = [&data_dir, member_dir].iter().any(|dir| or_missing(&mut result, exists(&dir.join(LOCK))));
-        let has_database = or_missing(&mut result, exists(&snap.join(DATABASE)));
-        let db = snap.join("db");
-        let db = or_missing(&mut result, DbFile::read(rt, &db, has_database).map_err(at(&db)));
-        let snapshots = if has_database { Ok(Vec::new()) } else { ending_with(rt, &snap, &[".snap", ".snap.db"]) };
-        let snapshots = or_missing(&mut result, snapshots);
-        let is_apart =
-            wal_dir.is_some_and(|dir| !has_lock && segment.is_some() && !rt.is_same_dir(dir, &usual).unwrap_or(false));
-        let (has_wal_dir, has_second_log) =
-            (wal_dir.is_some(), is_apart && or_missing(&mut result, has_log(rt, &usual)));
-        let mut originals = ["member.etcd", "member.quorate"].map(|name| data_dir.join(name)).into_iter();
-        let original = originals.find(|dir| rt.metadata(&dir.join("snap")).is_ok_and(|snap| snap.is_dir));
-        let found = Self {
-            names,
-            unfinished,
-            has_lock,
-            has_database,
-            db,
-            snapshots,
-            segment,
-            has_wal_dir,
-            has_second_log,
-            original,
+        let mut found = Self { has_wal_dir: wal_dir.is_some(), ..Self::default() };
+        found.names = or_missing(&mut result, list(rt, &data_dir));
+        let segments = or_missing(&mut result, ending_with(rt, wal_dir.unwrap_or(&usual), &[".wal"]));
+        found.segment = segments.into_iter().next();
+        let mut find = |name: &str| {
+            [&data_dir, member_dir]
+                .map(|dir| dir.join(name))
+                .into_iter()
+                .find(|path| or_missing(&mut result, exists(path)))
         };
+        (found.unfinished, found.has_lock) = (find(UNFINISHED), find(LOCK).is_some());
+        found.has_database = or_missing(&mut result, exists(&snap.join(DATABASE)));
+        let db = snap.join("db");
+        found.db = or_missing(&mut result, DbFile::read(rt, &db, found.has_database).map_err(at(&db)));
+        if !found.has_database {
+            found.snapshots = or_missing(&mut result, ending_with(rt, &snap, &[".snap", ".snap.db"]));
+        }
+        if let Some(dir) = wal_dir.filter(|_| !found.has_lock && found.segment.is_some()) {
+            found.has_second_log =
+                or_missing(&mut result, has_log(rt, &usual)) && !rt.is_same_dir(dir, &usual).unwrap_or(false);
+        }
+        let mut originals = ["member.etcd", "member.quorate"].map(|name| data_dir.join(name)).into_iter();
+        found.original = originals.find(|dir| rt.metadata(&dir.join("snap")).is_ok_and(|snap| snap.is_dir));
         (found, result)
     }
 
