@@ -1,10 +1,9 @@
-//! Searches the product's sources for names, so that the tests of `run::demands`, `thresholds` and `bugs` can compare
-//! them with the simulator's lists of marks, thresholds and seeded bugs.
+//! Searches the product's sources for the names of seeded bugs.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-/// The names that follow `opening` (for example `mark!("`) outside of comments.
+/// The names that follow `opening` (for example `bug!("`) outside of comments.
 pub fn names_after(opening: &str) -> BTreeSet<String> {
     let mut files = Vec::new();
     collect(Path::new("../src"), &mut files);

@@ -5,144 +5,12 @@
 
 use prost::Message;
 use prost_types::FileDescriptorSet;
+use quorate_runtime::mark;
 
 use super::Kind;
 use super::soak::Tally;
 use crate::faults::versions;
 use crate::world::cluster::Depth;
-
-/// The name of every [`mark!`](quorate_runtime::mark!) in the product. A test compares this list with the sources.
-pub(crate) const MARKS: &[&str] = &[
-    "alarm_of_a_dead_member_taken_back",
-    "alarm_of_a_removed_member_taken_back",
-    "answer_read_after_its_entry",
-    "answer_read_as_it_is_sent",
-    "answer_spooled",
-    "answer_spooled_to_a_file",
-    "answer_takes_a_turn",
-    "append_dropped_for_a_full_queue",
-    "applied_in_slices",
-    "archive_backlog_overflows",
-    "archive_gap",
-    "archive_piece_written_again",
-    "archive_series_announced_again",
-    "archive_series_joined",
-    "archive_series_lost",
-    "archive_series_removed",
-    "archive_snapshot_written",
-    "archive_written_by_a_follower",
-    "base_blanked",
-    "base_deleted",
-    "batches_are_told_early",
-    "checkpoint_taken_back",
-    "checkpoints_written",
-    "compacted_by_itself",
-    "compacted_watcher_stalls",
-    "compaction_found_nothing_yet",
-    "compaction_hashed_in_slices",
-    "compaction_leaves_no_hash",
-    "damaged_log_shed",
-    "database_repaired",
-    "database_switched",
-    "defragmentation_overtaken",
-    "defragmented",
-    "disk_alarm_raised",
-    "disk_alarm_taken_back",
-    "doubter_withdraws",
-    "entries_read_from_the_log",
-    "entry_applied_in_slices",
-    "entry_refused_for_lack_of_rights",
-    "entry_waits_for_a_read",
-    "file_freed_in_steps",
-    "flush_waited_for_room",
-    "forwarded_proposal_dropped",
-    "founded_with_all",
-    "full_quota_compacted",
-    "index_branch_splits",
-    "job_shrunk_for_room",
-    "lead_claimed_by_priority",
-    "leader_asked_about_a_lease",
-    "leader_changed",
-    "leader_found_gone",
-    "leader_found_silent",
-    "leader_that_cannot_apply_lets_go",
-    "leader_with_a_hanging_disk_lets_go",
-    "learner_added_beside_a_standby",
-    "lease_count_begins",
-    "lease_ended",
-    "lease_times_taken_over",
-    "leaves_read_in_one_call",
-    "left_for_a_repair",
-    "list_read_with_cursors",
-    "log_chunk_makes_room",
-    "log_erased",
-    "log_expired",
-    "log_filled_in_steps",
-    "log_freed_in_steps",
-    "log_read_in_windows",
-    "log_shortened_for_room",
-    "log_zeros_written_ahead",
-    "member_steps_aside",
-    "membership_change_refused",
-    "neighbours_repacked",
-    "old_rows_become_a_long_run",
-    "old_self_removed",
-    "packing_kept_in_a_copy",
-    "page_not_in_the_kernels_cache",
-    "pages_written_in_one_call",
-    "peer_queue_full",
-    "prefix_counted_by_a_write",
-    "prefix_limit_reached",
-    "promoted_itself",
-    "proposals_gathered",
-    "quota_alarm_taken_back",
-    "quota_used_up",
-    "read_on_a_worker",
-    "read_outlives_its_leader",
-    "renewal_counted_before_applied",
-    "renewal_waits_for_the_end",
-    "renewals_passed_on_together",
-    "repair_overtakes_the_log",
-    "rollback_noticed_at_the_start",
-    "row_cut_into_blocks",
-    "row_imported_with_its_base",
-    "row_packed_with_a_base",
-    "row_read_from_the_kernels_cache",
-    "rows_carried_over",
-    "snapshot_ahead_of_its_message",
-    "snapshot_imported_in_batches",
-    "snapshot_installed",
-    "snapshot_recorded",
-    "space_given_back",
-    "stream_reads_previous_values",
-    "tls_handshake",
-    "v2_entry_waits_for_a_read",
-    "v2_key_expired",
-    "v2_removal_in_slices",
-    "v2_request_refused",
-    "v2_request_refused_for_a_member",
-    "v2_watch_below_the_history",
-    "v2_watcher_too_slow",
-    "vote_given",
-    "waited_for_room",
-    "wal_segment_cut",
-    "wal_segment_only_reserved",
-    "wal_segment_prepared_in_place",
-    "wal_segment_shortened",
-    "wal_torn_tail_cut",
-    "watch_answer_in_fragments",
-    "watcher_begins_far_back",
-    "watcher_catching_up_is_compacted",
-    "watcher_catching_up_stalls",
-    "watcher_in_step_stalls",
-    "watcher_waits_for_a_cursor",
-    "watchers_in_step_must_catch_up",
-    "watchers_wait_for_a_read",
-    "write_lost_with_its_leader",
-    "write_waits_for_a_compaction",
-    "write_waits_for_its_prefix",
-    "write_waits_for_places",
-];
 
 /// A sweep of at least this many runs must have crashes that lose unsynced bytes, and a torn tail of the log.
 pub const RUNS_FOR_CRASHES: u64 = 20;
@@ -283,7 +151,7 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
         unmet.extend(tally.missing_pairs().map(|(fault, workload)| format!("{fault} never met {workload}")));
         let unseen = CONDITIONS.iter().filter(|what| !tally.shares().contains_key(*what));
         unmet.extend(unseen.map(|what| format!("there was no case for {what}")));
-        let marks = MARKS.iter().filter(|mark| !tally.marks.contains_key(*mark));
+        let marks = mark::declared().into_iter().filter(|mark| !tally.marks.contains_key(mark));
         unmet.extend(marks.map(|mark| format!("the mark {mark} was never reached")));
     }
     unmet
@@ -292,13 +160,6 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sources::names_after;
-
-    #[test]
-    fn every_mark_of_the_product_is_demanded_and_no_other() {
-        let marks = names_after("mark!(\"");
-        assert_eq!(marks.iter().map(String::as_str).collect::<Vec<_>>(), MARKS);
-    }
 
     #[test]
     fn every_checker_counts_its_cases() {

@@ -90,7 +90,9 @@ impl Backlog {
             state.dropped_since.get_or_insert(since);
         }
         let is_full = state.open.len() >= CHUNK_BYTES.min(self.bytes_max / 4);
-        if state.opened.is_some_and(|(_, since)| is_full || now - since >= tunable!("archive-chunk-time", CHUNK_TIME)) {
+        if state.opened.is_some_and(|(_, since)| {
+            is_full || now - since >= tunable!("archive-chunk-time", CHUNK_TIME, ms = 20..=250)
+        }) {
             state.seal();
         }
         while state.chunk_bytes > self.bytes_max {

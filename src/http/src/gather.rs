@@ -105,7 +105,7 @@ impl<S: AsyncWrite + Unpin> Outlet<S> {
         if self.is_http2 == Some(true) {
             self.owes_flush = true;
             let bytes: usize = parts.iter().map(|part| part.len()).sum();
-            let bytes_max = tunable!("gathered-bytes", GATHERED_BYTES_MAX);
+            let bytes_max = tunable!("gathered-bytes", GATHERED_BYTES_MAX, 100..=64 << 10);
             if self.gathered.len() + bytes > bytes_max {
                 ready!(self.poll_send(context))?;
             }

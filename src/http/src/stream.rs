@@ -62,7 +62,7 @@ impl ReadTurn {
     }
 
     fn is_over(&self) -> bool {
-        self.read_bytes.load(Ordering::Relaxed) >= tunable!("read-turn-bytes", TURN_BYTES)
+        self.read_bytes.load(Ordering::Relaxed) >= tunable!("read-turn-bytes", TURN_BYTES, 500..=64 << 10)
             && !bug!("busy-connection-is-read-to-its-end")
     }
 

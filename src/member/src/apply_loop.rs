@@ -218,7 +218,7 @@ impl ApplyLoop {
                 _ = std::future::ready(()), if can_apply && !backlog.is_empty() => {
                     self.apply_slice(&mut backlog, waiters).await?;
                 }
-                count = self.inbox.messages.recv_many(&mut messages, tunable!("apply-messages", MESSAGES_PER_TURN)), if backlog.is_empty() => {
+                count = self.inbox.messages.recv_many(&mut messages, tunable!("apply-messages", MESSAGES_PER_TURN, 1..=64)), if backlog.is_empty() => {
                     if count == 0 {
                         break;
                     }
@@ -362,7 +362,7 @@ impl ApplyLoop {
                 }
                 Err(error) => return Err(error),
             }
-            if self.store.pending_full() || now - start >= tunable!("apply-slice-time", SLICE) {
+            if self.store.pending_full() || now - start >= tunable!("apply-slice-time", SLICE, ms = 0..=1) {
                 break;
             }
         }

@@ -82,7 +82,7 @@ async fn follow_snapshots(proposer: Arc<Proposer>, mut snapshots: watch::Receive
     while event.is_ok() {
         let request = async {
             while proposer.propose_nothing().await.is_err() {
-                proposer.rt.sleep(tunable!("archiving-retry-pause", RETRY_PAUSE)).await;
+                proposer.rt.sleep(tunable!("archiving-retry-pause", RETRY_PAUSE, ms = 20..=1_000)).await;
             }
             std::future::pending().await
         };

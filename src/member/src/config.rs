@@ -433,7 +433,7 @@ impl MemberConfig {
 
     /// The most entries that may be committed and not applied yet when `request` is proposed.
     pub(crate) fn apply_gap_max(&self, request: &InternalRaftRequest) -> u64 {
-        let gap_max = tunable!("apply-gap", APPLY_GAP_MAX);
+        let gap_max = tunable!("apply-gap", APPLY_GAP_MAX, 20..=5000);
         match self.revocations_go_first && request.lease_revoke.is_some() && !bug!("revocations-share-the-limit") {
             true => 2 * gap_max,
             false => gap_max,

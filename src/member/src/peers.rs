@@ -61,7 +61,7 @@ impl Peers {
             self.known.remove(&id);
             let (rt, transport) = (self.rt.clone(), Arc::clone(&self.transport));
             self.rt.spawn(Box::pin(async move {
-                rt.sleep(tunable!("removed-linger-time", REMOVED_LINGERS_FOR)).await;
+                rt.sleep(tunable!("removed-linger-time", REMOVED_LINGERS_FOR, ms = 10..=1_000)).await;
                 // A removed id never returns, so no new member loses its peer here.
                 transport.remove_peer(id);
             }));

@@ -248,13 +248,13 @@ impl RaftLoop {
                     }
                     self.take_proposals(&mut proposals);
                 }
-                count = from_apply.recv_many(&mut applied_messages, tunable!("raft-messages", MESSAGES_PER_TURN)) => {
+                count = from_apply.recv_many(&mut applied_messages, tunable!("raft-messages", MESSAGES_PER_TURN, 1..=64)) => {
                     if count == 0 {
                         break;
                     }
                     self.on_apply_messages(&mut applied_messages);
                 }
-                count = peer_messages.recv_many(&mut messages, tunable!("raft-messages", MESSAGES_PER_TURN)) => {
+                count = peer_messages.recv_many(&mut messages, tunable!("raft-messages", MESSAGES_PER_TURN, 1..=64)) => {
                     if count == 0 {
                         break;
                     }

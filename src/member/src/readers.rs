@@ -42,8 +42,8 @@ impl Readers {
     /// Starts no thread yet.
     pub fn new(rt: &Rt) -> Self {
         Self {
-            short: WorkerPool::new(rt, "read", tunable!("short-readers", SHORT_WORKERS)),
-            long: WorkerPool::new(rt, "long-read", tunable!("long-readers", LONG_WORKERS)),
+            short: WorkerPool::new(rt, "read", tunable!("short-readers", SHORT_WORKERS, 1..=16)),
+            long: WorkerPool::new(rt, "long-read", tunable!("long-readers", LONG_WORKERS, 1..=4)),
         }
     }
 

@@ -246,13 +246,14 @@ struct PeerQueues {
 
 impl Queues {
     fn new(core: &Core) -> Self {
-        let (proposals, proposals_in) = mpsc::channel(tunable!("proposal-queue", PROPOSAL_QUEUE));
+        let (proposals, proposals_in) = mpsc::channel(tunable!("proposal-queue", PROPOSAL_QUEUE, 4..=8192));
         let (reads, reads_in) = mpsc::unbounded_channel();
         let (raft_commands, raft_commands_in) = mpsc::unbounded_channel();
         let (apply_commands, apply_commands_in) = mpsc::unbounded_channel();
         let (to_apply, from_raft) = mpsc::unbounded_channel();
         let (to_raft, from_apply) = mpsc::unbounded_channel();
-        let (peer_messages, peer_messages_in) = mpsc::channel(tunable!("peer-inbox-messages", INBOX_MESSAGES));
+        let (peer_messages, peer_messages_in) =
+            mpsc::channel(tunable!("peer-inbox-messages", INBOX_MESSAGES, 16..=4096));
         let (peer_reports, peer_reports_in) = mpsc::unbounded_channel();
         let (compacted, compacted_seen) = watch::channel(core.reader.view().compact_revision());
         let (ready, ready_seen) = watch::channel(false);

@@ -214,7 +214,7 @@ pub fn remove_gently(disk: &(impl Disk + ?Sized), path: &Path) -> io::Result<()>
 /// when its last name and last handle are gone. That blocks every sync, on ext4 with `discard` for 0.4 s per GiB.
 pub fn shrink_gently(file: &dyn File) -> io::Result<()> {
     let mut len_bytes = file.len_bytes()?;
-    let step_bytes = crate::tunable!("shrink-step-bytes", SHRINK_STEP_BYTES);
+    let step_bytes = crate::tunable!("shrink-step-bytes", SHRINK_STEP_BYTES, 16 << 10..=64 << 10);
     if len_bytes > step_bytes {
         crate::mark!("file_freed_in_steps");
     }

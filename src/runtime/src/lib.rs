@@ -38,6 +38,19 @@ use std::sync::Arc;
 
 pub use tokio::{io, join, pin, select, sync, try_join};
 
+// Registers a mark or a threshold before `main` begins. The linker cannot drop one, even in dead code: each is a
+// `#[used]` static among the program's constructors, and rustc links those of every crate that the program uses.
+#[cfg(feature = "simulation")]
+#[doc(hidden)]
+pub use inventory::submit as declare;
+
+#[cfg(not(feature = "simulation"))]
+#[doc(hidden)]
+#[macro_export]
+macro_rules! declare {
+    ($declaration:expr) => {};
+}
+
 /// A boxed future that any reactor can run.
 pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 

@@ -1,15 +1,16 @@
 //! Marks: names for rare branches, to prove that tests reach them.
 //!
-//! [`mark!`](crate::mark!) records that a branch was taken. A large run of the simulator fails if one of the known
+//! [`mark!`](crate::mark!) records that a branch was taken. A large run of the simulator fails if one of these
 //! marks was never reached. So a rare branch cannot silently stop being tested. Without the feature `simulation` the
 //! macro does nothing. The simulator also injects faults at marks, because a rare branch often opens a narrow window.
 
 /// Records that the branch with this name was taken.
 #[macro_export]
 macro_rules! mark {
-    ($name:literal) => {
+    ($name:literal) => {{
+        $crate::declare!($crate::mark::Mark($name));
         $crate::mark::fired($name)
-    };
+    }};
 }
 
 #[cfg(not(feature = "simulation"))]
@@ -22,7 +23,17 @@ mod plain {
 #[cfg(feature = "simulation")]
 mod simulated {
     use std::cell::RefCell;
-    use std::collections::BTreeMap;
+    use std::collections::{BTreeMap, BTreeSet};
+
+    /// The name in a [`mark!`](crate::mark!).
+    pub struct Mark(pub &'static str);
+
+    inventory::collect!(Mark);
+
+    /// The names of all marks in this program, reached or not.
+    pub fn declared() -> BTreeSet<&'static str> {
+        inventory::iter::<Mark>().map(|mark| mark.0).collect()
+    }
 
     thread_local! {
         // Each simulation has a thread of its own, so these are the marks of one simulation.
@@ -58,4 +69,4 @@ mod simulated {
 #[cfg(not(feature = "simulation"))]
 pub use plain::fired;
 #[cfg(feature = "simulation")]
-pub use simulated::{count, fired, listen, take};
+pub use simulated::{Mark, count, declared, fired, listen, take};

@@ -327,7 +327,7 @@ fn connection_builder(
         .max_header_list_size(HEADERS_BYTES_MAX)
         .max_concurrent_streams(options.max_concurrent_streams)
         .max_pending_accept_reset_streams(resets_max)
-        .max_local_error_reset_streams(tunable!("stream-errors", STREAM_ERRORS_MAX))
+        .max_local_error_reset_streams(tunable!("stream-errors", STREAM_ERRORS_MAX, 10..=1024))
         .keep_alive_interval(options.keepalive_interval)
         .keep_alive_timeout(options.keepalive_timeout);
     builder

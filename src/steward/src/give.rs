@@ -283,7 +283,7 @@ pub(super) async fn keys_of_etcd(parts: &Parts, view: &View, etcd: &HashSource) 
             match ask::ask_all(&core.rt, core.cluster_id, &source, revision, limit).await.pop()?.answer {
                 Ok(answer) if answer.compact_revision >= view.compact_revision().0 => return Some(answer),
                 Ok(_) | Err(HashError::FutureRevision) => {
-                    core.rt.sleep(tunable!("give-lagging-pause", LAGGING_PAUSE)).await
+                    core.rt.sleep(tunable!("give-lagging-pause", LAGGING_PAUSE, ms = 10..=300)).await
                 }
                 Err(_) => return None,
             }

@@ -17,7 +17,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 
 /// Saves each change on `worker`, and asks the peers for what this member has not seen itself.
 pub async fn keep(core: &Core, file: Option<HistoryFile>, worker: &dyn Worker) {
-    let (file, mut saved, mut pause) = (file.map(Arc::new), History::default(), tunable!("history-retry-pause", PAUSE));
+    let first_pause = tunable!("history-retry-pause", PAUSE, ms = 20..=500);
+    let (file, mut saved, mut pause) = (file.map(Arc::new), History::default(), first_pause);
     let (mut told_id, mut has_asked) = (0, false);
     let began_at = core.history.lock().end();
     loop {
@@ -29,7 +30,7 @@ pub async fn keep(core: &Core, file: Option<HistoryFile>, worker: &dyn Worker) {
             let outline = history.outline();
             match spawn::run_on(worker, move || file.save(&history)).await {
                 Ok(Err(error)) => tracing::warn!(%error, "cannot write member/quorate.history; trying again"),
-                _ => (saved, pause) = (outline, tunable!("history-retry-pause", PAUSE)),
+                _ => (saved, pause) = (outline, first_pause),
             }
         }
         let is_complete = || core.history.lock().is_complete();

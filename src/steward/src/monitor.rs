@@ -128,7 +128,7 @@ pub async fn vote_while_needed(parts: &Parts) {
         if staying > voters.len() / 2 {
             break;
         }
-        core.rt.sleep(tunable!("mending-look-interval", LOOK_INTERVAL)).await;
+        core.rt.sleep(tunable!("mending-look-interval", LOOK_INTERVAL, ms = 100..=1_000)).await;
     }
     core.stopping.fail(reason);
 }
@@ -160,7 +160,7 @@ pub(super) async fn leave(parts: &Parts, reason: String) {
     mark!("left_for_a_repair");
     parts.leadership.transfer_leadership().await;
     core.stopping.set_leaving();
-    core.rt.sleep(tunable!("mending-drain-time", DRAIN)).await;
+    core.rt.sleep(tunable!("mending-drain-time", DRAIN, ms = 10..=1_000)).await;
     core.stopping.fail_for(Finding::Damage, reason);
 }
 
@@ -191,7 +191,7 @@ pub async fn promote_itself(parts: &Parts) {
                  both need --peer-client-cert-auth or the same --peer-secret-file. Or use `quoratectl member promote`"
             );
         }
-        core.rt.sleep(tunable!("mending-look-interval", LOOK_INTERVAL)).await;
+        core.rt.sleep(tunable!("mending-look-interval", LOOK_INTERVAL, ms = 100..=1_000)).await;
     }
 }
 

@@ -81,7 +81,7 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
     loop {
         let _ = clock::timeout(
             &*core.rt,
-            tunable!("steward-look-interval", LOOK_INTERVAL),
+            tunable!("steward-look-interval", LOOK_INTERVAL, ms = 200..=1_500),
             core.history.has_refused.notified(),
         )
         .await;
@@ -158,7 +158,7 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
             parts.intent.send_modify(|intent| intent.continued = used.continued.clone());
             record = used;
         }
-        core.rt.sleep(tunable!("steward-pause", PAUSE)).await;
+        core.rt.sleep(tunable!("steward-pause", PAUSE, ms = 100..=500)).await;
     }
 }
 

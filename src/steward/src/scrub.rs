@@ -32,7 +32,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Makes a pass each `interval`, until one finds the database damaged.
 pub async fn run(parts: &Parts, flush_worker: Arc<dyn Worker>, interval: Duration) {
     let core = &parts.core;
-    let mut pause = interval.min(tunable!("scrub-first-delay", FIRST_AFTER));
+    let mut pause = interval.min(tunable!("scrub-first-delay", FIRST_AFTER, ms = 1_000..=60_000));
     while core.stopping.damage().is_none() {
         core.rt.sleep(std::mem::replace(&mut pause, interval)).await;
         // This replaces a damaged copy of the record, while the other one is still whole.
@@ -44,7 +44,7 @@ pub async fn run(parts: &Parts, flush_worker: Arc<dyn Worker>, interval: Duratio
                 core.metrics.mending.scrubbed(core.rt.wall_now().unix_secs());
                 divergence::compare_after_scrub(parts).await;
             }
-            Ok(()) => pause = interval.min(tunable!("scrub-first-delay", FIRST_AFTER)),
+            Ok(()) => pause = interval.min(tunable!("scrub-first-delay", FIRST_AFTER, ms = 1_000..=60_000)),
             // A member that stops closes its database on another thread.
             Err(_) if core.stopping.is_asked() => return,
             Err(error) if error.is_damage() => core.stopping.note_damage(&error),
@@ -61,8 +61,8 @@ async fn database(parts: &Parts, worker: &dyn Worker) -> Result<(), StoreError> 
             let (began_at, mut read_bytes) = (job_rt.mono_now(), 0);
             let mut goes_on = |bytes| {
                 read_bytes += bytes;
-                read_bytes < tunable!("scrub-slice-bytes", SLICE_BYTES)
-                    && job_rt.mono_now() - began_at < tunable!("scrub-slice-time", SLICE_TIME)
+                read_bytes < tunable!("scrub-slice-bytes", SLICE_BYTES, 32 << 10..=1 << 20)
+                    && job_rt.mono_now() - began_at < tunable!("scrub-slice-time", SLICE_TIME, ms = 1..=40)
             };
             pass.step(&*job_rt, &path, &mut goes_on).map(|()| (pass, job_rt.mono_now() - began_at))
         });

@@ -105,7 +105,7 @@ impl Rounds {
                 "waiting for a majority of the cluster, or for all initial members"
             );
         }
-        rt.sleep(tunable!("waiting-round-pause", ROUND_PAUSE)).await;
+        rt.sleep(tunable!("waiting-round-pause", ROUND_PAUSE, ms = 50..=500)).await;
         Ok(())
     }
 }

@@ -220,7 +220,7 @@ fn step(
     request: &mut SlicedRequest,
     fits: bool,
 ) -> Result<Option<ApplyOutcome>, StoreError> {
-    let mut budget_rows = tunable!("apply-slice-rows", SLICE_ROWS);
+    let mut budget_rows = tunable!("apply-slice-rows", SLICE_ROWS, 1..=50);
     let response = match request {
         SlicedRequest::Delete(delete) => delete.step(state, writes, &mut budget_rows).map(Response::DeleteRange),
         SlicedRequest::Txn(execution) => execution.step(state, writes, &mut budget_rows)?.map(Response::Txn),

@@ -93,7 +93,7 @@ impl CachedBudget {
     const ROW_BYTES_MIN: usize = 4 << 10;
 
     pub(crate) fn full() -> Self {
-        Self(quorate_runtime::tunable!("cached-read-bytes", Self::BYTES).into())
+        Self(quorate_runtime::tunable!("cached-read-bytes", Self::BYTES, 0..=32 << 10).into())
     }
 
     pub(crate) fn empty() -> Self {

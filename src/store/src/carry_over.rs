@@ -90,7 +90,7 @@ impl Carried {
                 Some(StoredRow::Packed(_)) => break,
                 _ => return Err(StoreError::damaged(file, format!("table key, row {revision}: checksum mismatch"))),
             }
-            if slice_bytes >= tunable!("carry-slice-bytes", SLICE_BYTES) {
+            if slice_bytes >= tunable!("carry-slice-bytes", SLICE_BYTES, 1 << 10..=64 << 10) {
                 return Ok((rows, Self(*key)));
             }
         }

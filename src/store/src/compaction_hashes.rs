@@ -57,7 +57,9 @@ impl CompactionHashes {
 
     /// Records a compaction at revision `at`, of a store with `row_bytes`. The one before it was at `before`.
     pub(crate) fn compacted(&mut self, before: i64, at: i64, row_bytes: u64) {
-        if row_bytes > tunable!("hashed-unasked-bytes", UNASKED_BYTES_MAX) && !self.are_wanted.load(Ordering::Relaxed) {
+        if row_bytes > tunable!("hashed-unasked-bytes", UNASKED_BYTES_MAX, 0..=64 << 10)
+            && !self.are_wanted.load(Ordering::Relaxed)
+        {
             mark!("compaction_leaves_no_hash");
             return;
         }

@@ -217,7 +217,8 @@ impl Cursor {
             let follows = |end: u64, next: &Range<u64>| (end..=end + GAP_BYTES_MAX).contains(&next.start);
             let last = std::mem::take(&mut run.place);
             run.sequence_bytes = if follows(last.end, &place) { run.sequence_bytes + last.end - last.start } else { 0 };
-            let end_max = place.start + run.sequence_bytes.min(tunable!("cursor-run-bytes", RUN_BYTES_MAX));
+            let end_max =
+                place.start + run.sequence_bytes.min(tunable!("cursor-run-bytes", RUN_BYTES_MAX, 0..=128 << 10));
             let mut end = place.end;
             if let Some(branch) = self.path.last().filter(|_| end < end_max) {
                 let page = branch.page()?;

@@ -49,7 +49,7 @@ pub(crate) fn remove<const N: usize>(
     mut keys: &[[u8; N]],
     mut removed: impl FnMut(&[u8; N], &[u8]),
 ) -> Result<Option<[u8; N]>, redb::Error> {
-    let reach_bytes = tunable!("repack-reach-bytes", REACH_BYTES);
+    let reach_bytes = tunable!("repack-reach-bytes", REACH_BYTES, 0..=8 << 10);
     let mut kept: Vec<([u8; N], Vec<u8>)> = Vec::new();
     while let Some(&first) = keys.first() {
         let (mut last, mut behind_bytes) = (None, 0);

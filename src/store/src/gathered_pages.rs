@@ -39,7 +39,11 @@ pub(crate) fn unsynced(error: io::Error) -> io::Error {
 
 impl GatheredPages {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { bytes_max: tunable!("gathered-page-bytes", bytes_max), bytes: Mutex::new(0), pages: Mutex::default() }
+        Self {
+            bytes_max: tunable!("gathered-page-bytes", bytes_max, 0..=1 << 20),
+            bytes: Mutex::new(0),
+            pages: Mutex::default(),
+        }
     }
 
     /// Takes a page for `file`.

@@ -262,7 +262,7 @@ impl Job {
                 JobWork::Trim(trim) => return Ok(JobResult::Trimmed(trim.step(&file))),
                 JobWork::PutOff => return Ok(JobResult::PutOff),
                 JobWork::Hash(mut hashing) => {
-                    let hash = hashing.step(tunable!("hash-slice-bytes", HASH_SLICE_BYTES))?;
+                    let hash = hashing.step(tunable!("hash-slice-bytes", HASH_SLICE_BYTES, 100..=64 << 10))?;
                     if hash.is_none() {
                         mark!("compaction_hashed_in_slices");
                     }

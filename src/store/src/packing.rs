@@ -36,18 +36,18 @@ const ROW_BYTES_MAX: usize = 3 << 30;
 
 /// The longest value that stands in the table `key` itself.
 pub(crate) fn inline_bytes_max() -> usize {
-    tunable!("inline-row-bytes", INLINE_BYTES)
+    tunable!("inline-row-bytes", INLINE_BYTES, 8..=980)
 }
 
 /// See [`BUSY_BASE_FOLLOWERS`].
 pub(crate) fn busy_base_followers() -> u64 {
-    tunable!("busy-base-followers", BUSY_BASE_FOLLOWERS)
+    tunable!("busy-base-followers", BUSY_BASE_FOLLOWERS, 1..=16)
 }
 
 /// Rows below this revision are written as in format 3, and carried over later. It is 0, except in the simulator,
 /// which has no older program to write such rows.
 pub(crate) fn packed_from_revision() -> i64 {
-    tunable!("packed-from-revision", 0)
+    tunable!("packed-from-revision", 0, 20..=1000)
 }
 
 /// What the table `key` has of a packed row.
@@ -223,7 +223,7 @@ pub(crate) fn prepare<'a>(rows: impl Iterator<Item = &'a KeyValueRow>, packed_fr
             }
             None => {
                 let compressed = compress(encoded, &[]);
-                let places_left = tunable!("base-followers", FOLLOWERS);
+                let places_left = tunable!("base-followers", FOLLOWERS, 1..=63);
                 groups.insert(kind, Group { first: prepared.len(), places_left, compresses: compressed.is_some() });
                 compressed
             }

@@ -35,7 +35,7 @@ pub(crate) struct Generation {
 
 /// The size of the first chunk. It must not change while a generation exists.
 fn first_chunk_rows() -> usize {
-    tunable!("pending-chunk-rows", FIRST_CHUNK_ROWS)
+    tunable!("pending-chunk-rows", FIRST_CHUNK_ROWS, 1..=256, scope = All)
 }
 
 /// The chunk that holds row `index`, and the position of the row in it.

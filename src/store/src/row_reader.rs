@@ -39,7 +39,7 @@ pub(crate) struct RowReader<'a> {
 impl<'a> RowReader<'a> {
     /// A row goes to the cache if that can hold much of its rivals.
     pub(crate) fn new(rows: &'a Rows, shape: ListShape) -> Self {
-        let few_rows = tunable!("few-listed-rows", FEW_ROWS);
+        let few_rows = tunable!("few-listed-rows", FEW_ROWS, 0..=4);
         let factor = if shape.is_later_page { KEY_CURSOR_FACTOR } else { 1 };
         let cursor = (shape.listed_rows > factor * few_rows).then(|| {
             mark!("list_read_with_cursors");

@@ -76,14 +76,15 @@ impl Upkeep {
     pub(crate) fn look(&mut self, in_use_bytes: u64, db_size_bytes: u64, file_bytes: u64, now: MonoTime) {
         self.in_use_high_bytes = self.in_use_high_bytes.max(in_use_bytes);
         self.file_low_bytes = self.file_low_bytes.min(file_bytes);
-        let trim_bytes = tunable!("trim-bytes", TRIM_BYTES);
+        let trim_bytes = tunable!("trim-bytes", TRIM_BYTES, 0..=16 << 10);
         let enough_bytes = trim_bytes.max(db_size_bytes / TRIM_PART);
         let grown_bytes = file_bytes.saturating_sub(self.file_low_bytes.max(db_size_bytes / 2 * 3));
         let is_swollen = grown_bytes >= enough_bytes.max(trim_bytes * SWOLLEN_TRIMS).max(SWOLLEN_BYTES_MIN);
         self.stays_swollen &= is_swollen;
         let is_worth =
             self.in_use_high_bytes - in_use_bytes >= enough_bytes || is_swollen && !bug!("pages-of-an-old-read-stay");
-        self.trim_at = is_worth.then(|| self.trim_at.unwrap_or(now + tunable!("trim-delay", TRIM_DELAY)));
+        self.trim_at =
+            is_worth.then(|| self.trim_at.unwrap_or(now + tunable!("trim-delay", TRIM_DELAY, ms = 0..=5_000)));
     }
 
     /// When the next job is due in a database with this state record. `has_old_reads` is true if a reader still holds
@@ -106,9 +107,10 @@ impl Upkeep {
 
     /// Records that a job was put off for lack of room. `is_own` is true if it was to carry rows over.
     pub(crate) fn lacked_room(&mut self, now: MonoTime, is_own: bool) {
+        let pause = tunable!("upkeep-room-pause", ROOM_PAUSE, ms = 200..=2_000);
         if is_own {
-            self.carry_at = now + tunable!("upkeep-room-pause", ROOM_PAUSE);
-        } else if now >= self.began_at + tunable!("upkeep-room-pause", ROOM_PAUSE) {
+            self.carry_at = now + pause;
+        } else if now >= self.began_at + pause {
             // Pages that a compaction has written anew are free, although no size has changed.
             self.in_use_high_bytes = u64::MAX;
         }
@@ -159,6 +161,6 @@ impl Upkeep {
     }
 
     fn pause(&mut self, now: MonoTime) {
-        self.next_at = now + (now - self.began_at).max(tunable!("upkeep-pause", PAUSE));
+        self.next_at = now + (now - self.began_at).max(tunable!("upkeep-pause", PAUSE, ms = 1..=50));
     }
 }

@@ -143,7 +143,7 @@ where
 }
 
 fn is_long(answer: &impl Message) -> bool {
-    answer.encoded_len() > tunable!("encode-at-once-bytes", ENCODE_AT_ONCE_BYTES)
+    answer.encoded_len() > tunable!("encode-at-once-bytes", ENCODE_AT_ONCE_BYTES, 100..=64 << 10)
 }
 
 /// Returns the size of the message, and the body.

@@ -61,7 +61,7 @@ struct Parts {
 impl Parts {
     /// Appends bytes. Many are shared, and few are copied.
     fn bytes(&mut self, bytes: Bytes) {
-        if bytes.len() >= tunable!("shared-row-bytes", SHARED_ROW_BYTES) {
+        if bytes.len() >= tunable!("shared-row-bytes", SHARED_ROW_BYTES, 1..=512) {
             return self.push(bytes.len(), Part::Bytes(bytes));
         }
         quorate_runtime::work::on_bytes(bytes.len());

@@ -124,7 +124,7 @@ impl Hold {
     pub fn is_overtaken(&self) -> bool {
         let ((then, since), now, pinned_bytes) = (self.since, *self.latest.borrow(), self.pinned_bytes());
         let copy_bytes = (self.holds.in_use_bytes)().max(PINNED_BYTES_MIN);
-        pinned_bytes > tunable!("pinned-bytes", copy_bytes)
+        pinned_bytes > tunable!("pinned-bytes", copy_bytes, 0..=64 << 10)
             || pinned_bytes > now.room_bytes.saturating_add(pinned_bytes) / PINNED_ROOM_PART
             || now.compacted != then.compacted && self.holds.rt.mono_now() - since > AGE_MAX
     }

@@ -89,7 +89,7 @@ impl MemoryBudget {
         mark!("waited_for_room");
         let (missing, holds_some) = (self.missing_places(reservation, ticket.size_bytes), reservation.bytes() > 0);
         let losing_patience = async {
-            self.rt.sleep(tunable!("budget-patience", PATIENCE)).await;
+            self.rt.sleep(tunable!("budget-patience", PATIENCE, ms = 10..=1_000)).await;
             let _counted = self.impatient();
             std::future::pending().await
         };
@@ -145,7 +145,7 @@ impl MemoryBudget {
 
     /// The bytes of rows that a large response reads at a time.
     pub fn read_bytes(&self) -> usize {
-        tunable!("answer-read-pieces", READ_PIECES) * self.piece_bytes()
+        tunable!("answer-read-pieces", READ_PIECES, 1..=4) * self.piece_bytes()
     }
 
     /// A message counts as at most three quarters of the budget. So only one huge message exists at a time, and ordinary

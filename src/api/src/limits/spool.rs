@@ -180,7 +180,7 @@ impl Drop for Spool {
 }
 
 fn memory_bytes_max(budget: &MemoryBudget) -> usize {
-    tunable!("spool-memory-bytes", budget.bytes / MEMORY_PART)
+    tunable!("spool-memory-bytes", budget.bytes / MEMORY_PART, 0..=16 << 10)
 }
 
 async fn on_worker<T: Send + 'static>(

@@ -49,7 +49,7 @@ pub struct Turns(Queue);
 
 /// The places that an answer of `bytes` takes.
 pub fn places(bytes: usize) -> usize {
-    (bytes / tunable!("turn-bytes", PLACE_BYTES)).min(PLACES_EACH_MAX)
+    (bytes / tunable!("turn-bytes", PLACE_BYTES, 100..=64 << 10)).min(PLACES_EACH_MAX)
 }
 
 impl Turns {
@@ -95,15 +95,19 @@ impl Turn {
 }
 
 async fn keep(rt: Rt, place: Place, mut phase: watch::Receiver<Phase>) -> Option<()> {
-    let mut left = tunable!("turn-pauses-limit", PAUSES_MAX);
+    let mut left = tunable!("turn-pauses-limit", PAUSES_MAX, ms = 50..=2_000);
     let is_finished = loop {
         let (now, began) = (*phase.borrow_and_update(), rt.mono_now());
         let changed = match now {
             Phase::Finished => break true,
             Phase::Client => {
-                let changed = clock::timeout(&*rt, left.min(tunable!("turn-pause-limit", PAUSE_MAX)), phase.changed())
-                    .await
-                    .ok()?;
+                let changed = clock::timeout(
+                    &*rt,
+                    left.min(tunable!("turn-pause-limit", PAUSE_MAX, ms = 5..=500)),
+                    phase.changed(),
+                )
+                .await
+                .ok()?;
                 left = left.checked_sub(rt.mono_now() - began)?;
                 changed
             }

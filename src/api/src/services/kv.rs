@@ -277,7 +277,7 @@ impl StreamedRange {
         if self.request.revision <= 0 {
             self.request.revision = revision.0;
         }
-        let give_back_at = now + tunable!("range-view-time", VIEW_HELD_MAX);
+        let give_back_at = now + tunable!("range-view-time", VIEW_HELD_MAX, ms = 0..=1_000);
         Ok(HeldView { view: self.api.member.view(), give_back_at, revision })
     }
 
@@ -402,11 +402,11 @@ impl StreamedRange {
         auth.check_range(&caller, &self.request.key, &self.request.range_end).map_err(status)?;
         self.username = caller.username;
         if !self.request.count_only {
-            self.request.limit = tunable!("range-stream-keys", FIRST_CHUNK_KEYS).min(self.keys_left);
+            self.request.limit = tunable!("range-stream-keys", FIRST_CHUNK_KEYS, 1..=10).min(self.keys_left);
         }
         let view = self.api.member.view();
         let revision = view.revision();
-        Ok(HeldView { view, give_back_at: now + tunable!("range-view-time", VIEW_HELD_MAX), revision })
+        Ok(HeldView { view, give_back_at: now + tunable!("range-view-time", VIEW_HELD_MAX, ms = 0..=1_000), revision })
     }
 
     /// The last piece. No other piece has a header, or the fields `more` and `count`, which describe the whole range.

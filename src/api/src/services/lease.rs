@@ -146,7 +146,7 @@ impl Api {
     /// Lease.LeaseKeepAlive.
     pub(crate) fn lease_keep_alive(self: Arc<Self>, incoming: RequestStream, leader_lost: LeaderLost) -> Messages {
         let end = self.end_of_renewals(leader_lost, incoming.is_resumed);
-        let (requests, waiting) = mpsc::channel(tunable!("renewals-waiting", WAITING_MAX));
+        let (requests, waiting) = mpsc::channel(tunable!("renewals-waiting", WAITING_MAX, 1..=64 << 10));
         let remote = incoming.remote.clone();
         self.rt.spawn(Box::pin(read_ahead(Arc::clone(&self), incoming, requests)));
         let call = KeepAliveCall { api: self, remote, waiting, failure: None, end };
@@ -213,7 +213,7 @@ impl KeepAliveCall {
         select! {
             biased;
             error = &mut self.end => return Err(error),
-            _ = self.waiting.recv_many(&mut batch, tunable!("renewals-at-once", RENEWALS_PER_TURN)) => {}
+            _ = self.waiting.recv_many(&mut batch, tunable!("renewals-at-once", RENEWALS_PER_TURN, 1..=1024)) => {}
         }
         let begun_at = self.api.top.is_viewed().then(|| self.api.rt.mono_now());
         let (calls, received_bytes) =

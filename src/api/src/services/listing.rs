@@ -85,7 +85,7 @@ impl Listing<'_> {
             Ok(Ok((answer.encoded_len(), answer, (!is_small).then_some(rows))))
         });
         let (mut held, mut needs) = (Held::default(), Needs::default());
-        if cost.keys > tunable!("few-listed-keys", FEW_KEYS) {
+        if cost.keys > tunable!("few-listed-keys", FEW_KEYS, 0..=20) {
             needs = Needs { size_bytes: usize::MAX, memory_bytes: self.with_reads(cost.memory_bytes)? };
         }
         loop {

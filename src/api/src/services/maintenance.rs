@@ -48,7 +48,7 @@ impl Api {
             select! {
                 biased;
                 () = self.stopped() => return Err(status(Error::Stopped)),
-                () = self.rt.sleep(tunable!("catch-up-look-interval", CATCH_UP_POLL)) => {}
+                () = self.rt.sleep(tunable!("catch-up-look-interval", CATCH_UP_POLL, ms = 5..=200)) => {}
             }
         }
         let raft = self.member.durable_raft_status();

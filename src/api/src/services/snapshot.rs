@@ -171,7 +171,8 @@ impl OpenSnapshot {
                 Err(failure) => return Err(failure),
             }
         }
-        let blob = self.data.split_to(self.data.len().min(tunable!("snapshot-blob-bytes", BLOB_BYTES)));
+        let blob =
+            self.data.split_to(self.data.len().min(tunable!("snapshot-blob-bytes", BLOB_BYTES, 1 << 10..=32 << 10)));
         self.remaining_bytes -= blob.len() as u64;
         let response = SnapshotResponse {
             remaining_bytes: self.remaining_bytes,

@@ -74,7 +74,7 @@ pub(super) async fn run(of: &Archiver) {
             }
             Err(error) => {
                 of.failed(!was_failing, "check", &error);
-                of.rt.mono_now() + tunable!("archive-check-pause", FAILURE_PAUSE)
+                of.rt.mono_now() + tunable!("archive-check-pause", FAILURE_PAUSE, ms = 200..=2_000)
             }
         };
         due = Some((position.taken_at, next));

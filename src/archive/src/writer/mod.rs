@@ -79,7 +79,11 @@ impl ArchiveSettings {
 
     /// The time between two checks that the last state can be restored.
     pub fn check_interval(&self) -> Duration {
-        let usual = if self.is_billed() { CHECK_EVERY_BILLED } else { tunable!("archive-check-interval", CHECK_EVERY) };
+        let usual = if self.is_billed() {
+            CHECK_EVERY_BILLED
+        } else {
+            tunable!("archive-check-interval", CHECK_EVERY, ms = 1_000..=10_000, scope = All)
+        };
         usual.min(self.snapshot_interval).max(REPORT_EVERY)
     }
 
@@ -274,7 +278,9 @@ impl Archiver {
             () = self.report() => {}
         }
         let finish = async { pieces.finish().await.and(ownership.finish().await) };
-        match clock::timeout(&*self.rt, tunable!("archive-stop-limit", STOP_LIMIT), Box::pin(finish)).await {
+        match clock::timeout(&*self.rt, tunable!("archive-stop-limit", STOP_LIMIT, ms = 100..=2_000), Box::pin(finish))
+            .await
+        {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::warn!(%error, "the last entries may be missing in the archive"),
             Err(_) => tracing::warn!(error = "no answer in time", "the last entries may be missing in the archive"),

@@ -93,8 +93,11 @@ impl<'a> PieceWriter<'a> {
                 Ok(()) => {}
                 Err(error) => {
                     self.of.failed(!std::mem::replace(&mut has_failed, true), "changes", &error);
-                    (self.looked_at, self.is_calm, next) =
-                        (None, false, next.max(rt.mono_now() + tunable!("archive-piece-pause", FAILURE_PAUSE)));
+                    (self.looked_at, self.is_calm, next) = (
+                        None,
+                        false,
+                        next.max(rt.mono_now() + tunable!("archive-piece-pause", FAILURE_PAUSE, ms = 20..=500)),
+                    );
                 }
             }
             rt.sleep_until(next).await;

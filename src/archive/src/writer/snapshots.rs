@@ -33,7 +33,8 @@ const FAILURE_PAUSE_MAX: Duration = Duration::from_secs(300);
 
 pub(super) async fn run(of: &Archiver) {
     let (mut due, mut pause): (Option<(SeriesId, MonoTime)>, _) = (None, FAILURE_PAUSE);
-    let (mut tended_at, mut doubt_pause) = (of.rt.mono_now(), tunable!("archive-doubt-pause", DOUBT_PAUSE));
+    let first_doubt_pause = tunable!("archive-doubt-pause", DOUBT_PAUSE, ms = 500..=4_000);
+    let (mut tended_at, mut doubt_pause) = (of.rt.mono_now(), first_doubt_pause);
     let mut keys = Keys::default();
     loop {
         of.pause().await;
@@ -44,7 +45,7 @@ pub(super) async fn run(of: &Archiver) {
             continue;
         };
         if !of.is_in_doubt() {
-            doubt_pause = tunable!("archive-doubt-pause", DOUBT_PAUSE);
+            doubt_pause = first_doubt_pause;
         }
         if of.is_in_doubt() && of.rt.mono_now() - tended_at >= doubt_pause {
             doubt_pause = FAILURE_PAUSE_MAX.min(doubt_pause * 2);
@@ -195,9 +196,9 @@ async fn write_parts(
         manifest.parts += 1;
         manifest.len_bytes += part_bytes as u64;
     }
-    let deadline = of.rt.mono_now() + tunable!("archive-pieces-awaited", PIECES_AWAITED);
+    let deadline = of.rt.mono_now() + tunable!("archive-pieces-awaited", PIECES_AWAITED, ms = 3_000..=60_000);
     while position().is_some_and(|position| position.tail < stamp.index) && of.rt.mono_now() < deadline {
-        of.rt.sleep(tunable!("archive-snapshot-poll", POLL)).await;
+        of.rt.sleep(tunable!("archive-snapshot-poll", POLL, ms = 20..=300)).await;
     }
     Ok(position().is_some_and(|position| position.tail >= stamp.index))
 }

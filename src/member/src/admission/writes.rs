@@ -38,7 +38,7 @@ pub struct WriteCost {
 impl WriteCost {
     /// The cost of a write of `bytes`.
     pub fn new(bytes: usize, ApplyCost { awaited_keys, written_keys }: ApplyCost) -> Self {
-        let known = tunable!("write-places", 1_usize) + bytes / PLACE_BYTES + written_keys / PLACE_KEYS;
+        let known = tunable!("write-places", 1_usize, 64..=960) + bytes / PLACE_BYTES + written_keys / PLACE_KEYS;
         Self { known, awaited: awaited_keys.min(PLACES) * AWAITED_KEY_PLACES }
     }
 

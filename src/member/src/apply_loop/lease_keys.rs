@@ -11,7 +11,7 @@ use quorate_types::{Error, LeaseId};
 const SLICE_ITEMS: usize = 1000;
 
 fn slice_items() -> usize {
-    tunable!("apply-slice-rows", SLICE_ITEMS)
+    tunable!("apply-slice-rows", SLICE_ITEMS, 1..=50)
 }
 
 /// The keys that are attached to a lease, in byte order.

@@ -132,7 +132,7 @@ impl SimpleTokens {
         let mut known = self.known();
         if known.forget_at.is_none_or(|at| at <= now) {
             known.by_digest.retain(|_, token| token.ends_at > now);
-            known.forget_at = Some(now + tunable!("token-forget-interval", FORGET_INTERVAL));
+            known.forget_at = Some(now + tunable!("token-forget-interval", FORGET_INTERVAL, ms = 100..=2_000));
         }
         known.by_digest.insert(Sha256::digest(token).into(), KnownToken { username, ends_at: now + self.ttl });
     }

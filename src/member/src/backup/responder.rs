@@ -38,7 +38,7 @@ impl BackupResponder {
             select! {
                 biased;
                 () = self.stopping.asked() => return,
-                () = self.disk_room.rt.sleep(tunable!("backup-look-interval", LOOK_INTERVAL)) => {}
+                () = self.disk_room.rt.sleep(tunable!("backup-look-interval", LOOK_INTERVAL, ms = 200..=2_000)) => {}
             }
             // If a request exists and cannot be opened, the tool reports that it gets no answer.
             let Ok(file) = self.take_request().await else { continue };

@@ -63,10 +63,10 @@ impl NormalizedUrl {
                 Err(error) => error.to_string(),
             };
             tracing::warn!(url, host = self.host, retry_interval = "1s", error = why, "failed to resolve URL Host");
-            if rt.mono_now() + tunable!("resolve-retry-delay", RETRY_AFTER) > deadline {
+            if rt.mono_now() + tunable!("resolve-retry-delay", RETRY_AFTER, ms = 100..=2_000) > deadline {
                 return Err(format!("failed to resolve {url:?} (lookup {}: {why})", self.host));
             }
-            rt.sleep(tunable!("resolve-retry-delay", RETRY_AFTER)).await;
+            rt.sleep(tunable!("resolve-retry-delay", RETRY_AFTER, ms = 100..=2_000)).await;
         }
     }
 }

@@ -30,7 +30,7 @@ pub type Turn<'a> = SemaphorePermit<'a>;
 
 impl Default for LeaderConnections {
     fn default() -> Self {
-        Self { permits: Semaphore::new(tunable!("leader-lines", CONNECTIONS_MAX)), idle: Mutex::default() }
+        Self { permits: Semaphore::new(tunable!("leader-lines", CONNECTIONS_MAX, 2..=64)), idle: Mutex::default() }
     }
 }
 

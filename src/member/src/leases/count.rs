@@ -249,7 +249,7 @@ impl LeaseCount {
             && let Some((look_at, id)) = self.queue.first().copied()
             && look_at <= now
         {
-            let again_at = now + tunable!("lease-revoke-retry-delay", LOOK_AGAIN_AFTER);
+            let again_at = now + tunable!("lease-revoke-retry-delay", LOOK_AGAIN_AFTER, ms = 200..=3_000);
             self.queue.remove(&(look_at, id));
             self.queue.insert((again_at, id));
             self.leases.get_mut(&id).expect("the queue has only counted leases").look_at = again_at;

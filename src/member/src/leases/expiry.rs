@@ -58,7 +58,7 @@ impl LeaseRevoker {
             select! {
                 biased;
                 () = self.stopping.asked() => return,
-                () = self.rt.sleep(tunable!("lease-look-interval", LOOK_INTERVAL)) => {}
+                () = self.rt.sleep(tunable!("lease-look-interval", LOOK_INTERVAL, ms = 50..=500)) => {}
                 () = self.lessor.wake.notified() => {}
             }
             select! {
@@ -86,7 +86,7 @@ impl LeaseRevoker {
                 self.linearizer.linearize().await.is_ok() && self.lessor.counts_in(&self.status) == leads_in;
             if confirmed || is_stale {
                 let only_in = leads_in.filter(|_| !is_stale);
-                let batch_max = tunable!("leases-ended-at-once", BATCH_MAX);
+                let batch_max = tunable!("leases-ended-at-once", BATCH_MAX, 5..=500);
                 let applied = self.status.raft().applied;
                 let ended = self.lessor.lock().take_ended(now(&self.rt), batch_max);
                 let decision = |id| only_in.map(|term| LeaseDecision { term, applied, ids: vec![id] });
@@ -120,7 +120,7 @@ impl LeaseRevoker {
 
     /// Writes the time that leases have left to the log, for as many leases as fit into one entry.
     async fn write_checkpoints(&self, term: Term) {
-        let checkpoints_max = tunable!("checkpoints-at-once", CHECKPOINTS_MAX);
+        let checkpoints_max = tunable!("checkpoints-at-once", CHECKPOINTS_MAX, 1..=100);
         let applied = self.status.raft().applied;
         let due = self.lessor.lock().take_checkpoints(now(&self.rt), checkpoints_max);
         if due.is_empty() {

@@ -100,14 +100,14 @@ impl LeaderClient {
                     Some(_) => Error::Timeout,
                 });
             }
-            rt.sleep(tunable!("lease-forward-retry-delay", RETRY_AFTER)).await;
+            rt.sleep(tunable!("lease-forward-retry-delay", RETRY_AFTER, ms = 5..=200)).await;
         }
     }
 
     /// Completes when a member other than `asked` leads.
     async fn leader_is_replaced(&self, asked: Option<MemberId>) {
         loop {
-            self.rt.sleep(tunable!("lease-forward-retry-delay", RETRY_AFTER)).await;
+            self.rt.sleep(tunable!("lease-forward-retry-delay", RETRY_AFTER, ms = 5..=200)).await;
             if self.config.fast_failover && self.status.leader().is_some_and(|leader| Some(leader) != asked) {
                 return;
             }

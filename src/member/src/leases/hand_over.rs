@@ -56,7 +56,7 @@ impl LeaseRevoker {
         drop(view);
         let ends = self.lessor.lock_in(term).filter(|_| is_next_term)?.hand_over();
         self.lessor.news.send_modify(|count| *count += 1);
-        'requests: for ends in ends.chunks(tunable!("leases-handed-at-once", LEASES_PER_REQUEST)) {
+        'requests: for ends in ends.chunks(tunable!("leases-handed-at-once", LEASES_PER_REQUEST, 5..=100)) {
             let now = now(&self.rt);
             let left_ms = |at| u64::try_from((now.max(at) - now).as_millis() + 1).unwrap_or(u64::MAX);
             let (ids, left_ms) = ends.iter().map(|(id, at)| (id.0, left_ms(*at))).unzip();

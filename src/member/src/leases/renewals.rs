@@ -84,7 +84,7 @@ impl LeaderClient {
         let (ids, replies): (Vec<_>, Vec<_>) = {
             let mut renewals = lock(&self.renewals);
             let takes_many = renewals.takes_many == leader;
-            let count = if takes_many { tunable!("renewals-in-a-request", AT_ONCE_MAX) } else { 1 };
+            let count = if takes_many { tunable!("renewals-in-a-request", AT_ONCE_MAX, 2..=1024) } else { 1 };
             let waiting = std::iter::from_fn(|| renewals.waiting.pop_front());
             waiting.filter(|(_, reply)| !reply.is_closed()).take(count).map(|(id, reply)| (id.0, reply)).unzip()
         };

@@ -48,7 +48,7 @@ impl Defragmenter {
         if self.linearizer.status.leader().is_some() {
             let _behind = clock::timeout(
                 &*self.disk_room.rt,
-                tunable!("defragment-catch-up-limit", CATCH_UP_LIMIT),
+                tunable!("defragment-catch-up-limit", CATCH_UP_LIMIT, ms = 10..=2_000),
                 self.linearizer.linearize(),
             )
             .await;
@@ -69,7 +69,7 @@ impl Defragmenter {
             if checked.is_ok() || is_finished || self.apply_commands.is_closed() {
                 return checked;
             }
-            self.disk_room.rt.sleep(tunable!("defragment-look-interval", LOOK_INTERVAL)).await;
+            self.disk_room.rt.sleep(tunable!("defragment-look-interval", LOOK_INTERVAL, ms = 5..=200)).await;
         }
     }
 }

@@ -210,7 +210,7 @@ impl DiskRoom {
                         );
                     }
                     make_room();
-                    self.rt.sleep(tunable!("room-close-look-interval", CLOSE_LOOK_INTERVAL)).await;
+                    self.rt.sleep(tunable!("room-close-look-interval", CLOSE_LOOK_INTERVAL, ms = 20..=100)).await;
                 }
                 free => {
                     lacking.store(0, Ordering::Relaxed);

@@ -42,7 +42,7 @@ impl Eraser {
     /// after them. The next round removes them.
     pub async fn run(&self) {
         let Defragmenter { reader, disk_room, apply_commands, .. } = &self.defragmenter;
-        let round = || tunable!("erase-round", ROUND);
+        let round = || tunable!("erase-round", ROUND, ms = 3_000..=60_000);
         // The last process may have sealed segments. The log was opened after them, so no entry need be given up.
         let mut sealed_at = (reader.view().compact_revision() > Revision(0)).then_some(LogIndex(0));
         let (mut sealed_for, mut pause) = (Revision(0), round() / SHORT_ROUND_PART);
@@ -124,7 +124,7 @@ impl Eraser {
     async fn step(&self) -> Result<(), Error> {
         self.proposer.propose_nothing().await?;
         let _ = self.defragmenter.apply_commands.send(ApplyCommand::Flush);
-        self.defragmenter.disk_room.rt.sleep(tunable!("erase-step-interval", STEP_INTERVAL)).await;
+        self.defragmenter.disk_room.rt.sleep(tunable!("erase-step-interval", STEP_INTERVAL, ms = 10..=200)).await;
         Ok(())
     }
 

@@ -26,7 +26,7 @@ pub type PinnedDirs = Vec<(PathBuf, Box<dyn PinnedDir>)>;
 pub async fn guard(room: DiskRoom, pinned: Weak<PinnedDirs>, stopping: Arc<StopSignal>) {
     let looking = async {
         loop {
-            room.rt.sleep(tunable!("files-look-interval", LOOK_INTERVAL)).await;
+            room.rt.sleep(tunable!("files-look-interval", LOOK_INTERVAL, ms = 200..=1_000)).await;
             let pinned = Weak::clone(&pinned);
             // An error of the disk is no proof of a loss, and the next write will report it.
             if let Ok(Some(path)) = room

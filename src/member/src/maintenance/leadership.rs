@@ -130,7 +130,7 @@ impl LeadershipTransfer {
                     return Ok(());
                 }
             }
-            rt.sleep(tunable!("transfer-look-interval", LOOK_INTERVAL)).await;
+            rt.sleep(tunable!("transfer-look-interval", LOOK_INTERVAL, ms = 2..=50)).await;
         }
         tracing::info!(
             local_member_id = %self.own,

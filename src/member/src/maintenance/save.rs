@@ -84,7 +84,7 @@ pub async fn save_with(
     // The worker ends only with the process.
     let export = made.unwrap_or_else(|WorkerGone| Err(ReadError::from(Error::Stopped)))?;
     let len_bytes = export.len_bytes();
-    let (sender, pieces) = mpsc::channel(tunable!("snapshot-pieces-ahead", PIECES_AHEAD));
+    let (sender, pieces) = mpsc::channel(tunable!("snapshot-pieces-ahead", PIECES_AHEAD, 1..=2));
     let (task_rt, stopping) = (rt.clone(), Arc::clone(stopping));
     rt.spawn(Box::pin(async move {
         select! {

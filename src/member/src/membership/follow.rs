@@ -55,7 +55,7 @@ impl MembershipFollower {
             // `server/etcdserver/server.go`).
             let (rt, stopping) = (self.rt.clone(), Arc::clone(&self.stopping));
             self.rt.spawn(Box::pin(async move {
-                rt.sleep(tunable!("removed-stop-delay", REMOVED_STOPS_AFTER)).await;
+                rt.sleep(tunable!("removed-stop-delay", REMOVED_STOPS_AFTER, ms = 100..=2_000)).await;
                 stopping.ask_removed();
             }));
         }

@@ -211,7 +211,7 @@ impl Reconfigurer {
                     }
                 }
             }
-            rt.sleep(tunable!("membership-retry-delay", RETRY_AFTER)).await;
+            rt.sleep(tunable!("membership-retry-delay", RETRY_AFTER, ms = 10..=300)).await;
         }
     }
 
@@ -269,7 +269,7 @@ impl Reconfigurer {
 
     async fn wait_until_applied(&self, index: LogIndex) -> Result<(), Error> {
         let rt = &self.rt;
-        let deadline = rt.mono_now() + tunable!("membership-apply-limit", APPLY_LIMIT);
+        let deadline = rt.mono_now() + tunable!("membership-apply-limit", APPLY_LIMIT, ms = 100..=2_000);
         while self.status.raft().applied < index {
             if self.stopping.is_asked() {
                 return Err(Error::Stopped);
@@ -277,7 +277,7 @@ impl Reconfigurer {
             if rt.mono_now() >= deadline {
                 return Err(Error::TimeoutWaitAppliedIndex);
             }
-            rt.sleep(tunable!("membership-look-interval", APPLY_LOOK_INTERVAL)).await;
+            rt.sleep(tunable!("membership-look-interval", APPLY_LOOK_INTERVAL, ms = 2..=100)).await;
         }
         Ok(())
     }

@@ -118,7 +118,8 @@ impl Outbox for PeerOutbox {
 
     fn on_snapshot_sent(&mut self) {
         self.snapshots_under_way -= 1;
-        self.keep_entries_until = self.rt.mono_now() + tunable!("log-kept-time", KEEP_AFTER_SNAPSHOT);
+        self.keep_entries_until =
+            self.rt.mono_now() + tunable!("log-kept-time", KEEP_AFTER_SNAPSHOT, ms = 500..=30_000);
     }
 
     fn on_new_leader(&mut self) {

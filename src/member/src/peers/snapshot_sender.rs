@@ -47,7 +47,7 @@ impl SnapshotSender {
         let timer = self.metrics.snapshot_begins(&self.rt);
         let kept =
             message.snapshot.take().and_then(|snapshot| snapshot.metadata).filter(|_| self.config.snapshots_are_ahead);
-        let is_packed = self.transport.reads_packed_snapshots(peer) && tunable!("packed-snapshots", 1_u64) > 0;
+        let is_packed = self.transport.reads_packed_snapshots(peer) && tunable!("packed-snapshots", 1_u64, 0..=0) > 0;
         let (stopping, config) = (Arc::clone(&self.stopping), Arc::clone(&self.config));
         self.rt.spawn(Box::pin(async move {
             let view = select! {

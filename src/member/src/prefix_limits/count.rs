@@ -131,7 +131,12 @@ async fn follow(limits: &Arc<PrefixLimits>, core: &Core, linearizer: &Linearizer
             Ok(()) => ended.clear(),
             Err(error) => limits.read_failed(&error),
         }
-        _ = clock::timeout(&**rt, tunable!("prefix-follow-interval", FOLLOW_INTERVAL), limits.hurry.notified()).await;
+        _ = clock::timeout(
+            &**rt,
+            tunable!("prefix-follow-interval", FOLLOW_INTERVAL, ms = 20..=100),
+            limits.hurry.notified(),
+        )
+        .await;
     }
 }
 
@@ -141,7 +146,7 @@ async fn recount(limits: &Arc<PrefixLimits>) {
     let (mut counted, mut last_read, mut told) = (None, None, None);
     let mut lengths = Arc::new(RowLengths::default());
     // The simulator has few rows, so it makes the first count late instead of long.
-    core.rt.sleep(tunable!("prefix-count-delay", Duration::ZERO)).await;
+    core.rt.sleep(tunable!("prefix-count-delay", Duration::ZERO, ms = 0..=5_000)).await;
     loop {
         let due = (Arc::clone(&rules), core.reader.view().compact_revision());
         if counted.as_ref() != Some(&due) {
@@ -158,7 +163,7 @@ async fn recount(limits: &Arc<PrefixLimits>) {
             }
             limits.hurry.notify_one();
         }
-        core.rt.sleep(tunable!("prefix-look-interval", LOOK_INTERVAL)).await;
+        core.rt.sleep(tunable!("prefix-look-interval", LOOK_INTERVAL, ms = 50..=500)).await;
         let own = Arc::clone(limits);
         let looking = move || {
             let now = own.core.rt.mono_now();

@@ -205,7 +205,7 @@ impl PrefixLimits {
             _ => return passed,
         };
         self.tell_of_refusal(prefix, &costs[prefix].rule, limit);
-        rt.sleep(tunable!("prefix-refusal-pause", REFUSAL_PAUSE)).await;
+        rt.sleep(tunable!("prefix-refusal-pause", REFUSAL_PAUSE, ms = 1..=100)).await;
         passed
     }
 

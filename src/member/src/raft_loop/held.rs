@@ -104,8 +104,8 @@ fn weight_bytes(message: &raftpb::Message) -> usize {
 impl HeldProposals {
     /// True if the next batch can take another request.
     pub fn has_room(&self) -> bool {
-        self.requests.len() < tunable!("batch-requests", BATCH_REQUESTS_MAX)
-            && self.request_bytes < tunable!("batch-bytes", BATCH_BYTES_MAX)
+        self.requests.len() < tunable!("batch-requests", BATCH_REQUESTS_MAX, 1..=100)
+            && self.request_bytes < tunable!("batch-bytes", BATCH_BYTES_MAX, 100..=4 << 20)
     }
 
     /// True if nothing is held.
@@ -119,14 +119,15 @@ impl HeldProposals {
         self.changes.is_empty()
             && self.has_room()
             && self.request_bytes + self.forwarded_bytes < GATHERED_BYTES_MAX
-            && self.requests.len() + forwarded() < tunable!("gathered-entries", GATHERED_ENTRIES_MAX)
+            && self.requests.len() + forwarded() < tunable!("gathered-entries", GATHERED_ENTRIES_MAX, 2..=48)
     }
 
     /// True if [`HeldProposals::hold_forwarded`] would not drop `message`.
     pub(crate) fn has_room_for(&self, message: &raftpb::Message) -> bool {
         let bytes = self.forwarded_bytes + weight_bytes(message);
-        self.forwarded.len() + self.changes.len() < tunable!("forwarded-messages", FORWARDED_MESSAGES_MAX)
-            && (self.forwarded_bytes == 0 || bytes <= tunable!("forwarded-bytes", FORWARDED_BYTES_MAX))
+        self.forwarded.len() + self.changes.len() < tunable!("forwarded-messages", FORWARDED_MESSAGES_MAX, 2..=4096)
+            && (self.forwarded_bytes == 0
+                || bytes <= tunable!("forwarded-bytes", FORWARDED_BYTES_MAX, 64 << 10..=16 << 20))
     }
 
     /// Holds a proposal of this member, unless its caller has given up.

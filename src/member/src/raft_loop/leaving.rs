@@ -52,10 +52,10 @@ impl RaftLoop {
         let now = self.context.rt.mono_now();
         // A member that was really removed may hear this from its peers while its old leader still counts as alive. So
         // the first error comes only after a while.
-        let doubted_at =
-            *self.removal_doubted_at.get_or_insert(now + tunable!("removal-doubt-interval", REMOVAL_DOUBT_INTERVAL));
+        let interval = tunable!("removal-doubt-interval", REMOVAL_DOUBT_INTERVAL, ms = 1_000..=10_000);
+        let doubted_at = *self.removal_doubted_at.get_or_insert(now + interval);
         if now >= doubted_at {
-            self.removal_doubted_at = Some(now + tunable!("removal-doubt-interval", REMOVAL_DOUBT_INTERVAL));
+            self.removal_doubted_at = Some(now + interval);
             tracing::error!(
                 peer = %by,
                 leader = ?self.raft_status.leader,

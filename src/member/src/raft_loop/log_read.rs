@@ -46,7 +46,7 @@ impl OldEntryReader {
         let worker = Arc::clone(&self.worker);
         self.reading = Some(Box::pin(async move {
             spawn::run_on(&*worker, move || {
-                let result = reader.read(&wanted, tunable!("log-read-bytes", CHUNK_BYTES));
+                let result = reader.read(&wanted, tunable!("log-read-bytes", CHUNK_BYTES, 100..=2 << 20));
                 FinishedRead { reader, wanted, result }
             })
             .await

@@ -185,7 +185,7 @@ impl LogWriter {
         // batch.
         let is_short = next.entries.len() == 1
             && self.last.entries == 1
-            && self.last.took < tunable!("short-write-time", SHORT_WRITE)
+            && self.last.took < tunable!("short-write-time", SHORT_WRITE, ms = 0..=5)
             && !sends_heartbeats;
         if next.is_due() {
             // A write of only a commit index says nothing about the load, so it does not count.

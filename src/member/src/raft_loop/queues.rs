@@ -133,7 +133,7 @@ impl EntryQueues {
         if bug!("apply-queue-without-a-limit") {
             usize::MAX
         } else {
-            tunable!("apply-queue-bytes", QUEUE_BYTES_MAX).min(share_bytes)
+            tunable!("apply-queue-bytes", QUEUE_BYTES_MAX, 16 << 10..=4 << 20).min(share_bytes)
         }
     }
 }

@@ -72,7 +72,7 @@ impl Publisher {
                 Ok(_) => return true,
                 Err(error) if !self.stopping.is_asked() => {
                     tracing::warn!(error = %error, "could not publish this member's name and client URLs yet; trying again");
-                    self.rt.sleep(tunable!("publish-retry-delay", RETRY_AFTER)).await;
+                    self.rt.sleep(tunable!("publish-retry-delay", RETRY_AFTER, ms = 10..=500)).await;
                 }
                 Err(_) => return false,
             }

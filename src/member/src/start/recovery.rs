@@ -133,7 +133,7 @@ async fn settle(parts: &MemberParts, recovery: &Recovery, archived: Highest) -> 
                 None => {}
             }
         }
-        core.rt.sleep(tunable!("restored-look-interval", LOOK_INTERVAL)).await;
+        core.rt.sleep(tunable!("restored-look-interval", LOOK_INTERVAL, ms = 5..=200)).await;
     }
     recovery.cause == Some(Cause::Restored)
 }

@@ -39,7 +39,9 @@ impl ExpiryProposer {
             loop {
                 self.clock.running().await;
                 // An election is such news. Writes with a time to live wait for the new leader's first entry.
-                let _ = clock::timeout(&*self.rt, tunable!("v2-expiry-interval", INTERVAL), news.changed()).await;
+                let _ =
+                    clock::timeout(&*self.rt, tunable!("v2-expiry-interval", INTERVAL, ms = 100..=500), news.changed())
+                        .await;
                 self.look().await;
             }
         };

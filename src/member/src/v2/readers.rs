@@ -69,7 +69,7 @@ impl V2Readers {
             return Ok(());
         }
         if let Some((at, error)) = &*refusal
-            && self.rt.mono_now() < *at + tunable!("v2-ask-delay", ASKED_AGAIN_AFTER)
+            && self.rt.mono_now() < *at + tunable!("v2-ask-delay", ASKED_AGAIN_AFTER, ms = 100..=2_000)
         {
             return Err(error.clone());
         }

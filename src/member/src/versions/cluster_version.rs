@@ -75,7 +75,7 @@ impl VersionMonitor {
                 biased;
                 () = self.stopping.asked() => return,
                 // The sender lives in `self`.
-                _ = clock::timeout(&*self.rt, tunable!("version-look-interval", LOOK_INTERVAL), news.changed()) => {}
+                _ = clock::timeout(&*self.rt, tunable!("version-look-interval", LOOK_INTERVAL, ms = 500..=4_000), news.changed()) => {}
             }
             if self.status.is_leader() {
                 select! {

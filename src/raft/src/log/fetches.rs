@@ -61,7 +61,7 @@ impl Fetches {
     pub(super) fn ask(&mut self, low: u64, high: u64, context: GetEntriesContext) {
         let asked =
             self.asked.entry(low).or_insert_with(|| RangeRequest { high, is_under_way: false, waiters: Vec::new() });
-        if asked.waiters.len() < tunable!("log-chunk-waiters", WAITERS_MAX) {
+        if asked.waiters.len() < tunable!("log-chunk-waiters", WAITERS_MAX, 1..=8) {
             asked.waiters.push(context);
         }
     }
@@ -79,7 +79,7 @@ impl Fetches {
     pub(super) fn arrived(&mut self, low: u64, entries: Vec<Entry>) -> Vec<GetEntriesContext> {
         let Some(asked) = self.asked.remove(&low) else { return Vec::new() };
         if !entries.is_empty() {
-            if self.chunks.len() >= tunable!("log-chunks-kept", CHUNKS_MAX) {
+            if self.chunks.len() >= tunable!("log-chunks-kept", CHUNKS_MAX, 1..=4) {
                 mark!("log_chunk_makes_room");
                 self.chunks.pop_front();
             }

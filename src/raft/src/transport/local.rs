@@ -96,7 +96,7 @@ impl LocalMember {
     /// Adds this member's history to a request for a peer.
     pub(super) fn with_history<B>(&self, mut request: http::Request<B>) -> http::Request<B> {
         // Simulated members may leave it out, as etcd does.
-        if quorate_runtime::tunable!("history-headers", 1_u64) == 0 {
+        if quorate_runtime::tunable!("history-headers", 1_u64, 0..=1, scope = All) == 0 {
             return request;
         }
         let history = self.inbox.history().encode().try_into().expect("digits and punctuation are a valid header");

@@ -72,7 +72,7 @@ impl Outbox {
                 attached: None,
                 last_attached: 0,
                 closed: false,
-                queue: MessageQueue::new(tunable!("peer-queue-messages", STREAM_QUEUE_MESSAGES), budget),
+                queue: MessageQueue::new(tunable!("peer-queue-messages", STREAM_QUEUE_MESSAGES, 8..=4096), budget),
                 waiting_since: None,
                 waker: None,
                 wake_due: false,
@@ -175,8 +175,8 @@ impl Outbox {
             return PolledBatch::Ended;
         }
         let mut bytes = 0;
-        let messages_max = tunable!("peer-batch-messages", BATCH_MESSAGES);
-        let bytes_max = tunable!("peer-batch-bytes", BATCH_BYTES);
+        let messages_max = tunable!("peer-batch-messages", BATCH_MESSAGES, 1..=2048);
+        let bytes_max = tunable!("peer-batch-bytes", BATCH_BYTES, 100..=1 << 20);
         while batch.len() < messages_max && bytes < bytes_max {
             let Some((message, weight)) = state.queue.pop() else { break };
             bytes += weight;

@@ -37,7 +37,7 @@ pub async fn work(peer: Arc<Peer>) {
         let mut message = match &mut kept {
             None => peer.pipeline.next().await,
             Some(connection) => {
-                let idle = peer.rt().sleep(tunable!("post-idle-limit", IDLE_LIMIT));
+                let idle = peer.rt().sleep(tunable!("post-idle-limit", IDLE_LIMIT, ms = 100..=4_000));
                 select! {
                     biased;
                     message = peer.pipeline.next() => message,

@@ -39,7 +39,8 @@ const ROUND_TRIP_MAX: Duration = Duration::from_secs(1);
 pub async fn probe(peer: Arc<Peer>) {
     let mut connection = None;
     let rt = peer.rt().clone();
-    let mut next_probe = rt.mono_now() + tunable!("probe-interval", INTERVAL);
+    let interval = tunable!("probe-interval", INTERVAL, ms = 500..=4_000);
+    let mut next_probe = rt.mono_now() + interval;
     let mut next_look = rt.mono_now() + LOOK_SOON;
     loop {
         rt.sleep_until(next_probe.min(next_look)).await;
@@ -48,7 +49,7 @@ pub async fn probe(peer: Arc<Peer>) {
             next_look = now + look(&peer);
         }
         if now >= next_probe {
-            next_probe = now + tunable!("probe-interval", INTERVAL);
+            next_probe = now + interval;
             let heard = peer.heard();
             let result = ask(&peer, &mut connection).await;
             // If the peer's stream arrives meanwhile, a probe that is given up shows a slow link and no dead one.

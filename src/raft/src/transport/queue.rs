@@ -115,7 +115,7 @@ impl PostQueue {
     /// Creates an empty queue.
     pub fn new(budget: Arc<ByteLimit>) -> Self {
         Self {
-            queue: Mutex::new(MessageQueue::new(tunable!("post-queue-messages", POST_QUEUE_MESSAGES), budget)),
+            queue: Mutex::new(MessageQueue::new(tunable!("post-queue-messages", POST_QUEUE_MESSAGES, 4..=64), budget)),
             arrived: Notify::new(),
         }
     }

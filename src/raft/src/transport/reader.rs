@@ -87,7 +87,8 @@ async fn dial_and_read(peer: &Peer, kind: StreamKind, to_dead: mpsc::Sender<(Con
     // A wrong URL is refused too, so a refusal counts only after a stream that has worked.
     let mut has_worked = false;
     loop {
-        let (started, mut interval) = (peer.rt().mono_now(), tunable!("redial-interval", REDIAL_INTERVAL));
+        let (started, mut interval) =
+            (peer.rt().mono_now(), tunable!("redial-interval", REDIAL_INTERVAL, ms = 30..=200));
         match dial(peer, kind).await {
             Ok((mut connection, body)) => {
                 peer.activate();
@@ -139,7 +140,7 @@ async fn dial_and_read(peer: &Peer, kind: StreamKind, to_dead: mpsc::Sender<(Con
                     }
                 };
                 if has_worked && last_failure.is_empty() {
-                    interval = tunable!("second-dial-delay", SECOND_DIAL_AFTER);
+                    interval = tunable!("second-dial-delay", SECOND_DIAL_AFTER, ms = 1..=30);
                 }
                 if text != last_failure {
                     let stream = kind.name();

@@ -97,8 +97,12 @@ where
     let index =
         metadata.map(raftpb::SnapshotMetadata::index).ok_or_else(|| HttpRefusal::decode("it has no snapshot"))?;
     local.check_addressed(&message).map_err(HttpRefusal::process)?;
-    let ready =
-        timeout(&*local.rt, tunable!("snapshot-ready-limit", READY_LIMIT), local.inbox.ready_for_snapshot()).await;
+    let ready = timeout(
+        &*local.rt,
+        tunable!("snapshot-ready-limit", READY_LIMIT, ms = 2_000..=25_000),
+        local.inbox.ready_for_snapshot(),
+    )
+    .await;
     ready
         .unwrap_or_else(|Elapsed| Err("another snapshot is being taken in".to_owned()))
         .map_err(HttpRefusal::process)?;
@@ -248,7 +252,7 @@ where
 
     /// Returns the next chunk of the file; `None` at the end.
     async fn chunk(&mut self) -> io::Result<Option<Bytes>> {
-        while self.arrived.len_bytes() < tunable!("received-chunk-bytes", CHUNK_BYTES) {
+        while self.arrived.len_bytes() < tunable!("received-chunk-bytes", CHUNK_BYTES, 1 << 10..=1 << 20) {
             if !self.more().await? {
                 break;
             }

@@ -79,7 +79,9 @@ pub async fn send(report: SendReport, message: raftpb::Message, body: Box<dyn Sn
             peer.on_post_failed("snapshot", "post", error);
             peer.count_send_failure();
             peer.report_unreachable();
-            peer.rt().sleep_until(report.begun_at + tunable!("snapshot-retry-delay", RETRY_AFTER)).await;
+            peer.rt()
+                .sleep_until(report.begun_at + tunable!("snapshot-retry-delay", RETRY_AFTER, ms = 20..=1_000))
+                .await;
             report.done(false);
         }
     }

@@ -63,7 +63,11 @@ impl UploadProgress {
     }
 
     fn limit(&self) -> Duration {
-        if self.complete.load(Ordering::Relaxed) { ANSWER_LIMIT } else { tunable!("upload-stall-limit", STALL_LIMIT) }
+        if self.complete.load(Ordering::Relaxed) {
+            ANSWER_LIMIT
+        } else {
+            tunable!("upload-stall-limit", STALL_LIMIT, ms = 3_000..=30_000)
+        }
     }
 
     /// Completes when the upload has made no progress for too long. Returns the limit that it has exceeded.

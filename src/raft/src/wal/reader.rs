@@ -133,7 +133,7 @@ impl SegmentReader {
             if !self.window.is_empty() {
                 mark!("log_read_in_windows");
             }
-            let window_bytes = tunable!("log-window-bytes", WINDOW_BYTES).max(len_bytes as u64);
+            let window_bytes = tunable!("log-window-bytes", WINDOW_BYTES, 512..=256 << 10).max(len_bytes as u64);
             let window_bytes = (self.len_bytes - at).min(window_bytes);
             // Both lengths were compared with the length of the file, so they fit into a `usize`.
             let mut window = vec![0; window_bytes as usize];

@@ -334,7 +334,7 @@ fn copy_prefix(rt: &Rt, from: &dyn File, to: &Path, end: u64, options: WalOption
     let mut buffer = Vec::new();
     let mut at = 0;
     while at < end {
-        buffer.resize((end - at).min(tunable!("log-copy-bytes", COPY_CHUNK_BYTES)) as usize, 0);
+        buffer.resize((end - at).min(tunable!("log-copy-bytes", COPY_CHUNK_BYTES, 512..=1 << 20)) as usize, 0);
         from.read_exact_at(&mut buffer, at)?;
         copy.write_all_at(&buffer, at)?;
         at += buffer.len() as u64;

@@ -120,7 +120,7 @@ pub(super) fn fill_zeros(file: &dyn File, from: u64, to: u64, sync: bool) -> io:
 }
 
 fn fill_chunk_bytes() -> u64 {
-    tunable!("log-fill-bytes", FILL_CHUNK_BYTES) as u64
+    tunable!("log-fill-bytes", FILL_CHUNK_BYTES, 64 << 10..=1 << 20) as u64
 }
 
 fn fill_zeros_unless(file: &dyn File, from: u64, to: u64, sync: bool, abandoned: &AtomicBool) -> io::Result<()> {
@@ -321,7 +321,8 @@ impl Preallocator {
         }
         let shared = self.shared.clone();
         self.freeing.get_or_insert_with(|| self.rt.worker("wal-free")).submit(Box::new(move || {
-            let (len_bytes, step_bytes) = (file.len_bytes().unwrap_or(0), tunable!("log-free-bytes", FREE_STEP_BYTES));
+            let (len_bytes, step_bytes) =
+                (file.len_bytes().unwrap_or(0), tunable!("log-free-bytes", FREE_STEP_BYTES, 16 << 10..=256 << 10));
             for step in (1..len_bytes.div_ceil(step_bytes)).rev() {
                 // Without a sync after each step, the file system would free all steps at once.
                 let shrink = || file.set_len(step * step_bytes).and_then(|()| file.sync_data());

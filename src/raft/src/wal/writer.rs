@@ -365,7 +365,7 @@ impl Wal {
     fn choose_zeros(&mut self) {
         let entries = self.last_index.next().0.saturating_sub(self.tail_name().index.0).max(1);
         self.preallocator.writes_zeros =
-            self.offset_bytes / entries < tunable!("log-large-entry-bytes", LARGE_ENTRY_BYTES);
+            self.offset_bytes / entries < tunable!("log-large-entry-bytes", LARGE_ENTRY_BYTES, 1..=4 << 10);
     }
 
     /// True if records that would end at `end_bytes` of the last segment go to a new one.
@@ -397,7 +397,8 @@ impl Wal {
             return Ok(());
         }
         mark!("log_zeros_written_ahead");
-        let ahead = (end_bytes + tunable!("log-zeros-bytes", ZEROS_AHEAD_BYTES)).next_multiple_of(BLOCK_BYTES);
+        let ahead =
+            (end_bytes + tunable!("log-zeros-bytes", ZEROS_AHEAD_BYTES, 0..=16 << 10)).next_multiple_of(BLOCK_BYTES);
         self.tail_written_bytes = ahead.min(self.tail_allocated_bytes);
         segment::fill_zeros(&*self.tail, end_bytes, self.tail_written_bytes, false)
     }

@@ -41,11 +41,11 @@ pub async fn pursue(parts: &Parts, published: watch::Receiver<bool>, ready: watc
                 parts.intent.send_modify(|intent| (intent.digest, intent.password_holders) = digests(&state));
                 parts.desired.send_replace(Some(state));
             }
-            core.rt.sleep(tunable!("desired-look-interval", LOOK_INTERVAL)).await;
+            core.rt.sleep(tunable!("desired-look-interval", LOOK_INTERVAL, ms = 200..=1_500)).await;
         }
     };
     let next = async || {
-        core.rt.sleep(tunable!("desired-look-interval", LOOK_INTERVAL)).await;
+        core.rt.sleep(tunable!("desired-look-interval", LOOK_INTERVAL, ms = 200..=1_500)).await;
         parts.desired.borrow().clone().filter(|_| parts.intent.borrow().presence == Presence::Stays)
     };
     let changing = async {

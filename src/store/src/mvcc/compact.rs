@@ -115,15 +115,15 @@ impl RunningCompaction {
     pub(crate) fn next_slice(&mut self, index: &mut KeyIndex, batch_rows: usize) -> Option<RowDeletion> {
         let batch_rows = batch_rows.max(1);
         if self.walks_next() {
-            let keys_max = batch_rows.saturating_mul(tunable!("compaction-keys-per-row", KEYS_PER_ROW));
+            let keys_max = batch_rows.saturating_mul(tunable!("compaction-keys-per-row", KEYS_PER_ROW, 1..=10));
             let slice = index.compact(Revision(self.at), self.from.take(), keys_max);
             self.to_delete.extend(slice.dropped.into_iter().map(Reverse));
             self.walked = slice.next.is_none();
             self.from = slice.next;
             self.is_round_complete =
-                self.walked || self.to_delete.len() >= tunable!("compaction-round-rows", ROUND_ROWS);
+                self.walked || self.to_delete.len() >= tunable!("compaction-round-rows", ROUND_ROWS, 1..=1000);
         }
-        let usual_rows = tunable!("compaction-commit-rows", COMMIT_ROWS);
+        let usual_rows = tunable!("compaction-commit-rows", COMMIT_ROWS, 16..=256);
         let (mut to_delete, mut parts) = (Vec::new(), 0);
         while self.is_round_complete
             && to_delete.len() < batch_rows

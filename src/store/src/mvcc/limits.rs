@@ -35,7 +35,7 @@ impl ReadLimits {
 
     /// For the apply loop: few keys, and no row from the file.
     pub(crate) fn at_once(room_bytes: usize) -> Self {
-        let (keys, may_wait) = (tunable!("at-once-keys", AT_ONCE_KEYS).into(), bug!("reactor-reads-the-file"));
+        let (keys, may_wait) = (tunable!("at-once-keys", AT_ONCE_KEYS, 1..=100).into(), bug!("reactor-reads-the-file"));
         Self { keys, may_wait, ..Self::of_room(room_bytes) }
     }
 

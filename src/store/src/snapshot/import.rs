@@ -382,7 +382,8 @@ impl SnapshotFile<'_> {
             {
                 let wrote = |error: redb::Error| StoreError::database(to, "writing leases", error);
                 let mut table = transaction.open_table(tables::LEASE).map_err(|error| wrote(error.into()))?;
-                let batch_len = tunable!("import-batch-bytes", BATCH_BYTES) / size_of::<(LeaseId, Grant)>();
+                let batch_len =
+                    tunable!("import-batch-bytes", BATCH_BYTES, 24..=64 << 10) / size_of::<(LeaseId, Grant)>();
                 for lease in leases.by_ref().take(batch_len) {
                     let (id, grant) = lease?;
                     tables::put_lease(&mut table, id, Some(grant)).map_err(wrote)?;
@@ -397,7 +398,7 @@ impl SnapshotFile<'_> {
         let mut copied = CopiedRows::default();
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
-        let batch_bytes_max = tunable!("import-batch-bytes", BATCH_BYTES);
+        let batch_bytes_max = tunable!("import-batch-bytes", BATCH_BYTES, 24..=64 << 10);
         let mut has_packed = false;
         let mut put = |batch: &mut Vec<(KeyValueRow, Option<Packing>)>| -> Result<(), StoreError> {
             let transaction = begin_unfinished(database, to)?;
@@ -436,7 +437,7 @@ impl SnapshotFile<'_> {
         let mut pairs = self.pairs(V2).peekable();
         while pairs.peek().is_some() {
             let mut batch_bytes = 0;
-            while batch_bytes < tunable!("import-batch-bytes", BATCH_BYTES)
+            while batch_bytes < tunable!("import-batch-bytes", BATCH_BYTES, 24..=64 << 10)
                 && let Some(pair) = pairs.next()
             {
                 let (key, value) = pair?;

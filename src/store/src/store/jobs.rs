@@ -156,7 +156,8 @@ impl Store {
         }
         // A flush starts early when the buffer is half full, because the other half fills while the flush runs.
         let pending_bytes = self.pending_bytes();
-        let large_bytes = tunable!("large-flush-bytes", LARGE_FLUSH_BYTES).max(self.file_bytes / LARGE_FLUSH_FILE_PART);
+        let large_bytes = tunable!("large-flush-bytes", LARGE_FLUSH_BYTES, 16 << 10..=4 << 20)
+            .max(self.file_bytes / LARGE_FLUSH_FILE_PART);
         // A flush of v2 keys gets cheaper the more it holds, so only rows count here.
         if pending_bytes >= self.pending_bytes_max / 2 || self.published.lock().pending.row_bytes >= large_bytes {
             return Some(MonoTime::from_nanos(0));
@@ -168,7 +169,7 @@ impl Store {
         let entries =
             usize::try_from(self.applied.0.0.saturating_sub(self.durable.applied_index.0)).unwrap_or(usize::MAX);
         let is_quiet = pending_bytes.saturating_add(entries.saturating_mul(QUIET_ENTRY_BYTES))
-            < tunable!("quiet-bytes", QUIET_BYTES);
+            < tunable!("quiet-bytes", QUIET_BYTES, 100..=1 << 20);
         Some(if is_quiet && !self.is_flush_awaited() { self.jobs.quiet_flush_at } else { self.jobs.flush_at })
     }
 
@@ -417,7 +418,7 @@ impl Store {
                 Vec::new()
             }
             JobResult::PutOff => {
-                self.jobs.compact_at = now + tunable!("job-room-pause", ROOM_PAUSE);
+                self.jobs.compact_at = now + tunable!("job-room-pause", ROOM_PAUSE, ms = 50..=1_000);
                 self.jobs.upkeep.lacked_room(now, out == JobKind::Upkeep);
                 Vec::new()
             }
@@ -452,9 +453,11 @@ impl Store {
                 assert_eq!(out, JobKind::Flush, "the outcome belongs to the job that was taken");
                 self.jobs.sealed = RowTotals::default();
                 let took = now - self.jobs.flush_began_at;
-                let pause = (took * PAUSE_FACTOR)
-                    .max(PAUSE_PER_V2_KEY * self.jobs.sealed_v2_keys)
-                    .min(tunable!("job-pause-limit", PAUSE_MAX));
+                let pause = (took * PAUSE_FACTOR).max(PAUSE_PER_V2_KEY * self.jobs.sealed_v2_keys).min(tunable!(
+                    "job-pause-limit",
+                    PAUSE_MAX,
+                    ms = 10..=1_000
+                ));
                 self.jobs.flush_at = now + pause.max(self.options.flush_interval);
                 self.jobs.quiet_flush_at = self.jobs.flush_at.max(now + self.options.quiet_flush_interval);
                 // Thousands of v2 keys can have changed. They are added to the recent nodes outside the lock, so that

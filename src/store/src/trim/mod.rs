@@ -68,7 +68,7 @@ impl Trim {
     /// True if free pages remain.
     fn make_holes(&mut self) -> io::Result<bool> {
         self.file.remove_written_from(&mut self.free);
-        let step_bytes = tunable!("trim-step-bytes", STEP_BYTES);
+        let step_bytes = tunable!("trim-step-bytes", STEP_BYTES, 4 << 10..=256 << 10);
         let mut left_bytes = step_bytes;
         let mut occupied_bytes = self.file.occupied_bytes()?;
         while left_bytes > 0 {

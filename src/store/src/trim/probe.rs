@@ -57,7 +57,7 @@ impl Probe {
     pub(super) fn step(&mut self) -> Result<Option<PageSet>, redb::Error> {
         let mut table = self.transaction.open_table(BALLAST)?;
         let mut spent_bytes = 0;
-        while spent_bytes < tunable!("probe-step-bytes", STEP_BYTES) {
+        while spent_bytes < tunable!("probe-step-bytes", STEP_BYTES, 32 << 10..=1 << 20) {
             table.insert(self.next_key, &self.ballast[..])?;
             self.next_key += 1;
             let mut state = self.second.shadow.lock();

@@ -87,7 +87,7 @@ impl V2History {
 
     /// The first index that a watch may ask for. `index` is the store's current index.
     pub(super) fn start(&self, index: u64) -> u64 {
-        self.from.max((index + 1).saturating_sub(tunable!("v2-history-indexes", HISTORY_LEN)))
+        self.from.max((index + 1).saturating_sub(tunable!("v2-history-indexes", HISTORY_LEN, 5..=1000, scope = All)))
     }
 
     /// Adds an event, and drops those that no longer fit. `index` is the store's index after the event.

@@ -72,7 +72,8 @@ impl RecentNodes {
 
     /// Adds a node. The database must have the same record by the time a reader looks for the node here.
     fn insert(&mut self, key: Arc<[u8]>, record: Option<Arc<NodeRecord>>) {
-        let bytes_max = tunable!("v2-recent-bytes", BYTES_MAX).min(self.limit_bytes.unwrap_or(usize::MAX));
+        let bytes_max =
+            tunable!("v2-recent-bytes", BYTES_MAX, 500..=64 << 10).min(self.limit_bytes.unwrap_or(usize::MAX));
         let buckets = Arc::make_mut(&mut self.buckets);
         if buckets.is_empty() {
             buckets.resize_with(bytes_max.div_ceil(BUCKET_BYTES_MAX), Arc::default);

@@ -60,7 +60,7 @@ impl Removal {
 
     /// Removes the next nodes. Returns the answer once all are removed.
     pub(super) fn step(&mut self, state: &mut V2State) -> Result<Option<V2Answer>, StoreError> {
-        let mut budget = tunable!("apply-slice-rows", SLICE_ROWS);
+        let mut budget = tunable!("apply-slice-rows", SLICE_ROWS, 1..=50);
         loop {
             if let Some(current) = &mut self.current {
                 if !current.step(state, &mut budget)? {

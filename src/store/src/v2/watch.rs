@@ -119,7 +119,7 @@ pub(super) fn begin(
     if all.count >= WATCHERS_MAX {
         return Err(Error::new(ErrorCode::RaftInternal, "etcdserver: too many watchers", published));
     }
-    let (events, receiver) = mpsc::channel(tunable!("v2-watch-events", QUEUE_LEN));
+    let (events, receiver) = mpsc::channel(tunable!("v2-watch-events", QUEUE_LEN, 1..=100));
     let id = all.next_id;
     all.next_id += 1;
     all.count += 1;

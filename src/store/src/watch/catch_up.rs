@@ -136,7 +136,7 @@ impl WatchHub {
     }
 
     fn start_cursors(&mut self) {
-        let near_revisions = tunable!("watch-near-revisions", NEAR_REVISIONS);
+        let near_revisions = tunable!("watch-near-revisions", NEAR_REVISIONS, 1..=1000);
         while let Some((first, _)) = self.waiting.first().copied() {
             let is_short = first > self.revision - near_revisions;
             let long = self.cursors.iter().filter(|cursor| !cursor.is_short).count();
@@ -145,7 +145,7 @@ impl WatchHub {
                     return;
                 }
                 first
-            } else if long < tunable!("watch-long-cursors", LONG_CURSORS_MAX) {
+            } else if long < tunable!("watch-long-cursors", LONG_CURSORS_MAX, 1..=3) {
                 first
             } else if let Some((near, _)) = self.waiting.range((self.revision - near_revisions + 1, 0)..).next()
                 && !self.cursors.iter().any(|cursor| cursor.is_short)

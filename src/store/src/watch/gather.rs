@@ -204,7 +204,7 @@ fn previous_of(
     };
     let all: Vec<_> = reader.rows_at(keys).into_iter().map(found).collect();
     let missing = all.iter().filter(|(_, previous)| previous.unread.is_some()).count();
-    let reads = bytes_max.is_none() || missing <= tunable!("watch-previous-reads", PREVIOUS_READS_MAX);
+    let reads = bytes_max.is_none() || missing <= tunable!("watch-previous-reads", PREVIOUS_READS_MAX, 0..=8);
     if reads && missing > 0 && !may_wait {
         return Ok(None);
     }

@@ -212,7 +212,7 @@ impl KeyWatcher {
             if let Some(seen) = self.waiting.pop_front() {
                 return Ok(seen);
             }
-            let answers_max = tunable!("observed-answers-at-once", ANSWERS_PER_TURN);
+            let answers_max = tunable!("observed-answers-at-once", ANSWERS_PER_TURN, 1..=64);
             self.stream.take(answers_max, BYTES_PER_TURN, &mut self.taken);
             if self.taken.is_empty() {
                 select! {

@@ -127,7 +127,7 @@ async fn ask_others(api: &Api, key: LeaderKey) -> bool {
     let limit = if api.member.is_stale() {
         api.member.config().request_timeout()
     } else {
-        tunable!("lock-leave-limit", LEAVE_LIMIT)
+        tunable!("lock-leave-limit", LEAVE_LIMIT, ms = 20..=1_000)
     };
     let members = api.member.view().members().to_vec();
     for url in members.into_iter().filter(|member| member.id != api.member.id()).flat_map(|member| member.peer_urls) {

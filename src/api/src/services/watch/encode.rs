@@ -205,7 +205,7 @@ impl WatchEncoder {
     fn key_value(&mut self, tag: u8, encoded: &Bytes) {
         self.open.put_u8(tag);
         encode_varint(encoded.len() as u64, &mut self.open);
-        if encoded.len() >= tunable!("watch-shared-bytes", SHARED_BYTES_MIN) {
+        if encoded.len() >= tunable!("watch-shared-bytes", SHARED_BYTES_MIN, 100..=4 << 10) {
             self.flush();
             self.ready.push_back(Chunk { data: encoded.clone(), messages: 0 });
         } else {

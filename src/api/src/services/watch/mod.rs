@@ -67,7 +67,7 @@ impl Api {
             has_told_progress: false,
             rights: WatchRights::default(),
             record: WatchRecord::new(&self, incoming.remote.clone()),
-            encoder: WatchEncoder::new(tunable!("watch-fragment-bytes", self.message_bytes_max)),
+            encoder: WatchEncoder::new(tunable!("watch-fragment-bytes", self.message_bytes_max, 100..=2 << 20)),
             taken: Vec::new(),
             unsent: Pieces::default(),
             is_asking: true,
@@ -132,12 +132,16 @@ impl WatchCall {
             if let Some(chunk) = poll_fn(|context| self.unsent.poll_next(context)).await {
                 return chunk;
             }
-            for _ in 0..tunable!("watch-requests-at-once", REQUESTS_PER_TURN) {
+            for _ in 0..tunable!("watch-requests-at-once", REQUESTS_PER_TURN, 1..=16) {
                 let Some(request) = self.request_now() else { break };
                 self.handle(request).await?;
             }
-            let answers_max = tunable!("watch-answers-at-once", ANSWERS_PER_TURN);
-            self.watches.take(answers_max, tunable!("watch-bytes-at-once", BYTES_PER_TURN), &mut self.taken);
+            let answers_max = tunable!("watch-answers-at-once", ANSWERS_PER_TURN, 1..=256);
+            self.watches.take(
+                answers_max,
+                tunable!("watch-bytes-at-once", BYTES_PER_TURN, 1..=64 << 10),
+                &mut self.taken,
+            );
             if !self.taken.is_empty() {
                 self.encode().await?;
                 continue;

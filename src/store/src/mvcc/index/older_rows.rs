@@ -79,7 +79,7 @@ impl OlderRows {
 
     /// Adds a row. It must be newer than all others.
     pub(super) fn push(&mut self, row: OldRow) {
-        if self.tail.len() >= tunable!("index-tail-rows", TAIL_ROWS_MAX) {
+        if self.tail.len() >= tunable!("index-tail-rows", TAIL_ROWS_MAX, 2..=32) {
             self.seal_tail();
         }
         if self.tail.len() == self.tail.capacity() {
@@ -91,7 +91,7 @@ impl OlderRows {
 
     fn seal_tail(&mut self) {
         let runs = self.runs.get_or_insert_default();
-        if runs.recent.len() >= tunable!("index-recent-runs", RECENT_RUNS_MAX) {
+        if runs.recent.len() >= tunable!("index-recent-runs", RECENT_RUNS_MAX, 2..=32) {
             mark!("old_rows_become_a_long_run");
             let long: Vec<OldRow> = runs.recent.drain(..).flat_map(|run| run.to_vec()).collect();
             Arc::make_mut(&mut runs.long).push(long.into());

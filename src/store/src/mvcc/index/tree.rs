@@ -42,17 +42,17 @@ const COPY_ROOM: usize = 4;
 
 /// The number of keys at which a leaf is full.
 pub(super) fn leaf_len_max() -> usize {
-    tunable!("index-leaf-keys", LEAF_LEN_MAX)
+    tunable!("index-leaf-keys", LEAF_LEN_MAX, 8..=32)
 }
 
 /// The number of children at which a branch is full.
 pub(super) fn branch_len_max() -> usize {
-    tunable!("index-branch-children", BRANCH_LEN_MAX)
+    tunable!("index-branch-children", BRANCH_LEN_MAX, 8..=16)
 }
 
 /// The number of key bytes at which a node with several keys is full.
 pub(super) fn key_bytes_max() -> usize {
-    tunable!("index-node-bytes", KEY_BYTES_MAX)
+    tunable!("index-node-bytes", KEY_BYTES_MAX, 256..=8192)
 }
 
 /// A summary of everything below a node.
