@@ -59,7 +59,7 @@ fn a_member_starts_again_after_a_failed_read_that_nobody_has_reported() {
         let machine = &cluster.machines[0];
         // The scrub reads the v2 keys like this, and only logs a failure.
         machine.disk.tune(|knobs| knobs.read_errors_per_million = 1_000_000);
-        machine.member().unwrap().view().hashes_beside_kv().unwrap_err();
+        machine.member().unwrap().view().hash_beside_kv().unwrap_err();
         machine.disk.tune(|knobs| knobs.read_errors_per_million = 0);
 
         assert!(!can_read(machine));

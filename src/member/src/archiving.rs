@@ -67,7 +67,7 @@ fn redacted(mut record: Record) -> Record {
     match is_request.then(|| without_credentials(&record.data, LogIndex(record.index))).flatten() {
         // The old fingerprint would help to guess the password.
         Some(Redacted { data, had_password: true }) => record.data = data.into(),
-        // Members of 0.4.0 archive the whole entry, and must agree with this member on its fingerprint. That tells 32 of
+        // The fingerprint stays that of the whole entry, as in old archives and at members of 0.5.0. That tells 32 of
         // the token's 91 random bits, and only a member can confirm a guess of the others.
         Some(Redacted { data, had_password: false }) => record.replace_keeping_fingerprint(data),
         None => {}

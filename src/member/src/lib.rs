@@ -725,7 +725,7 @@ impl Member {
     /// Why this member takes no part in its cluster for now; `None` if it does.
     pub fn stepped_aside(&self) -> Option<&'static str> {
         let is_aside = self.parts.core.status.health.get() == Health::Aside;
-        // `quoratectl snapshot save` of 0.4.0 refuses a member by the words before the colon.
+        // `quoratectl doctor` recognises the words before the colon.
         is_aside.then_some("this member has stepped aside: its volume is nearly full")
     }
 

@@ -105,8 +105,7 @@ async fn collect(parts: &Parts, needs_all: bool) -> Result<Comparison, Refusal> 
     let limit = 2 * (core.config.request_timeout() + hashing_time(&view));
     let hashes_of = async |answer: Result<Answer<'_>, Refusal>| {
         let (its, _) = clock::timeout(&*core.rt, limit, answer.ok()?.confirmation()).await.ok()?.ok()?;
-        // After a compaction at revision 0, release 0.4.0 answers with the hash of that compaction.
-        (its.revision > 0).then(|| hashes_in(&its))
+        Some(hashes_in(&its))
     };
     let (told, own) = (join_all(answers.into_iter().map(hashes_of)).await, hashes_in(&own));
     let mut hashes = BTreeMap::from_iter(peers.iter().zip(told).filter_map(|(peer, its)| Some((peer.id.0, its?))));

@@ -119,7 +119,7 @@ async fn prepare(parts: &Parts, request: RepairRequest, barrier: Option<Barrier>
     if !request.wants_state {
         return Ok((confirmation, None));
     }
-    let export = if request.reads_packed { SnapshotSource::export_packed } else { SnapshotSource::export };
+    let export = SnapshotSource::export_packed;
     let saved = save::save_with(&core.rt, view, export, &core.metrics.database, &core.stopping).await;
     let saved = saved.map_err(|error| unreadable(parts, error))?;
     core.metrics.mending.count("state_given");
@@ -156,15 +156,13 @@ async fn hashes(parts: &Parts, view: &Arc<View>, request: RepairRequest) -> Resu
         }
     };
     let (revision, compact_revision, view) = (view.revision().0, view.compact_revision().0, Arc::clone(view));
-    let (hash_beside_kv, rest) =
-        spawn::run_on(worker, move || view.hashes_beside_kv()).await.map_err(gone)?.map_err(failed)?;
-    let (hash_of_rest, history) = (Some(rest), String::new());
-    Ok(Confirmation { revision, compact_revision, hash, hash_beside_kv, hash_of_rest, history, len_bytes: 0 })
+    let hash_of_rest = spawn::run_on(worker, move || view.hash_beside_kv()).await.map_err(gone)?.map_err(failed)?;
+    Ok(Confirmation { revision, compact_revision, hash, hash_of_rest, history: String::new(), len_bytes: 0 })
 }
 
 /// The hashes in a confirmation.
 pub(super) fn hashes_in(of: &Confirmation) -> StateHashes {
-    StateHashes { keys: (of.revision, of.compact_revision, of.hash), rest: of.hash_of_rest }
+    StateHashes { keys: (of.revision, of.compact_revision, of.hash), rest: Some(of.hash_of_rest) }
 }
 
 /// This member's state at a barrier, and the answers of the peers that expect it. An etcd's is [`Refusal::NotHere`].
@@ -248,16 +246,12 @@ async fn agreed_state(parts: &Parts, request: RepairRequest) -> Result<(Arc<View
         return hashes(parts, &view, request).await.map(|own| (view, own));
     }
     let (view, own, answers) = pass_barrier(parts, request, &witnesses).await?;
-    let agrees = |its: Confirmation| match its.hash_of_rest {
-        Some(_) => hashes_in(&its) == hashes_in(&own),
-        None => Confirmation { hash_of_rest: own.hash_of_rest, ..its } == own,
-    };
     let (mut asked, mut agreeing) = (FuturesUnordered::new(), 0);
     for (witness, answer) in witnesses.iter().zip(answers) {
         asked.push(Box::pin(async {
             match answer {
                 Err(Refusal::NotHere(_)) => Some(keys_of_etcd(parts, &view, witness).await? == hashes_in(&own).keys),
-                answer => Some(agrees(answer.ok()?.confirmation().await.ok()?.0)),
+                answer => Some(hashes_in(&answer.ok()?.confirmation().await.ok()?.0) == hashes_in(&own)),
             }
         }));
     }

@@ -77,7 +77,7 @@ async fn database(parts: &Parts, worker: &dyn Worker) -> Result<(), StoreError> 
     }
     // The v2 keys can be checked only as a whole, in one view.
     let reader = parts.core.reader.clone();
-    let hashed = spawn::run_on(&*parts.hasher.worker, move || reader.view().hashes_beside_kv().map(drop));
+    let hashed = spawn::run_on(&*parts.hasher.worker, move || reader.view().hash_beside_kv().map(drop));
     hashed.await.map_err(|_gone| StoreError::Poisoned)?
 }
 

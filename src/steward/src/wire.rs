@@ -33,8 +33,7 @@ pub enum Standing {
     Joining {
         volume: u64,
         founds: Option<u64>,
-        /// `None` if it has no files, or its release does not tell.
-        #[serde(default)]
+        /// `None` if it has no files.
         waits: Option<Box<Waits>>,
     },
     /// It has the log of this member, and waits for a database.
@@ -74,7 +73,6 @@ pub struct Running {
     /// See `promises::Promises`.
     pub promises: Vec<(u64, (u64, u64))>,
     pub id: u64,
-    /// Empty if its release tells neither this nor the next three fields.
     pub name: String,
     pub members: Vec<StoredMember>,
     /// Its `--initial-cluster`.
@@ -84,7 +82,7 @@ pub struct Running {
     pub history: String,
     /// The members of its cluster, if it is ready and has a leader.
     pub serves_with: Vec<u64>,
-    /// The leader in which it believes; 0 if it has none, or its release does not tell.
+    /// The leader in which it believes; 0 if it has none.
     pub leader: u64,
     pub is_damaged: bool,
     /// It has no repairs left.
@@ -98,7 +96,7 @@ pub struct Running {
 pub struct Intent {
     /// Stands for the members and users that it wants; 0 if it has no desired state.
     pub digest: u64,
-    /// Stands for the names of the users to whom it gives passwords; 0 if its release does not tell.
+    /// Stands for the names of the users to whom it gives passwords.
     pub password_holders: u64,
     /// Stand for its passwords that are not in force; see `desired::passwords`.
     pub wanted_passwords: Vec<u64>,
@@ -145,10 +143,8 @@ pub struct JoinRequest {
     /// Check everything, and change nothing.
     pub is_trial: bool,
     /// The member will ask for its promotion.
-    #[serde(default)]
     pub wants_vote: bool,
     /// See `trust`.
-    #[serde(default)]
     pub proof: Option<u128>,
 }
 
@@ -158,9 +154,7 @@ pub struct Admission {
     pub cluster: u64,
     pub id: u64,
     pub members: Vec<StoredMember>,
-    #[serde(default)]
     pub continued: Continued,
-    #[serde(default)]
     pub history: String,
 }
 
@@ -171,23 +165,18 @@ pub struct RepairRequest {
     pub id: u64,
     /// If false, only the [`Confirmation`] is wanted.
     pub wants_state: bool,
-    /// The state may come as a packed snapshot.
-    #[serde(default)]
+    /// Release 0.5.0 gives a packed snapshot only if this is set. This release always does.
+    #[serde(skip_deserializing)]
     pub reads_packed: bool,
     /// The member that asks knows that its database is damaged, so its state is no opinion.
-    #[serde(default)]
     pub is_damaged: bool,
     /// The member that asks has no repairs left, and only wants to know that the quorum can spare it.
-    #[serde(default)]
     pub is_spent: bool,
     /// If set, only the receiver's own hashes at this barrier are wanted. It expects the barrier once it has begun to answer.
-    #[serde(default)]
     pub barrier: Option<u64>,
     /// The barrier is that of a routine comparison (`divergence`), which is in no hurry and needs no credential.
-    #[serde(default)]
     pub is_routine: bool,
     /// See `trust`.
-    #[serde(default)]
     pub proof: Option<u128>,
 }
 
@@ -197,12 +186,8 @@ pub struct Confirmation {
     pub revision: i64,
     pub compact_revision: i64,
     pub hash: u32,
-    #[serde(default)]
-    pub hash_beside_kv: u32,
     /// See `quorate_store::StateHashes::rest`.
-    #[serde(default)]
-    pub hash_of_rest: Option<u32>,
-    #[serde(default)]
+    pub hash_of_rest: u32,
     pub history: String,
     /// The size of the snapshot; 0 if none follows.
     pub len_bytes: u64,

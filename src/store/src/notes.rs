@@ -50,7 +50,7 @@ pub fn write_history(rt: &Rt, path: &Path, history: History, options: &StoreOpti
 pub struct StateHashes {
     /// The revision, the compacted revision, and the hash of the v3 keys.
     pub keys: (i64, i64, u32),
-    /// See [`View::hashes_beside_kv`](crate::View::hashes_beside_kv). etcd and release 0.4.0 do not tell it.
+    /// See [`View::hash_beside_kv`](crate::View::hash_beside_kv). etcd does not tell it.
     pub rest: Option<u32>,
 }
 

@@ -69,18 +69,16 @@ impl Store {
 }
 
 impl View {
-    /// Two hashes of what [`View::hash_kv`] leaves out: v2 keys, users and roles, leases, alarms and members. Reads and
+    /// A hash of what [`View::hash_kv`] leaves out: v2 keys, users and roles, leases, alarms and members. Reads and
     /// verifies all v2 keys.
     ///
-    /// The first is that of release 0.4.0. The second leaves out what may differ between healthy members: the salts of
-    /// passwords, which each etcd before 3.5 has drawn itself, and short TTLs, which each member raises to its own minimum.
-    pub fn hashes_beside_kv(&self) -> Result<(u32, u32), StoreError> {
+    /// It ignores what may differ between healthy members: the salts of passwords, which each etcd before 3.5 has drawn
+    /// itself, and short TTLs, which each member raises to its own minimum.
+    pub fn hash_beside_kv(&self) -> Result<u32, StoreError> {
         let alarms = self.alarms().iter().map(|alarm| [alarm.member_id, alarm.alarm.cast_unsigned().into()]);
         let members = self.members().iter().map(|member| [member.id.0, member.is_learner.into()]);
-        let (v2, cluster) = (self.v2().hash()?, alarms.chain(members));
-        let exact = self.add_other_data(v2, &self.auth().encode(), i64::MIN);
-        let tolerant = self.add_other_data(v2, &self.auth().without_salts().encode(), RAISED_TTL_MAX_SECS);
-        Ok((add_numbers(exact, cluster.clone()), add_numbers(tolerant, cluster)))
+        let data = self.add_other_data(self.v2().hash()?, &self.auth().without_salts().encode(), RAISED_TTL_MAX_SECS);
+        Ok(add_numbers(data, alarms.chain(members)))
     }
 
     /// A hash of all that clients have stored, without members and alarms. Reads all rows.

@@ -74,7 +74,6 @@ spec:
               valueFrom:
                 configMapKeyRef: {name: {{ $name }}, key: initial-cluster}
             {{- if ne (toString .Values.compactWhenFull) "false" }}
-            {{- /* As one of the flags, it would keep a pod of an older release from starting again during the upgrade. */}}
             - name: ETCD_AUTO_COMPACTION_WHEN_FULL
               value: "true"
             {{- end }}

@@ -112,8 +112,8 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
         // Without an id, the link of another cluster would be replaced.
         let Some(history) = history.filter(|id| id != "0") else {
             return Err(interrupted(format!(
-                "{shown} is saved, but --keep-last has made no link: the member does not name its lineage, as etcd and \
-                 Quorate 0.4.0 do not. Upgrade it, or leave out the flag"
+                "{shown} is saved, but --keep-last has made no link: the member does not name its lineage, as etcd does \
+                 not. Use a member of Quorate, or leave out the flag"
             )));
         };
         let last = path.with_file_name(format!("last-{history}.snapshot"));
@@ -166,7 +166,7 @@ async fn fetch(
     let wanted = if is_rescue { "rescue" } else { "current" };
     let received = download(client, options, (&part.file, &part.path), recipients, wanted).await?;
     match received.history {
-        None if is_learner => Err(unconfirmed("it is a learner of etcd or of Quorate 0.4.0")),
+        None if is_learner => Err(unconfirmed("it is a learner of etcd")),
         _ => Ok(received),
     }
 }

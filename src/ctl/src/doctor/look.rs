@@ -125,7 +125,7 @@ impl Look {
         self.number(revision, "etcd_debugging_mvcc_current_revision")
     }
 
-    /// The size that the quota limits. That is `dbSize` for etcd and Quorate 0.4.0, which has no metric for standbys.
+    /// The size that the quota limits. That is `dbSize` for etcd, which has no metric for standbys.
     pub fn size_bytes(&self) -> u64 {
         if self.metrics.value("quorate_server_is_standby").is_some() {
             return self.used_bytes();

@@ -1,7 +1,7 @@
 //! Counts the standbys, which take no place among `--max-learners`.
 //!
 //! Only a standby itself knows that it is one. So the member that adds a learner asks, and writes the number into the entry.
-//! etcd and Quorate 0.4.0 would ignore that number and refuse the entry, so it is used only if all members know it.
+//! etcd would ignore that number and refuse the entry, so it is used only if all members know it.
 
 use futures_util::future::join_all;
 use quorate_runtime::Rt;
@@ -38,7 +38,7 @@ pub async fn for_a_new_learner(rt: &Rt, config: &MemberConfig, members: &[Stored
     };
     tracing::warn!(
         member_id = %member.id,
-        "the standby counts towards --max-learners, because a member does not answer, or runs etcd or an older Quorate"
+        "the standby counts towards --max-learners, because a member does not answer, or runs etcd"
     );
     None
 }

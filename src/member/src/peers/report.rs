@@ -110,7 +110,7 @@ pub struct Report {
     pub reply: Reply,
     pub fitness: Option<Fitness>,
     pub age: Option<Age>,
-    /// `None` from a member that knows neither priorities nor standbys.
+    /// `None` from etcd, which knows neither priorities nor standbys.
     pub office: Option<Office>,
     pub recovery: Option<RecoveryReport>,
 }
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn questions_have_the_headers_that_release_0_4_reads() {
+    fn questions_have_the_headers_that_the_preceding_release_reads() {
         for (question, header) in [
             (Question::Release, ("x-quorate-reads-v2", "?")),
             (Question::STATE, ("x-quorate-room", "?")),
@@ -231,13 +231,10 @@ mod tests {
     }
 
     #[test]
-    fn etcd_and_release_0_4_tell_no_age() {
+    fn etcd_tells_only_its_release() {
         let body = br#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0"}"#;
         let of_etcd = Report { release: Some("3.7.3".to_owned()), ..Report::default() };
         assert_eq!(Report::of(&HeaderMap::new(), body), of_etcd);
-        let older = headers(&[("x-quorate-room", "enough, no leader"), ("x-quorate-lag-ms", "unfit")]);
-        let expected = Report { reply: Reply::EnoughWithoutLeader, fitness: Some(Fitness::Unfit), ..of_etcd };
-        assert_eq!(Report::of(&older, body), expected);
     }
 
     #[test]

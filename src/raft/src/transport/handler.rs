@@ -132,7 +132,6 @@ fn attach(transport: &Transport, headers: &HeaderMap, rest: &str) -> Result<Stre
         );
         return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch"));
     }
-    peer.set_reads_raises(headers.contains_key(headers::READS_RAISES));
     StreamBody::attach(peer, kind, PeerProgram::of_request(headers)).ok_or(not_found)
 }
 

@@ -32,10 +32,8 @@ pub const QUORATE: HeaderName = HeaderName::from_static("x-quorate");
 
 /// The history of the sender.
 pub(super) const HISTORY: HeaderName = HeaderName::from_static("x-quorate-history");
-/// Tells release 0.4.0 that the reader of a stream also reads packed snapshots.
-const READS_PACKED: HeaderName = HeaderName::from_static("x-quorate-reads-packed");
-/// Says that the reader of a stream applies the entry that raises the revision.
-pub(super) const READS_RAISES: HeaderName = HeaderName::from_static("x-quorate-reads-raises");
+/// Release 0.5.0 sends the entry that raises the revision only into a stream with this header.
+const READS_RAISES: HeaderName = HeaderName::from_static("x-quorate-reads-raises");
 
 /// The header with which a member asks at `/version` whether another one can read entries about v2 keys. If it can, its
 /// answer has the same header.
@@ -230,7 +228,6 @@ impl OwnHeaders {
     /// Makes the GET request for a stream of the peer `to`.
     pub(crate) fn stream_request(&self, url: &PeerUrl, path: &str, to: MemberId) -> Request<RequestBody> {
         let mut request = plain_request(Method::GET, url, path, RequestBody::Empty);
-        request.headers_mut().insert(READS_PACKED, HeaderValue::from_static("true"));
         request.headers_mut().insert(READS_RAISES, HeaderValue::from_static("true"));
         self.add_to(request.headers_mut());
         request.headers_mut().insert(TO, hex(to));

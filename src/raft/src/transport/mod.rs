@@ -331,7 +331,7 @@ impl Transport {
         self.peer(peer).is_some_and(|peer| peer.program() == Some(PeerProgram::Quorate))
     }
 
-    /// Whether `peer` applies the entry that raises the revision. `None` while its program is unknown.
+    /// Whether `peer` applies the entry that raises the revision, as etcd does not. `None` while its program is unknown.
     pub fn reads_raises(&self, peer: MemberId) -> Option<bool> {
         // A carrier connects only members of this program.
         if self.local.carrier.is_some() { Some(true) } else { self.peer(peer)?.reads_raises() }

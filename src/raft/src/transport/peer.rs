@@ -80,8 +80,6 @@ struct Reachability {
     disconnects: u64,
     /// The program that has dialed a stream last.
     program: Option<PeerProgram>,
-    /// True if that program applies the entry that raises the revision. Quorate 0.4.0 does not.
-    reads_raises: bool,
 }
 
 impl Peer {
@@ -177,11 +175,7 @@ impl Peer {
 
     /// `None` while the peer reads no stream: another program may have taken its place.
     pub(super) fn reads_raises(&self) -> Option<bool> {
-        self.message.is_attached().then(|| self.activity().reads_raises)
-    }
-
-    pub(super) fn set_reads_raises(&self, reads: bool) {
-        self.activity().reads_raises = reads;
+        self.message.is_attached().then(|| self.program() == Some(PeerProgram::Quorate))
     }
 
     pub(super) fn set_program(&self, program: PeerProgram) {

@@ -200,15 +200,13 @@ fn members_of_two_clusters_do_not_talk() {
 }
 
 #[test]
-fn a_member_of_the_preceding_release_reads_no_raise() {
+fn only_a_member_of_quorate_reads_a_raise() {
     TokioRuntime::run(1, |rt| async move {
         let (one, two) = (TestMember::start(&rt, 1).await, TestMember::start(&rt, 2).await);
         one.knows(&two);
-        for (header, reads) in [("x-other", false), ("x-quorate-reads-raises", true)] {
+        for (header, reads) in [("x-other", false), ("x-quorate", true)] {
             let mut request = request(Method::GET, "/raft/stream/message/2", &two, &one, "");
-            for name in ["x-quorate", header] {
-                request.headers_mut().insert(name, "any".parse().unwrap());
-            }
+            request.headers_mut().insert(header, "any".parse().unwrap());
             let stream = ask(&rt, &one, request).await;
             assert_eq!((stream.status(), one.transport.reads_raises(two.id)), (StatusCode::OK, Some(reads)));
         }

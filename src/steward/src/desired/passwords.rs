@@ -17,7 +17,7 @@ use sha2::{Digest as _, Sha256};
 
 use crate::parts::Parts;
 
-/// A role that no user has. Each of its keys is `USER/AUTH-REVISION/HASH`. etcd and release 0.4.0 replicate a role too.
+/// A role that no user has. Each of its keys is `USER/AUTH-REVISION/HASH`. etcd replicates a role too.
 const REPLACED: &str = quorate_store::REPLACED_PASSWORDS;
 /// For each user.
 const REPLACED_MAX: usize = 8;

@@ -78,7 +78,7 @@ impl Poll {
     }
 
     fn has_same_users(&self, intent: &Intent) -> bool {
-        intent.digest == self.digests.0 && [0, self.digests.1].contains(&intent.password_holders)
+        (intent.digest, intent.password_holders) == self.digests
     }
 
     fn check_all(&self, agrees: impl Fn(&Intent) -> bool, other: &str) -> Result<(), String> {
