@@ -248,7 +248,7 @@ bench: ## compare with etcd 3.7 and the previous release, for hours; a part is b
 measured-before: measured
 	"$(BEFORE_PROGRAM)" --version
 
-# The judge compares times. The previous release calls the profile `optimised` by the name `release`.
+# The judge compares times.
 interop-full-judge: server
 	python3 interop/interop.py --full --part judge --server $(TARGET)/optimised/quorate $(if $(BEFORE),--previous "$(BEFORE)") $(OPTIONS)
 

@@ -24,7 +24,7 @@ CLIENTS, GROUPS = INTEROP / "clients", INTEROP / "groups"
 MIXED = GROUPS / "clusters" / "mixed"
 POLICY = Path("/usr/sbin/policy-rc.d")
 # The commit from which packages are upgraded and with which `make bench` compares, and its version.
-PREVIOUS_RELEASE, PREVIOUS_VERSION = "7fb939acede3e5da780496ae7ec3f86e732e85c8", "0.4.0"
+PREVIOUS_RELEASE, PREVIOUS_VERSION = "b1b8cced327fa986e5873efc186d0b8f5c9412b1", "0.5.0"
 
 
 def cache_dir():
@@ -268,7 +268,7 @@ def previous_sources(commit: str = PREVIOUS_RELEASE) -> Path:
     return folder
 
 
-def previous_quorate(profile: str = "release") -> Path:
+def previous_quorate(profile: str = "optimised") -> Path:
     """Builds `PREVIOUS_RELEASE` with the cargo profile `profile`, and returns its path."""
     # Cargo runs among the release's files, so that the build has the flags of their `.cargo/config.toml`.
     sources = previous_sources(PREVIOUS_RELEASE)

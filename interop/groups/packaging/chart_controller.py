@@ -14,7 +14,7 @@ CHART = PACKAGING / "helm" / "quorate"
 UPGRADE = f"helm upgrade quorate {CHART} --reset-then-reuse-values"
 # The API server reads changed policies once a second.
 POLICY_SECS = 2
-# Release 0.4.0, the last one whose chart has no admission policies.
+# Release 0.4.0, the last one whose chart has no admission policies. `--reuse-values` carries its values through all later upgrades.
 WITHOUT_POLICIES = "7fb939acede3e5da780496ae7ec3f86e732e85c8"
 
 

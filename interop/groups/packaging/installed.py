@@ -16,7 +16,8 @@ from harness.install import ROOT
 from harness.machine import Machine, Network
 from harness.report import Problem, Report
 
-OLD = install.PREVIOUS_VERSION
+# For dpkg and rpm the tilde makes it older than NEW, also before the version in Cargo.toml is raised.
+OLD = f"{install.PREVIOUS_VERSION}~previous"
 NEW = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 PATIENCE_SECS = 30
 
