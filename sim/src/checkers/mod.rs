@@ -216,8 +216,6 @@ pub struct Evidence {
     pub departures: Vec<Departure>,
     /// When members were killed, in order.
     pub crashes: Vec<SimTime>,
-    /// True if a link between two machines was ever cut.
-    pub links_were_cut: bool,
     /// The times in which a cut link has held messages back.
     pub cuts: Vec<std::ops::Range<SimTime>>,
     /// When all faults had ended.

@@ -403,7 +403,6 @@ async fn play(
         clocks: cluster.machines.iter().fold(ClockErrors::default(), |worst, machine| worst.or(machine.clock.errors())),
         taps: recorder.taps(),
         crashes: cluster.crashes(),
-        links_were_cut: world.net.counters().cuts > 0,
         cuts: world.net.past_cuts(),
         healed_at,
         recovery_limit_ns: RECOVERY_LIMIT.as_nanos() as u64,
