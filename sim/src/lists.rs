@@ -3,7 +3,7 @@
 //!
 //! A client that appends compares the key's revision first, which proves that it has seen the newest list. So each
 //! version of a list is the previous version plus one element, and its last element tells which call wrote it. The
-//! workload writes lists with this module. The checker `append_cycles` reads them with it, and relies on this rule.
+//! checker `append_cycles` relies on this rule.
 
 use bytes::Bytes;
 

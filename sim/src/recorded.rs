@@ -1,5 +1,4 @@
-//! Reads the recorded history of real processes, so that the simulator's checkers can judge it. `quorate-sim
-//! check-history` uses this.
+//! Reads the recorded history of real processes, so that the simulator's checkers can judge it.
 //!
 //! The program that drives the real members writes one JSON object a line, in any order. The field `type` names its
 //! kind, and each kind has fields of its own:

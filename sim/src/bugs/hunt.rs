@@ -1,5 +1,4 @@
 //! Hunts a seeded bug: plays one seed after another with the bug switched on, until the expected checker reports it.
-//! The commands `bugs` and `scenario` of `quorate-sim` call it.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};

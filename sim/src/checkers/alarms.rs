@@ -8,8 +8,6 @@
 //! Members also raise alarms by themselves at any time. Once a client has seen such an alarm, it must stay active until a
 //! client or a member takes it back. A member may do that only while a quarter of a small quota is free. The alarm of a full
 //! disk may go from the first limit of that disk until a client has seen it gone after the last one.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -7,8 +7,6 @@
 //!
 //! After the loss of a majority, revisions that the survivor does not hold are unknown. A compaction that depends on
 //! them is not judged.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::time::Duration;
 

@@ -1,8 +1,6 @@
 //! The checker `carried_over`: a conversion, a backup and a restore keep the keys, leases, users and alarms. If the member
 //! stays the same one, they also keep the members, its vote and its log. An interrupted command leaves nothing on which a
 //! member would start with less. `world::tools` reads the files before and after.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use super::{Case, Checker};
 use crate::world::tools::Comparison;

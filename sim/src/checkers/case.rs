@@ -1,5 +1,4 @@
-//! The input of the checkers: the evidence of a run, and the history that follows from it. `checkers::judge` makes one
-//! `Case` for a run, and passes it to every checker.
+//! The input of the checkers: the evidence of a run, and the history that follows from it.
 
 use std::cell::OnceCell;
 

@@ -3,8 +3,6 @@
 //! It works without the model. A linearizable read that began after the acknowledgement must show this version of the
 //! key or a newer one. The key may be missing only if a later request may have deleted it, or if it was attached to a
 //! lease that may have ended. Only reads of the newest revision that show every key of their range are judged.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeMap;
 

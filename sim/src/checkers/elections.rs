@@ -7,8 +7,6 @@
 //! - An observer is told of each leader that it finds, and of each value that this leader proclaims, in order.
 //! - If a request is refused because there is no leader, or because its key does not lead, this was true at some moment
 //!   of the call.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use bytes::Bytes;
 use quorate_proto::mvccpb::KeyValue;

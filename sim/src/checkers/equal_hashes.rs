@@ -1,7 +1,5 @@
 //! The checker `equal_hashes`: at the end of a run all members hold the same rows. Their hashes at the same revision,
 //! with the same compaction, are equal.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use super::{Case, Checker, judges};
 

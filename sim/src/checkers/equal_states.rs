@@ -3,8 +3,6 @@
 //! their keys. Compactions at the same revision leave the same hash.
 //!
 //! Members report these parts to `quorate_runtime::witness`.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use quorate_runtime::witness::StateReport;
 

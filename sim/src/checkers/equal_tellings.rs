@@ -1,8 +1,6 @@
 //! The checker `equal_tellings`: at the end of a run all members give clients the same answers about the cluster, and
 //! each reports its own name and URLs correctly. After a restart of all members the answers are the same, except that
 //! leases may have ended.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeMap;
 

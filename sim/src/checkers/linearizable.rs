@@ -15,8 +15,6 @@
 //!
 //! If a majority of the members is lost for good, one of them may have refused a request because of a compaction that
 //! was lost with them.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,5 @@
 //! The checker `liveness`: when all faults are over, the cluster serves every client again within a limited time, every
 //! member catches up, and no learner is left.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use super::{Case, Checker};
 use crate::history::KvRequest;

@@ -9,8 +9,6 @@
 //! the first has lost its key. The replay finds the call or the lease that deleted that key, and the checker `leases`
 //! decides if a lease could end at that time. A write that depends on the owner's create revision is a transaction like
 //! any other.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use super::case::Truth;
 use super::{Case, Checker};

@@ -3,8 +3,6 @@
 //! stop, and records a complaint if it has no such cause. This checker reports the complaints.
 //! So it is for a repair of files that no fault has harmed since the run last saw the member sound.
 //! A database file with a flipped bit counts as harmed until it is replaced.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use super::{Case, Checker};
 

@@ -2,8 +2,6 @@
 //! An added member is in it, a removed one is not, a promoted learner votes, and each member has the URLs that it was
 //! given last. A learner becomes a voter only by a promotion, and no member stops as removed unless it is. Only a member
 //! whose log has met a mishap may go without a call, until its machine has a sound one again.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeMap;
 

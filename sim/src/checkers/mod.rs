@@ -1,6 +1,5 @@
 //! The checkers: each judges one property that must hold for every run. [`all`] lists them, and [`judge`] runs all of
-//! them. The module `run` calls `judge` at the end of a run, and `main` calls it for the recorded history of real
-//! processes.
+//! them.
 //!
 //! A checker gets a [`Case`]: the [`Evidence`] of the run (what clients asked and were told, and what the harness did
 //! and saw), and the history that follows from it. If the property does not hold, the checker returns one paragraph

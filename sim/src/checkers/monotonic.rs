@@ -1,5 +1,4 @@
-//! Numbers that must never fall: the revision, and a member's term and indexes. The checkers `revisions` and
-//! `operators` use this.
+//! Numbers that must never fall: the revision, and a member's term and indexes.
 
 use std::fmt::Debug;
 

@@ -8,8 +8,6 @@
 //!   key exists at that revision, a compaction at that revision may give a second hash.
 //! - A successful MoveLeader means that the chosen member has led.
 //! - An accepted downgrade goes down by a single version.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,5 @@
 //! The checker `raft_safety`: Raft's safety properties hold at every step. For example, a term has one leader and an
 //! index has one entry. Members report their steps to `quorate_runtime::witness`, which finds the contradictions.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use super::{Case, Checker};
 

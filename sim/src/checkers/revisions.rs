@@ -4,8 +4,6 @@
 //! It works without the model. If a linearizable call begins after another one has ended, its answer does not contain a
 //! smaller revision. Terms are compared for each member separately, because a member that campaigns without success can
 //! have a higher term than a leader that has not heard of the campaign.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeMap;
 

@@ -3,8 +3,6 @@
 //!
 //! A simple token has a random part, and the number of its login. Two random parts should agree in very few positions.
 //! If they agree in many, an attacker could find the remaining letters of the next token by brute force.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::BTreeSet;
 

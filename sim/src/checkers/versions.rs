@@ -4,8 +4,6 @@
 //! - The version is never higher than that of the member with the oldest release.
 //! - It becomes lower only if an operator has enabled a downgrade to exactly that version.
 //! - In the end it is the version of the member with the oldest release.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,8 +3,6 @@
 //! It works without the model. Values are unique, so a value identifies the branch of the transaction that put it. If a
 //! read shows this value at revision r, every other key of the branch that lies in the read's range must be at revision
 //! r or later. Transactions that also delete keys are left to the checker `linearizable`.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

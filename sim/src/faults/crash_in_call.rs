@@ -7,7 +7,7 @@
 //! often comes during the recovery from the first.
 //!
 //! The disk cuts the power by a *fuse*: it lets a number of changing calls (those that write to the disk) pass, and
-//! cuts the power inside the next one. Scenarios also use fuses, by [`burn_down`].
+//! cuts the power inside the next one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,9 +7,6 @@
 //! gets an empty disk before a new member runs on it. The cluster itself must refuse a change that would cost it the
 //! quorum. Afterwards every acknowledged write must be on the remaining and the new members, and removed members must
 //! have no influence.
-//!
-//! The fault `versions` uses the [`Operator`], too. So does `run` at the end of a run, where it needs a complete
-//! cluster.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! The fault `versions`: an operator replaces members, one after the other, by members of a neighbouring release. A
-//! member may be upgraded at any time, but downgraded only during a downgrade of the cluster. The module `run` starts
-//! the fault if the plan of the run includes it, and calls `settle` at the end of every run.
+//! member may be upgraded at any time, but downgraded only during a downgrade of the cluster.
 //!
 //! Its budget, that is what it may break and what must still hold: one member at a time, at any moment, without waiting
 //! until the previous member serves again. Every release must be able to read the files of a neighbouring release.

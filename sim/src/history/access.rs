@@ -1,5 +1,4 @@
-//! Records for each call the rights that it needs, the user who made it, and whether a member admitted it. The client
-//! of the workloads (`workloads::client`) writes these records, and the checker `rights` judges them.
+//! Records for each call the rights that it needs, the user who made it, and whether a member admitted it.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! The puts, deletions and reads of a KV request, including those inside transactions. Checkers such as `linearizable`
-//! and `durable_acks` use them to see which keys a request may touch.
+//! The puts, deletions and reads of a KV request, including those inside transactions.
 //!
 //! Checkers also judge requests with an unknown outcome, so both branches of a transaction count.
 

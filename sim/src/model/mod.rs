@@ -1,5 +1,4 @@
 //! A model of the store: etcd's rules for the KV service, over an ordered map that keeps the whole history of each key.
-//! The replay (`checkers::replay`) builds it, and the checkers compare all answers with it.
 //!
 //! It is simple and slow, and shares no code with `quorate-store`. It keeps every version of every key, and answers any
 //! request at any revision. Writes are executed in the order of their revisions, and reads at the revision in their

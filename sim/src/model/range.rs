@@ -1,5 +1,4 @@
-//! The model's answer to a Range: filters, order, limit, and the parts that are left out. The model calls it for each
-//! Range, also inside a transaction.
+//! The model's answer to a Range: filters, order, limit, and the parts that are left out.
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};

@@ -1,5 +1,4 @@
-//! A simple and slow model of the v2 store: a map of paths. It shares no code with the real store. The checker `v2`
-//! replays all requests on it, and compares the answers.
+//! A simple and slow model of the v2 store: a map of paths. It shares no code with the real store.
 //!
 //! Source: etcd 3.4 `etcdserver/api/v2store/store.go`.
 

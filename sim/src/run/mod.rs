@@ -1,4 +1,4 @@
-//! One run of the simulator, from its seed to its report. `quorate-sim` and the tests in `sim/tests` call it.
+//! One run of the simulator, from its seed to its report.
 //!
 //! A run has these steps: draw a plan from the seed; start the members; let clients and faults work until enough time
 //! has passed and enough calls were answered; stop the faults; heal a quorum, which must serve; repair everything; wait until every client was

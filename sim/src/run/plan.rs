@@ -1,6 +1,6 @@
 //! The plan of a run: which faults and workloads there are, how strong they are, and how small the members' limits are.
 //! The seed decides all this before the run begins, so that each run tests another combination (swarm testing). A
-//! scenario brings its own plan. `run` draws the plan before it builds the cluster.
+//! scenario brings its own plan.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! Reads a scenario file: a header of `key: text` lines, an empty line, and a timeline. `quorate-sim` reads its files
-//! with it, and `run::shrink` reads back the scenarios that it writes.
+//! Reads a scenario file: a header of `key: text` lines, an empty line, and a timeline.
 
 use std::mem::discriminant;
 use std::time::Duration;

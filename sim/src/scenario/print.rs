@@ -1,5 +1,4 @@
-//! Writes a scenario as text that can be read again. The story of a run uses the same words. `run::shrink` and
-//! `quorate-sim` write a shrunk run with it.
+//! Writes a scenario as text that can be read again. The story of a run uses the same words.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;

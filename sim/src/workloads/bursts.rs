@@ -1,5 +1,5 @@
 //! The workload `bursts`: a client makes many calls at once on one connection, which also carries a watch, and often
-//! gives up soon. `workloads::ALL` lists it for plans and scenarios.
+//! gives up soon.
 //!
 //! If the member is paused or its answers are slow, the client gives up all the calls, and the member then receives the
 //! calls and their cancellations together. At other times the member answers them all, and some clients end their

@@ -1,5 +1,5 @@
 //! The connections of simulated clients. Each call carries the newest token of its client, even if the client logged in
-//! after the connection was made. Workloads, scenarios and the operator of `faults::membership` use them.
+//! after the connection was made.
 
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};

@@ -1,5 +1,5 @@
 //! The link from a client to one member: gRPC over a simulated stream (*full* depth), or a direct call of the member's
-//! service (*core* depth). The client of the workloads (`client`) makes its calls through it.
+//! service (*core* depth).
 //!
 //! In core depth a request travels as a value. It takes the latency of the network there and back, and waits while the
 //! network between the two machines is cut. It is lost if the network breaks a connection, or if the member's process

@@ -1,5 +1,4 @@
 //! The workload `maintenance`: clients defragment databases, save snapshots and compute hashes while others write.
-//! `workloads::ALL` lists it for plans and scenarios.
 //!
 //! A saved snapshot contains all keys at one revision, as one member holds them. It is recorded as a serializable range
 //! over all keys, so the checker `linearizable` judges it like such a read. Whether the snapshot is complete (its

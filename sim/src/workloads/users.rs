@@ -1,5 +1,4 @@
-//! The users that simulated clients log in as, and the calls of the Auth service. The client of the workloads, the
-//! workload `auth`, scenarios and the operator of `faults::membership` use them.
+//! The users that simulated clients log in as, and the calls of the Auth service.
 //!
 //! In a run with authentication, all clients share two users: `root`, and `everyone`, who may read and write all keys.
 //! Clients log in only when a member demands it, so they need not know whether authentication is on.

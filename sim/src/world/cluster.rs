@@ -1,5 +1,4 @@
-//! The machines of members and clients, and what can be done to them: start, stop, kill, pause. Faults, scenarios and
-//! the run itself use them.
+//! The machines of members and clients, and what can be done to them: start, stop, kill, pause.
 //!
 //! A member machine has a name, an address, a disk and a clock that outlive its processes. Each start of the real
 //! member is a process of its own: a madsim node with the real gRPC server on a simulated listener. The product does

@@ -1,4 +1,4 @@
-//! A machine with a discovery server, at which founders find each other. The tests in `sim/tests/discovery.rs` start it.
+//! A machine with a discovery server, at which founders find each other.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! The runtime of one simulated process: its machine's clock, disk and network card, and its tasks. It implements the
-//! traits through which a member uses its surroundings. `Cluster` makes one for each start of a member. The machines of
-//! clients and services have one, too.
+//! traits through which a member uses its surroundings.
 //!
 //! A process is one start of a member or of a client. Its tasks live on a madsim node of their own, so a kill ends all
 //! of them. A worker is a task that takes jobs in order. It runs a job at once, sleeps as long as the job's disk calls

@@ -1,5 +1,4 @@
 //! How scenarios and stories write times and shares: short for a reader, and exact, so that the text can be read back.
-//! The parser and the printer of scenarios, `actions` and `settings` use these types.
 
 use std::fmt;
 

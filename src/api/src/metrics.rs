@@ -2,8 +2,6 @@
 //!
 //! The names are those of etcd and of grpc-go. As in etcd, a call is counted only if its request is valid. It is not
 //! counted if the method is unknown, or if the request is too large or not protobuf.
-//!
-//! `state` registers them, `call` counts each gRPC call, and `scrape` shows them at `/metrics`.
 
 use std::sync::{Arc, OnceLock};
 

@@ -9,8 +9,6 @@
 //! | `/queues/leave` | `concurrency::queued_key` |
 //! | `/members/hashkv`, `/downgrade/enabled` | this file |
 //! | `/version`, `/health` | the pages of the client port, and `Member::report` |
-//!
-//! `quorate-server` serves it with `serve_peers`.
 
 mod leases;
 mod members;

@@ -1,7 +1,4 @@
 //! The HTTP service of a listener for clients. `dispatch` answers gRPC calls, and `router` answers all other requests.
-//!
-//! `quorate-server` creates it for a member, and the HTTP server (`server`) calls it for each
-//! request.
 
 use std::convert::Infallible;
 use std::fmt::Display;

@@ -1,7 +1,6 @@
 //! The state that all handlers share: the member, the runtime, the metrics and the limits of one server.
 //!
 //! The handlers are methods of [`Api`]. Each service has a file of its own for them (`kv`, `lease`, `maintenance`, …).
-//! `dispatch` calls them, and so does the simulator, directly and without HTTP.
 
 use std::net::SocketAddr;
 use std::ops::Deref;

@@ -1,6 +1,4 @@
 //! Writes and reads single HTTP/2 frames, to imitate clients that behave differently from this project's client.
-//!
-//! The tests in `serve` and `ends_of_calls` use it.
 
 use quorate_runtime::io::{AsyncReadExt, AsyncWriteExt};
 use quorate_runtime::net::{Address, BoxStream};

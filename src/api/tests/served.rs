@@ -1,6 +1,4 @@
 //! Starts a member with its client port on a real socket, and connects to it.
-//!
-//! The tests of this directory that need a member use it.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! The command line of `quorate-bench`: its subcommands and their options. `main` calls [`subcommand`], which parses
-//! and checks them.
+//! The command line of `quorate-bench`: its subcommands and their options.
 
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;

@@ -1,5 +1,4 @@
-//! The progress bar of a run. It is drawn on stderr, and only if stderr is a terminal. The monitor in `generator` moves
-//! it.
+//! The progress bar of a run. It is drawn on stderr, and only if stderr is a terminal.
 
 use std::cell::Cell;
 use std::time::Duration;

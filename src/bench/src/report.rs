@@ -1,4 +1,4 @@
-//! Results of the load generator: a table for people, JSON for programs. `generator` fills them in.
+//! Results of the load generator: a table for people, JSON for programs.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,4 @@
-//! Walks through one bucket, from its first pair to its last. `reader` uses it for the names of the buckets and for the
-//! pairs of each bucket.
+//! Walks through one bucket, from its first pair to its last.
 //!
 //! A cursor holds one page of each level of the tree. It verifies these conditions:
 //!

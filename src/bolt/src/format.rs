@@ -1,5 +1,4 @@
-//! The bytes of pages, elements and metas. All numbers are little-endian. `reader` and `cursor` parse these bytes, and
-//! `writer` writes them.
+//! The bytes of pages, elements and metas. All numbers are little-endian.
 //!
 //! | what | bytes |
 //! |---|---|

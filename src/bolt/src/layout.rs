@@ -1,4 +1,4 @@
-//! Decides which pair goes on which page. Both passes of `writer` use it.
+//! Decides which pair goes on which page.
 //!
 //! A leaf takes pairs until the next one does not fit. A pair that is larger than a page gets a leaf of its own, with
 //! overflow pages. A full leaf gets the next page number and becomes a child of the branch above. A branch is also

@@ -1,5 +1,4 @@
-//! Reads and writes bbolt files without a database. Every etcd snapshot has this format. The store uses this crate to
-//! export and import snapshots, and `quorateutl` to read and copy etcd's files.
+//! Reads and writes bbolt files without a database. Every etcd snapshot has this format.
 //!
 //! **The format.** A file is a sequence of pages. Pages 0 and 1 are *metas*. A meta has the page size, the number of
 //! pages and the page of the root. Of the valid metas, the one with the higher transaction id counts. The root is a

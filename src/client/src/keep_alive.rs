@@ -1,5 +1,4 @@
-//! Renews leases over one streaming call. The server answers each message in order. `quoratectl` and the simulator's
-//! workloads use it.
+//! Renews leases over one streaming call. The server answers each message in order.
 
 use futures_util::stream;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;

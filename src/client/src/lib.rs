@@ -1,5 +1,4 @@
-//! The client library: connections for tonic's generated clients. `quoratectl`, the proxies, discovery and the
-//! simulator's workloads use it.
+//! The client library: connections for tonic's generated clients.
 //!
 //! ```no_run
 //! # async fn example(rt: quorate_runtime::Rt) -> Result<(), Box<dyn std::error::Error>> {

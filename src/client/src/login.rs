@@ -1,5 +1,4 @@
-//! Logs a connection in with a name and a password, so that each of its requests has the user's token. `quoratectl`,
-//! the gRPC proxy and discovery use it.
+//! Logs a connection in with a name and a password, so that each of its requests has the user's token.
 
 use http::{HeaderName, HeaderValue};
 use quorate_proto::etcdserverpb::AuthenticateRequest;

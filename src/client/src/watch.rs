@@ -1,5 +1,4 @@
-//! Watches keys over one streaming call, which can have many watches. `quoratectl`, the gRPC proxy, discovery and the
-//! simulator's workloads use it.
+//! Watches keys over one streaming call, which can have many watches.
 //!
 //! Requests are sent at once, and responses come in order. The caller must match responses to requests: `created`
 //! responses come in the order of the requests. The stream does not repeat anything after its connection breaks. To go

@@ -1,4 +1,4 @@
-//! Runs a user's command as a child process. `watch`, the v2 command `exec-watch`, and `holder` call it.
+//! Runs a user's command as a child process.
 
 use std::ffi::OsStr;
 use std::io::{self, ErrorKind};

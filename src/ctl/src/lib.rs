@@ -1,7 +1,6 @@
 //! `quoratectl`: the client for the command line. It has etcdctl's commands, flags, output and exit statuses.
 //!
-//! [`run`] is the whole program. The program `quorate` calls it (in its module `tools`) when it is started as
-//! `quoratectl` or `etcdctl`. A command goes through these steps:
+//! [`run`] is the whole program. A command goes through these steps:
 //!
 //! 1. `cli` finds it in `commands::ROOT`, and separates its flags from its arguments.
 //! 2. Its file in `commands` builds a request from them. Wrong arguments end here, before anything is sent.

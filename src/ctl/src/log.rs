@@ -1,5 +1,4 @@
-//! Log lines on standard error, in the form of etcdctl's: a JSON object in each line. `options` writes them for
-//! `ETCDCTL_*` variables that are unknown or conflict with a flag.
+//! Log lines on standard error, in the form of etcdctl's: a JSON object in each line.
 
 use jiff::Timestamp;
 

@@ -1,5 +1,4 @@
-//! Writes to standard output, and ends the process if that fails. The commands of both APIs print through it. It also asks
-//! the user before a command changes data.
+//! Writes to standard output, and ends the process if that fails. It also asks the user before a command changes data.
 
 use std::io::{self, ErrorKind, IsTerminal as _, Write};
 

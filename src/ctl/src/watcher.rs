@@ -1,5 +1,4 @@
-//! A watch that survives broken connections. The commands `watch`, `elect` and `make-mirror` use it, and `holder` waits
-//! with it for the deletion of a key.
+//! A watch that survives broken connections.
 
 use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchResponse};

@@ -1,5 +1,4 @@
-//! Forms and queries in URL encoding (`application/x-www-form-urlencoded`). Members that register with a discovery
-//! service send them, and [`crate::server`] reads them.
+//! Forms and queries in URL encoding (`application/x-www-form-urlencoded`).
 
 use std::fmt::Write as _;
 

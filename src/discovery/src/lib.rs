@@ -8,8 +8,7 @@
 //!   all have come.
 //! - [`url`]: the members do the same at an HTTP service, with etcd's older protocol. [`server`] is such a service.
 //!
-//! The program calls this crate before a new member starts (`discovery` in `quorate`). Proxies and `quoratectl` use it
-//! to find a cluster. Nothing here touches a member's data. If discovery fails, the member has created nothing.
+//! Nothing here touches a member's data. If discovery fails, the member has created nothing.
 
 mod backoff;
 mod form;

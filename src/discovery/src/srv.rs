@@ -6,9 +6,6 @@
 //! | clients | `_etcd-client-ssl._tcp.DOMAIN` | `_etcd-client._tcp.DOMAIN` |
 //!
 //! If `--discovery-srv-name` is set, its value is appended to the service, as in `_etcd-server-NAME._tcp.DOMAIN`.
-//!
-//! The program calls `founders` before a new member starts (`discovery` in `quorate`). `quoratectl` and the proxies
-//! call `clients`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

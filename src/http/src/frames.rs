@@ -7,9 +7,6 @@
 //! It validates nothing. The HTTP parser sees the same bytes and refuses a client that breaks the rules; after that it
 //! does not matter what the walker finds. A connection that does not begin with HTTP/2's preface is skipped as a whole,
 //! at the cost of one comparison per read.
-//!
-//! The authority filter (`authority`) uses the walker. The ping limit (`ping_limit`) uses only the readers of the
-//! preface and of frame headers.
 
 /// The first bytes that the client of an HTTP/2 connection sends (RFC 9113, section 3.4).
 pub(crate) const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

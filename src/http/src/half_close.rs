@@ -7,8 +7,6 @@
 //! [`HalfClose`] notices a client that is gone, in hyper's place. Once the client's side has ended, the response must
 //! begin within [`ANSWER_PAUSE_MAX`], and must not pause for longer. Otherwise the connection fails, and its call leaves
 //! the queue in which it waits. If hyper reads again, it gets the end of the stream as usual.
-//!
-//! The HTTP server (`server` in `quorate-serve`) wraps connections in it.
 
 use std::io;
 use std::pin::Pin;

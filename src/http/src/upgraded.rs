@@ -1,6 +1,4 @@
 //! A connection that has switched from HTTP to another protocol.
-//!
-//! The gateway's WebSockets (`gateway::websocket` in `quorate-api`) read and write through it.
 
 use std::io;
 use std::pin::Pin;

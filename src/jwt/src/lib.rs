@@ -1,5 +1,4 @@
-//! Signs and verifies JSON Web Tokens (`--auth-token=jwt,…`). The program (`quorate`) calls `token_kind` with that
-//! flag, and the member uses the result through its trait `TokenSigner`.
+//! Signs and verifies JSON Web Tokens (`--auth-token=jwt,…`).
 //!
 //! This crate opens no file: the caller passes a function that reads the key files. It needs no runtime either, because
 //! `aws-lc-rs` draws the random numbers for signatures itself.

@@ -1,5 +1,4 @@
-//! The settings with which a member starts. The program (`quorate`) makes them from its flags; the offline tools and
-//! the simulator make their own.
+//! The settings with which a member starts.
 
 pub(crate) mod desired;
 mod own_operations;

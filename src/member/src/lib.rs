@@ -1,5 +1,4 @@
-//! A running member: one Raft node, one store, and the two loops between them. The program (`quorate`) and the
-//! simulator start it. The API (`quorate_api`) serves clients through its handle, `Member`.
+//! A running member: one Raft node, one store, and the two loops between them.
 //!
 //! Follow a put from the socket to disk and back. Each place where it can **wait** or be **refused** is marked.
 //!

@@ -1,5 +1,4 @@
-//! A member's metrics, under etcd's names (etcd `server/etcdserver/metrics.go` and the files beside it). The loops, the
-//! tasks and the API update them, and the API prints them at `/metrics`.
+//! A member's metrics, under etcd's names (etcd `server/etcdserver/metrics.go` and the files beside it).
 //!
 //! Each member has a registry of its own, so that many members can run in one process. The handle of each metric is
 //! kept, so that no request has to look it up. Durations are measured by the runtime's clock, never by the metrics

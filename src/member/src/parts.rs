@@ -1,5 +1,4 @@
-//! Connects the parts that serve the calls of `Member`. The start of a member (`start`) makes them once, and all clones
-//! of `Member` share them.
+//! Connects the parts that serve the calls of `Member`. All clones of `Member` share them.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! Keeps the transport's peers the same as the cluster's members. `membership::follow` calls it with each new
-//! membership.
+//! Keeps the transport's peers the same as the cluster's members.
 
 pub(crate) mod incoming;
 pub mod late_heartbeats;

@@ -1,4 +1,4 @@
-//! The workers that read the database for clients, so that no reactor does. The API reaches them through `Member`.
+//! The workers that read the database for clients, so that no reactor does.
 //!
 //! Short and long reads have separate workers, so that a get does not wait behind lists. A worker's thread is started
 //! when all others are busy.

@@ -1,5 +1,4 @@
-//! Starts a member: opens or creates its data, connects its parts, and spawns its loops and tasks. `Member::start`
-//! and `quorate_steward` call it.
+//! Starts a member: opens or creates its data, connects its parts, and spawns its loops and tasks.
 
 pub(crate) mod background;
 pub(crate) mod publish;

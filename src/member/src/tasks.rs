@@ -1,4 +1,4 @@
-//! Work beside the loops that needs several parts of the member. `start::background` spawns it.
+//! Work beside the loops that needs several parts of the member.
 
 pub mod claim;
 pub mod survey;

@@ -1,5 +1,5 @@
-//! Reports a member's internal state to the simulator, which checks it (see [`quorate_runtime::witness`]). The apply
-//! loop, `peer_outbox`, `snapshot_sender` and a restart call it. There are two kinds of reports:
+//! Reports a member's internal state to the simulator, which checks it (see [`quorate_runtime::witness`]). There are
+//! two kinds of reports:
 //!
 //! - Promises to other members, as their messages are sent: the member has voted, or has durably written entries. It
 //!   must still know them after a crash.

@@ -1,5 +1,4 @@
-//! The etcd release that this program claims to be, and versions as members compare them. `cluster_version`,
-//! `downgrade` and `membership` compare them.
+//! The etcd release that this program claims to be, and versions as members compare them.
 
 use std::fmt;
 

@@ -1,5 +1,4 @@
-//! Serves a member's watches: one hub for each reactor, and a task that drives it. The API opens its streams here
-//! (`Member::open_watch_stream`), and `background` spawns the tasks.
+//! Serves a member's watches: one hub for each reactor, and a task that drives it.
 //!
 //! A watch stream belongs to the hub of the reactor on which its connection lives. So a hub, its streams and its driver
 //! share one thread, and ten thousand watchers hear of a write without a message between threads. The apply loop only

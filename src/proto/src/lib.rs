@@ -1,5 +1,4 @@
 //! etcd's wire types: the public v3 API, internal Raft requests, Raft messages, and records of the write-ahead log.
-//! Members, the client, the proxies and the tools all use these types.
 //!
 //! The code is generated at build time from `proto/`, with the names and numbers of etcd 3.7. All byte fields, such as
 //! keys and values, are [`bytes::Bytes`], so decoding from a `Bytes` copies nothing. Answers and events contain encoded

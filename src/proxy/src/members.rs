@@ -4,9 +4,6 @@
 //! - Calls take turns on the connections that work. If there is none, a call waits a moment for one. So clients do not
 //!   notice if all members are gone for a short time, for example while their service manager restarts them.
 //! - The list of endpoints can be replaced at any time. `endpoint_sync` does so when the members change.
-//!
-//! The program (`quorate`) creates it from the operator's endpoints. `grpc::call` takes a connection for each call,
-//! the watch hub one for each shared watch, and `grpc::pages` opens a stream for a member's HTTP pages.
 
 use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};

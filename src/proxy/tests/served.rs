@@ -1,6 +1,4 @@
 //! Starts a member and a proxy in front of it, and connects to the proxy.
-//!
-//! The tests of the gRPC proxy in this directory use it.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! Turns the settings into the configuration of a member and its listeners. `main` calls it once, before it touches the
-//! data directory.
+//! Turns the settings into the configuration of a member and its listeners.
 //!
 //! First come etcd's checks, in etcd's order and with etcd's texts. Then each setting that has no effect here gets a
 //! warning.

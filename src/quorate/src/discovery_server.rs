@@ -1,5 +1,4 @@
-//! The command `quorate discovery`: runs a discovery server. `quorate-discovery` has the server itself. `main` calls
-//! this module if the first argument is `discovery`.
+//! The command `quorate discovery`: runs a discovery server. `quorate-discovery` has the server itself.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;

@@ -1,4 +1,4 @@
-//! Metrics of Go's runtime, with constant values. `server_metrics` registers them.
+//! Metrics of Go's runtime, with constant values.
 //!
 //! Quorate has no Go runtime, but dashboards for etcd query these names. The Go metrics for which this process has a
 //! real value are in `process`.

@@ -1,5 +1,5 @@
-//! The log: one JSON object per line, in the format of etcd's logger (zap). `main` or `proxies` starts it, and it then
-//! receives the `tracing` events of all crates.
+//! The log: one JSON object per line, in the format of etcd's logger (zap). It receives the `tracing` events of all
+//! crates.
 //!
 //! ```text
 //! {"level":"info","ts":"2026-11-21T00:18:00.505000Z","caller":"quorate/run.rs:80","msg":"saved snapshot"}

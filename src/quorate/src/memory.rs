@@ -1,4 +1,4 @@
-//! Keeps memory from being swapped out (`--memory-mlock`). `run` calls it first when it starts a member.
+//! Keeps memory from being swapped out (`--memory-mlock`).
 //!
 //! etcd maps its database file into memory, and locks those pages. Quorate maps no file; its index and caches are on
 //! the heap. So the whole process is locked, each page when it is first touched.

@@ -1,5 +1,5 @@
 //! Profiles of this process (`--enable-pprof`): where it spends CPU time, and which code allocated the memory that it
-//! holds. `main` and the gRPC proxy start the profiler, and the pages below `/debug/pprof/` call it.
+//! holds.
 //!
 //! - CPU: a timer sends a signal 100 times per second of CPU time, and its handler records the stack of the interrupted
 //!   thread. This costs nothing until a profile is requested. The first request [prepares](prepare) the unwinder.

@@ -1,6 +1,5 @@
 //! Metrics that the program adds to those of the member and the API: the release, resource usage, feature gates (etcd
-//! `server/etcdserver/metrics.go`), and the names of Go's runtime. `run`, the gRPC proxy and the proxy for plain HTTP
-//! register them.
+//! `server/etcdserver/metrics.go`), and the names of Go's runtime.
 
 use prometheus::{IntGaugeVec, Opts, Registry};
 

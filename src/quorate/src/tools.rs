@@ -1,5 +1,5 @@
 //! The tools that are part of this program. A link to it with the name of a tool runs that tool, so there is one file
-//! to install. The names of etcd's tools work too. `main` calls this module before anything else.
+//! to install. The names of etcd's tools work too.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;

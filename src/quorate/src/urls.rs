@@ -1,4 +1,4 @@
-//! etcd's checks of the URLs in its flags. `config` runs these checks before a listener is bound.
+//! etcd's checks of the URLs in its flags.
 
 use std::net::IpAddr;
 

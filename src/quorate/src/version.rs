@@ -1,5 +1,4 @@
-//! The output of `--version`: etcd's four lines, which tools parse, and then Quorate's own version. `main` prints it.
-//! The log line at the start (`run`) and the metrics use the same constants.
+//! The output of `--version`: etcd's four lines, which tools parse, and then Quorate's own version.
 
 /// The etcd release whose behaviour this version has.
 pub(crate) const ETCD_VERSION: &str = quorate_member::SERVER_VERSION;

@@ -11,7 +11,7 @@
 //! linearizable reads until they may be answered. [`wire`] translates between raft-rs's types and etcd's bytes; no
 //! other module knows both.
 //!
-//! The caller is `quorate-member`. Nothing in this crate knows what an entry means.
+//! Nothing in this crate knows what an entry means.
 
 mod drain;
 pub mod log;

@@ -1,5 +1,4 @@
-//! Translates between raft-rs's types and etcd's. No other file knows both. The driver (`node`) calls it for each entry
-//! and message that enters or leaves raft-rs.
+//! Translates between raft-rs's types and etcd's. No other file knows both.
 //!
 //! The log's files and the network carry etcd's bytes. A configuration change needs care, because raft-rs decodes the
 //! data of such an entry itself, and its `ConfChangeType` has other numbers than etcd's (etcd: UpdateNode 2,

@@ -1,5 +1,5 @@
 //! Assertions that only test builds check. They replace `debug_assert!`, which no profile of this workspace enables for
-//! the project's own crates. The Raft driver (`quorate_raft`) and the raft loop use them.
+//! the project's own crates.
 
 /// True in builds with the feature `simulation`, which the simulator and the workspace's tests use.
 pub const IS_CHECKED: bool = cfg!(feature = "simulation");

@@ -1,5 +1,4 @@
-//! The runtime on a real machine: tokio's event loops, kernel sockets, real files and threads. The server, the tools
-//! and the tests that use real files and sockets start this runtime, and then use it only as an `Rt`.
+//! The runtime on a real machine: tokio's event loops, kernel sockets, real files and threads.
 //!
 //! [`TokioRuntime::run`] covers the whole life of a process:
 //!

@@ -1,6 +1,6 @@
 //! Hooks into the program that embeds the API. They show variables, set the log's level, and take profiles.
 //!
-//! The program (`quorate`) supplies them, and the pages in `debug` and `pprof` call them.
+//! The program (`quorate`) supplies them.
 
 use std::fmt;
 use std::sync::Arc;

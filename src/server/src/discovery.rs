@@ -1,5 +1,5 @@
 //! Finds the founding members before the member starts, if the flags do not name them: by DNS, by a token or by a URL.
-//! `quorate-discovery` has the protocols. A server calls it, and so does the proxy for plain HTTP.
+//! `quorate-discovery` has the protocols.
 //!
 //! A member that already has a log skips discovery. Nothing is written to the data directory before the founders are
 //! known.

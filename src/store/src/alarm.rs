@@ -1,5 +1,4 @@
-//! The alarms: problems for which the cluster refuses certain requests. `apply` changes them for alarm entries, and
-//! checks them before it applies a request.
+//! The alarms: problems for which the cluster refuses certain requests.
 //!
 //! An entry in the log raises an alarm for a member, and another entry clears it. The member itself or an operator
 //! proposes these entries. While a NOSPACE alarm is active, requests that add data are refused. While a CORRUPT alarm

@@ -1,5 +1,5 @@
 //! How one log entry changes the state. No other code does that, except when a received snapshot replaces the whole
-//! state. The writer (`store`) calls this module for each committed entry.
+//! state.
 //!
 //! The effect of an entry depends on the state and on the entry only. It depends on no clock, no random number, and no
 //! setting that may differ between members. Three settings are exceptions, as in etcd: the minimum time to live of a

@@ -1,6 +1,5 @@
 //! The hashes that are computed at each compaction. A `HashKV` request for the revision of a compaction is answered
-//! with such a hash. `apply` records each compaction here, the writer (`store`) adds the computed hashes, and `view`
-//! reads them.
+//! with such a hash.
 //!
 //! etcd finishes each compaction before it starts the next one. While it deletes rows, it hashes everything that was
 //! written since the compaction before. Here rows are deleted later. By then more compactions may have been applied,

@@ -1,4 +1,4 @@
-//! Reads many entries of a table straight from the file. Scans, hashes, snapshots, copies and large lists use it.
+//! Reads many entries of a table straight from the file.
 //!
 //! redb allocates each page that it reads and evicts another one for it, which costs several times the read itself. A cursor
 //! reads leaves into one buffer, and neighbouring leaves in one call. Only branches go to the row cache.

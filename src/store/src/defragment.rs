@@ -1,5 +1,5 @@
 //! Defragmentation copies the database into a new, smaller file, which then replaces the old one. Entries are applied
-//! and flushed meanwhile. The writer (`store`) schedules the steps, and `job` runs them.
+//! and flushed meanwhile.
 //!
 //! 1. The copy waits until all compactions that were applied before the request have deleted their rows; it would free
 //!    nothing otherwise. Then the new file is created beside the database. The next start removes a file with this name

@@ -1,5 +1,4 @@
-//! The bytes in the database: rows, their narrow copies, leases, and the records of the table `meta`. `tables` writes
-//! these bytes. `open`, `rows` and the other readers of the file verify and parse them here.
+//! The bytes in the database: rows, their narrow copies, leases, and the records of the table `meta`.
 //!
 //! Each value begins with a CRC-32C (little-endian) over the table name, the key and the rest of the value, because
 //! redb does not verify what it reads. Numbers in keys are big-endian, so that the byte order is the order of the

@@ -1,5 +1,4 @@
-//! etcd's `HashKV`: a hash over the rows up to a revision. Members compare it to detect that their data differ. `view`
-//! computes it for requests, `job` for compactions, and `snapshot::file_hash` for files.
+//! etcd's `HashKV`: a hash over the rows up to a revision. Members compare it to detect that their data differ.
 //!
 //! The hash is a CRC-32C over the word `key`, and then over key and value of each counted row, as they are in etcd's
 //! file and in the order of writing. Members delete compacted rows at different times, and the hash must not depend on

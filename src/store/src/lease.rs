@@ -1,5 +1,4 @@
-//! The leases: which exist, how long each was granted for, and which keys are attached to it. `apply` and `mvcc::write`
-//! change them, and views read them.
+//! The leases: which exist, how long each was granted for, and which keys are attached to it.
 //!
 //! A lease is a replicated record. Nothing here measures time: the leader decides when a lease has expired, and then
 //! proposes its revocation. The leader also proposes checkpoints, which record the remaining time.

@@ -1,5 +1,4 @@
-//! The members of the cluster, the ids of removed members, and the version that all members support. `apply` changes
-//! them for committed entries, and views read them.
+//! The members of the cluster, the ids of removed members, and the version that all members support.
 //!
 //! Raft's configuration changes add, promote, update and remove members. The context of each change is etcd's JSON of
 //! the member. A refused change must not reach Raft's configuration. So [`Membership::check`] is called before Raft

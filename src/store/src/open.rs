@@ -1,5 +1,4 @@
-//! Creates and opens the database file. The writer (`store`) calls it at the start, and `snapshot::import` to create a
-//! database from a snapshot.
+//! Creates and opens the database file.
 //!
 //! A new file is complete before it gets its name. It is created under a temporary name with all its content and
 //! synced. Then it is renamed, and the directory is synced. A crash leaves at most the file with the temporary name,

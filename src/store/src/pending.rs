@@ -1,4 +1,4 @@
-//! Pending rows: applied, and not yet in the database. `rows` keeps them for the writer and for each view.
+//! Pending rows: applied, and not yet in the database.
 //!
 //! A *generation* is a list of rows in the order of their revisions. The writer appends to it while readers hold it.
 //! Each view knows how many rows of the generation belong to it. So an append needs no lock, and moves no row: the rows

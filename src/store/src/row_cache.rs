@@ -1,4 +1,4 @@
-//! A cache for rows that were read from the database. `rows` looks here before it reads the database.
+//! A cache for rows that were read from the database.
 //!
 //! A look-up here costs about a tenth of a look-up in the database's tree, and clients read the same lists again and
 //! again. A row never changes, so a cached row is never stale. All views share one cache. Rows that a compaction has

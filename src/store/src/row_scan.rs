@@ -1,4 +1,4 @@
-//! Iterates over rows in the order in which they were written. Snapshots, hashes and watches use it.
+//! Iterates over rows in the order in which they were written.
 //!
 //! A scan owns what it reads, so another worker may take over the scan between two rows. By default a scan uses the row
 //! cache only for bases: rows that are read once must not replace rows that are read often.

@@ -1,5 +1,4 @@
-//! The state that entries change. Only the writer has it; readers get views of it. `open` builds it, `apply` changes
-//! it, and `store` owns it.
+//! The state that entries change. Only the writer has it; readers get views of it.
 
 use quorate_proto::raftpb::ConfState;
 use quorate_types::{LogIndex, Term};

@@ -1,5 +1,5 @@
-//! The writer of the state. The apply loop calls it: it applies entries one by one, publishes views for readers, and
-//! hands out the jobs that write to the database (`jobs`).
+//! The writer of the state. It applies entries one by one, publishes views for readers, and hands out the jobs that
+//! write to the database (`jobs`).
 
 pub(crate) mod entry_read;
 mod jobs;

@@ -1,4 +1,4 @@
-//! Examines every byte of a database that no member uses. `quorateutl check` calls it.
+//! Examines every byte of a database that no member uses.
 //!
 //! A member reads the table `narrow` at its start, and the rows with the values only when a client asks for them. So it
 //! can run for months with a damaged row. This module reads all rows, and compares the tables with each other.

@@ -2,7 +2,7 @@
 //!
 //! etcd does this on the listeners for peers and for metrics (`client/pkg/transport/listener_tls.go`, `checkCertSAN`).
 //! A host name in the certificate matches if a reverse look-up of the address gives that name, or if the name resolves
-//! to the address. The server's side (`server`) calls the check after each handshake on these listeners.
+//! to the address.
 
 use std::net::IpAddr;
 

@@ -1,9 +1,6 @@
 //! Parses a certificate, and decides whether it is valid for a host.
 //!
 //! Names match by the rules of Go's `crypto/x509`, and errors have Go's texts, because those appear in etcd's log.
-//!
-//! The search for a chain (`chain`), the verifiers (`verifier`) and the other checks of this crate read certificates
-//! through it.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 

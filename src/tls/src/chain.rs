@@ -15,8 +15,7 @@
 //! - *In the whole chain*, each extended key usage allows the purpose. No certificate has a name that a certificate
 //!   above it excludes (`names`). All certificates have a common policy, if one of them demands that (`policies`).
 //!
-//! If a chain breaks a rule, the search goes on, because another chain may obey them all. The verifiers (`verifier`)
-//! call `Roots::verify` during a handshake.
+//! If a chain breaks a rule, the search goes on, because another chain may obey them all.
 
 mod names;
 mod policies;

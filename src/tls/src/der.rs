@@ -1,7 +1,7 @@
 //! Splits DER, the binary encoding of certificates, into its elements. It never reads beyond its input.
 //!
-//! The search for a chain (`chain`) uses it for the raw bytes of subjects, algorithm identifiers and name constraints.
-//! It is written by hand because `x509_parser` does not give the raw bytes of all of them.
+//! It gives the raw bytes of subjects, algorithm identifiers and name constraints. It is written by hand because
+//! `x509_parser` does not give the raw bytes of all of them.
 
 /// The tag of a sequence.
 pub const SEQUENCE: u8 = 0x30;

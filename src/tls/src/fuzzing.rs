@@ -1,4 +1,4 @@
-//! Checks a peer's certificates without a connection. The fuzz target `certificates` calls it.
+//! Checks a peer's certificates without a connection.
 
 use std::time::Duration;
 

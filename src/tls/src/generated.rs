@@ -2,8 +2,6 @@
 //!
 //! They encrypt connections, but prove nothing: each member trusts every other. They have etcd's form and file names,
 //! so etcd and Quorate can each use the files that the other has generated.
-//!
-//! The program calls `generated` when a member or the gRPC proxy starts (`tls` and `proxies` in `quorate`).
 
 use std::io;
 use std::path::Path;

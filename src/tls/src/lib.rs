@@ -13,8 +13,7 @@
 //! streams come from the runtime. rustls does not take its random numbers from the runtime, so a simulation replaces
 //! their source ([`Protocol::with_provider`]).
 //!
-//! The program sets up TLS for a member from its flags (`tls` in `quorate`). Proxies, `quoratectl` and discovery use
-//! this crate, too.
+//! The program sets up TLS for a member from its flags (`tls` in `quorate`).
 
 mod address_check;
 mod authorities;

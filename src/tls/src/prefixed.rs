@@ -1,6 +1,4 @@
 //! A stream whose first bytes were read already, to find out its protocol.
-//!
-//! The listener (`listener`) passes it on, so that the handshake or a plain server sees all bytes of the connection.
 
 use std::future::poll_fn;
 use std::io::{self, IoSlice};

@@ -9,8 +9,6 @@
 //!
 //! All checks together must finish within [`HANDSHAKE_LIMIT`]. The log names each connection that was refused, with the
 //! reason.
-//!
-//! The listener (`listener`) calls it for each connection that begins with a TLS record.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,4 @@
 //! The operator's TLS settings for one side of the server: its clients or its peers.
-//!
-//! The programs fill them in from their flags. `server` and `dialer` check them for contradictions before they use
-//! them.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,5 +1,4 @@
-//! Durations in the format of Go's `time` package: `1m30s`, `100ms`, `2h0m0s`. Flags use this format, and so do the
-//! durations in log lines and in the output of the tools.
+//! Durations in the format of Go's `time` package: `1m30s`, `100ms`, `2h0m0s`.
 
 use std::fmt;
 

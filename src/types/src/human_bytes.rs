@@ -1,5 +1,4 @@
-//! Rounded sizes for people, as etcd's log shows them beside the exact number: `17 kB`, `2.1 MB`. Log lines, error
-//! messages and the output of the tools use them.
+//! Rounded sizes for people, as etcd's log shows them beside the exact number: `17 kB`, `2.1 MB`.
 
 use std::fmt;
 

@@ -1,5 +1,4 @@
-//! Ids and counters. Each has its own type, so that the compiler finds mix-ups. The store, Raft, the member and the
-//! tools all use these types.
+//! Ids and counters. Each has its own type, so that the compiler finds mix-ups.
 
 use std::fmt;
 

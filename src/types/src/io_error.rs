@@ -1,5 +1,4 @@
-//! Errors of the operating system, worded as in Go. The program, the proxies, discovery and `quoratectl` use these
-//! texts in their messages.
+//! Errors of the operating system, worded as in Go.
 
 use std::io;
 

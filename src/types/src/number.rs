@@ -1,5 +1,4 @@
-//! Parses numbers and booleans like Go's `strconv` with base 0: `0x1f`, `0o17`, `017`, `0b1`, `1_000`. The flag parsers
-//! of the server and of `quoratectl` call it.
+//! Parses numbers and booleans like Go's `strconv` with base 0: `0x1f`, `0o17`, `017`, `0b1`, `1_000`.
 
 use std::fmt;
 

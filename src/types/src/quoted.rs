@@ -1,5 +1,4 @@
 //! Go's `%q` format: text in double quotes with escaped control characters. etcd's errors show invalid input this way.
-//! The API and the parsers of flags, URLs and durations use this format for their errors.
 
 use std::fmt::{self, Write};
 

@@ -1,4 +1,4 @@
-//! The command `version`, which reads no files. `execute` in `lib.rs` runs it.
+//! The command `version`, which reads no files.
 
 use quorate_member::{CLUSTER_VERSION, SERVER_VERSION};
 

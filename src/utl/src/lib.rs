@@ -1,7 +1,6 @@
 //! `quorateutl`: restores, converts, checks and prints the files of members that do not run.
 //!
-//! It has all commands of etcdutl, with the same flags, outputs and exit codes, and some more. The server program calls
-//! [`run`] when it is started under the name `quorateutl` or `etcdutl`.
+//! It has all commands of etcdutl, with the same flags, outputs and exit codes, and some more.
 //!
 //! | module | what it does |
 //! |---|---|

@@ -1,5 +1,4 @@
-//! The output formats of `--write-out`, with etcdutl's layouts. `snapshot status` and `hashkv` print their answers in
-//! them. Other commands use `write_out` for plain text.
+//! The output formats of `--write-out`, with etcdutl's layouts.
 
 use std::io::{self, Write};
 

@@ -1,5 +1,5 @@
 //! Finds and reads etcd's Raft snapshots: the files `member/snap/*.snap`. Up to etcd 3.5 they contain all keys of the
-//! v2 API. `convert` and `backup` use it to find the snapshot from which a log of etcd continues.
+//! v2 API.
 
 use std::path::{Path, PathBuf};
 

@@ -1,5 +1,5 @@
 //! A small member for tests: a few hundred entries in a log of several segments, and a database that is a little
-//! behind. The tests of `backup`, `check`, `convert` and `snapshot` use it.
+//! behind.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,5 +1,4 @@
-//! The graph of dependencies between operations, and the search for cycles in it. The checker `append_cycles` builds it
-//! from the lists of a history.
+//! The graph of dependencies between operations, and the search for cycles in it.
 //!
 //! Its nodes are operations, and two kinds of helper nodes that keep the number of edges small:
 //!

@@ -1,5 +1,4 @@
-//! Collects the appends and reads of lists in a history, and checks that all versions of a list agree. The checker
-//! `append_cycles` builds its graph from the result.
+//! Collects the appends and reads of lists in a history, and checks that all versions of a list agree.
 
 use std::collections::{BTreeMap, BTreeSet};
 

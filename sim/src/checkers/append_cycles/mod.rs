@@ -17,8 +17,6 @@
 //!
 //! Other workloads delete ranges, and with them lists. A list that begins anew has another first element, and is judged
 //! as a list of its own. If a list may have been deleted, a missing key proves nothing.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 mod graph;
 mod lists;

@@ -1,5 +1,5 @@
 //! Collects everything that a run tells about each lease: its grants, its renewals, its end, and when it had which
-//! keys. The checker `leases` judges calls by it.
+//! keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 

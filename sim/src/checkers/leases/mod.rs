@@ -15,8 +15,6 @@
 //!
 //! If an id was granted twice, its times are not judged, because the two leases cannot be told apart. TimeToLive and
 //! Leases may show an old state, because no quorum confirms them.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 mod life;
 #[cfg(test)]

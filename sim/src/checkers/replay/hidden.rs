@@ -1,5 +1,5 @@
 //! Derives the changes of a hidden revision: no answered write claims it, and an automatic compaction removed it before
-//! the harness could read it. `Replay::new` calls this module.
+//! the harness could read it.
 //!
 //! Members report the request that made a revision when they apply it ([`Evidence::committed`]). The model says what
 //! that request changes. So if the store applied it differently, later reads contradict the model.

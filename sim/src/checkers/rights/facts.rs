@@ -1,5 +1,4 @@
-//! Derives from the calls of the Auth service which user had which rights at which time. The checker `rights` judges
-//! calls by it.
+//! Derives from the calls of the Auth service which user had which rights at which time.
 //!
 //! A right consists of facts: the user has a role, and the role has a permission. Some calls make a fact true, and
 //! others end it. The outcome of a call may be unknown, and a call takes effect at some moment between its beginning

@@ -14,8 +14,6 @@
 //! Some calls are answered from the member's own state, however far behind that is. They are judged by the revision in
 //! their answer: the member knew all changes that were made before that revision. Without a revision, they are judged
 //! by the token: a member accepts it only once it knows of the login, and so of all changes before that.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 mod facts;
 mod ranges;

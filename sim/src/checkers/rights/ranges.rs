@@ -1,5 +1,4 @@
-//! Ranges of keys as intervals, to compare what a call touches with what its user may touch. The checker `rights` uses
-//! them.
+//! Ranges of keys as intervals, to compare what a call touches with what its user may touch.
 
 /// The keys from `first` on and before `end`. Without an end these are all keys from `first` on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,8 +14,6 @@
 //!
 //! A run with a declared loss (of a majority of the members) is not judged, because the members' earlier reports are
 //! gone.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 #[cfg(test)]
 mod tests;

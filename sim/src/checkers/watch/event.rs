@@ -1,5 +1,5 @@
 //! Works out the events that a watch must receive for each revision, and compares them with the events that it
-//! received. The checker `watch` calls this module for each watch.
+//! received.
 
 use std::ops::RangeInclusive;
 

@@ -19,8 +19,6 @@
 //! - A cancellation has a reason: the client asked for it, the request is invalid, the next events were compacted, the
 //!   user has no right to the keys, or the watch starts in the future of a recovered cluster.
 //! - When all faults are over, every change arrives within the recovery limit.
-//!
-//! `checkers::judge` runs this checker on the evidence of each run.
 
 mod event;
 #[cfg(test)]

@@ -1,5 +1,4 @@
-//! Gives machines their names and addresses, and makes the machines of clients. `Cluster` and scenarios use the names.
-//! `run`, the operator of `faults::membership` and the tests in `sim/tests` make the machines of clients.
+//! Gives machines their names and addresses, and makes the machines of clients.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;

@@ -1,5 +1,4 @@
 //! The life of one member process: it runs the server of the product, and reports how that ended.
-//! [`Cluster::start_with`] runs it for each start of a member.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,5 +1,5 @@
 //! One file on the simulated disk: the cached contents that readers see, the durable contents, and the changes between
-//! them. `SimDisk` has one for each file, and tells it of every change and every crash.
+//! them.
 
 use std::collections::BTreeMap;
 

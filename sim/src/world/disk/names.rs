@@ -1,5 +1,4 @@
 //! One directory on the simulated disk: the names that readers see, the durable names, and the changes between them.
-//! `SimDisk` has one for each directory, and tells it of every change and every crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! One connection of the simulated network: two pipes of segments, and the streams that the processes at both ends
-//! hold. `SimNet` makes one for each successful connect, and tells it of mended links, resets and dead processes.
+//! hold.
 
 use std::collections::VecDeque;
 use std::io;

@@ -1,8 +1,8 @@
 //! etcd's JSON gateway: clients without gRPC call its methods with a POST of JSON.
 //!
-//! `router` passes requests below `/v3/` here. [`routes`] finds the method for a path, and [`json`] converts the
-//! request to the method's message. [`dispatch`] then answers it like any gRPC call, and the response is converted to
-//! JSON. So the gateway needs no code for individual methods, and behaves like gRPC.
+//! [`routes`] finds the method for a path, and [`json`] converts the request to the method's message. [`dispatch`] then
+//! answers it like any gRPC call, and the response is converted to JSON. So the gateway needs no code for individual
+//! methods, and behaves like gRPC.
 //!
 //! If a call has many responses, each is a line `{"result": …}`, and an error is a line `{"error": …}` ([`streams`]).
 //! If a call has many requests, the body holds one JSON object after the other. Calls also work over a WebSocket

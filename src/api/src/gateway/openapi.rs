@@ -1,7 +1,5 @@
 //! Describes the gateway in OpenAPI 3.0. The description is made from the routes and the `.proto` files, so it always
 //! matches them.
-//!
-//! `router` serves it at `/openapi.json`.
 
 use std::sync::LazyLock;
 

@@ -1,6 +1,4 @@
 //! Maps the gateway's paths to gRPC methods, as etcd's `google.api.http` annotations do (`api/etcdserverpb/rpc.proto`).
-//!
-//! The gateway looks up the method of each request here, and `openapi` describes all paths.
 
 use quorate_serve::Method;
 

@@ -3,8 +3,6 @@
 //!
 //! The first response decides the HTTP status, so the HTTP headers are sent only once that response is ready
 //! (grpc-gateway, `runtime/handler.go`).
-//!
-//! The gateway (the parent module) calls it for each method that is not unary.
 
 use std::fmt::Display;
 use std::pin::Pin;

@@ -12,7 +12,7 @@
 //! line is made when the client's socket has taken the previous one. The codec needs no random numbers, because only
 //! clients mask their frames.
 //!
-//! `router` passes requests for a WebSocket here. After the upgrade the HTTP server runs the call (`after_http`).
+//! After the upgrade the HTTP server runs the call (`after_http`).
 
 use std::convert::Infallible;
 use std::sync::Arc;

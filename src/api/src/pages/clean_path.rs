@@ -3,9 +3,6 @@
 //!
 //! Go's `http.ServeMux` does this on every port of etcd, with the same headers and body. Since Go 1.26 the status is
 //! 307 for all methods, so that a POST stays a POST.
-//!
-//! `router` calls it for the client port, and `peer` for the port for other members. The v2 API (`v2::path`) uses the
-//! same functions with another status.
 
 use std::borrow::Cow;
 use std::fmt::Write as _;

@@ -1,6 +1,4 @@
 //! `/health`: reports alarms, a missing leader, and a failed read.
-//!
-//! `router` calls it. `probes` uses the same read for its checks.
 
 use std::collections::BTreeSet;
 

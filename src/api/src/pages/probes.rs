@@ -2,8 +2,6 @@
 //!
 //! Each probe runs a list of named checks, which can also be requested one by one (etcd
 //! `server/etcdserver/api/etcdhttp/health.go`, Kubernetes KEP 2331).
-//!
-//! `router` calls it, for the client port and for listeners for metrics.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;

@@ -4,8 +4,6 @@
 //! each service, and columns for durations and errors. A call that has ended appears in each column whose minimum
 //! duration it reached, and in the column of errors if it failed. Each column keeps the last ten calls. The content of
 //! requests is not shown.
-//!
-//! `metrics` records each call here, and `page` shows the record.
 
 pub mod page;
 

@@ -1,4 +1,4 @@
-//! Finds the page for a path of plain HTTP. `service` passes every request on the client port here that is not gRPC.
+//! Finds the page for a path of plain HTTP.
 //!
 //! After the checks of `access` and `clean_path`, the first of these handlers that knows the path answers:
 //!

@@ -1,8 +1,6 @@
 //! Answers other members that ask the leader about leases: renews a lease (`/leases`), and tells its remaining time
 //! (`/leases/internal`).
 //!
-//! The service of the peer port (`peer`) calls it.
-//!
 //! Source: etcd `server/lease/leasehttp/http.go`.
 
 use std::fmt::Display;

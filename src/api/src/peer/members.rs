@@ -1,7 +1,5 @@
 //! Lists the members for other members, and promotes a learner. Only the leader can promote.
 //!
-//! The service of the peer port (`peer`) calls it.
-//!
 //! Source: etcd `server/etcdserver/api/etcdhttp/peer.go`.
 
 use bytes::Bytes;

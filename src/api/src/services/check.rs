@@ -1,7 +1,5 @@
 //! Validates requests before they reach the store. The checks and their order are etcd's.
 //!
-//! The handlers of the KV service (`kv`) call these checks.
-//!
 //! Source: etcd `server/etcdserver/api/v3rpc/key.go`, `server/etcdserver/txn/util.go`. The order decides which error a
 //! client gets for a request with two mistakes.
 

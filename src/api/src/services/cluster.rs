@@ -2,7 +2,7 @@
 //!
 //! Every response lists all members, sorted by id. Its header has no revision.
 //!
-//! `dispatch` calls these handlers. If clients must log in, a change needs the role `root`.
+//! If clients must log in, a change needs the role `root`.
 
 use std::sync::Arc;
 

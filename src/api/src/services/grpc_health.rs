@@ -1,7 +1,7 @@
 //! gRPC's health service. As in etcd, it knows only the server as a whole, which has the empty name.
 //!
-//! `dispatch` calls these handlers. If the feature gate `StopGRPCServiceOnDefrag` is on, `maintenance` makes them
-//! report "not serving" during a defragmentation.
+//! If the feature gate `StopGRPCServiceOnDefrag` is on, `maintenance` makes the service report "not serving" during a
+//! defragmentation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

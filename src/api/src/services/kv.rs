@@ -8,8 +8,6 @@
 //!
 //! As in etcd, the quota comes first: an invalid put that also exceeds the quota gets the error for the quota. A write
 //! that passes this check can still exceed the quota when it is applied, and is refused then.
-//!
-//! `dispatch` calls these handlers. Locks and elections (`concurrency`) read and write their keys through them.
 
 use std::fmt::Display;
 use std::sync::{Arc, Weak};

@@ -6,8 +6,6 @@
 //! A keep-alive stream answers each request in order with the TTL of the lease, or with 0 if the lease does not exist.
 //! Requests that have arrived together are renewed together, so that a client with many leases waits for a quorum only
 //! once.
-//!
-//! `dispatch` calls these handlers. Locks and elections (`concurrency`) grant leases through them.
 
 use std::sync::Arc;
 

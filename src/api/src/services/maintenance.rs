@@ -1,8 +1,7 @@
 //! The Maintenance service, with which operators inspect and maintain one member: status, alarms, hashes,
 //! defragmentation, downgrade. Snapshots are in [`crate::services::snapshot`].
 //!
-//! `dispatch` calls these handlers. If clients must log in, all calls need the role `root`, except those that read the
-//! status or list alarms.
+//! If clients must log in, all calls need the role `root`, except those that read the status or list alarms.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! Proposes a write to the cluster and returns its response. The proposal names the caller, so that members can check
 //! the caller's rights when they apply it.
-//!
-//! The handlers of `kv`, `lease` and `maintenance` write this way.
 
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 //!
 //! etcd has no reflection. Tools such as grpcurl and Postman use it; without it they need etcd's `.proto` files.
 //!
-//! `dispatch` calls the handler, for versions `v1` and `v1alpha` of the protocol.
+//! It serves the versions `v1` and `v1alpha` of the protocol.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

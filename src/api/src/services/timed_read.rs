@@ -1,4 +1,4 @@
-//! Runs a read of keys, measures it for the metrics, and logs it if it was slow. The handlers of `kv` read through it.
+//! Runs a read of keys, measures it for the metrics, and logs it if it was slow.
 //!
 //! A read is tried at once, with the rows in memory. If it needs the disk or is large, a worker lists its rows (`listing`).
 //!

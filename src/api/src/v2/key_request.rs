@@ -1,6 +1,6 @@
 //! Turns an HTTP request for keys into etcd's v2 `Request`, the message that the Raft log stores.
 //!
-//! The order of the checks and their texts are etcd's. `keys` calls it for each request.
+//! The order of the checks and their texts are etcd's.
 
 use http::Method;
 use quorate_proto::etcdserverpb::Request;

@@ -1,6 +1,4 @@
 //! Lists the client URLs of all members: `/v2/machines`. Old clients find the cluster this way.
-//!
-//! The v2 API's router (the parent module) calls it.
 
 use bytes::Bytes;
 use http::{Method, Response, StatusCode};

@@ -1,6 +1,4 @@
 //! Lists, adds, changes and removes the members of the cluster: `/v2/members`.
-//!
-//! The v2 API's router (the parent module) calls it.
 
 use bytes::Bytes;
 use http::header::CONTENT_TYPE;

@@ -1,4 +1,4 @@
-//! Decides whether a path belongs to the v2 API, and decodes it. `router` asks it before it tries other pages.
+//! Decides whether a path belongs to the v2 API, and decodes it.
 //!
 //! etcd 3.4 decodes a path before it routes the request. If the path is not in its shortest form, it redirects with the
 //! status 301, and so does this module. Newer versions of etcd use 307, as this server does for all other paths

@@ -1,7 +1,5 @@
 //! The head of a request to the v2 API, and two helpers for responses: the refusal of a method, and the header with the
 //! cluster's id.
-//!
-//! The v2 API's router (the parent module) makes the head, and passes it to the handlers.
 
 use http::header::{ALLOW, HeaderName, HeaderValue};
 use http::request::Parts;

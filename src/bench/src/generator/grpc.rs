@@ -1,5 +1,4 @@
-//! A small gRPC client, directly on h2. The workloads send their requests with it. The rows
-//! also use it to set servers up and to ask for their state.
+//! A small gRPC client, directly on h2.
 //!
 //! The load generator shares the machine with the server that it measures, so its own CPU time distorts the result. The
 //! generated clients start a task and box several futures for each call. Here a call is one HTTP/2 stream in the

@@ -1,5 +1,4 @@
-//! The load generator: many clients on a few connections and a few threads. `main` calls it for a single workload, and
-//! the rows of the driver for each of their measurements.
+//! The load generator: many clients on a few connections and a few threads.
 //!
 //! 1. [`run`] starts `threads` reactors. A reactor is a thread with an event loop. It has its share of the connections,
 //!    and one task for each client. A call runs in its client's task.

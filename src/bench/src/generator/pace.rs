@@ -1,5 +1,4 @@
-//! The times at which operations start. Before each operation, a client of the load generator asks `Pace` when the
-//! operation is due.
+//! The times at which operations start.
 //!
 //! *Closed loop:* a client starts its next operation when the last one is answered.
 //!

@@ -1,5 +1,4 @@
-//! The workloads: which requests a client sends, on which keys. The load generator (`generator`) calls `operate` in the
-//! task of each client.
+//! The workloads: which requests a client sends, on which keys.
 
 use std::ops::ControlFlow;
 

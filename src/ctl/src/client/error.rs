@@ -1,5 +1,4 @@
-//! Why a call has failed, in the words of etcd's Go client. `client` returns this error, and the commands turn it into
-//! a `Failure`.
+//! Why a call has failed, in the words of etcd's Go client.
 
 use quorate_types::Error;
 use tonic::{Code, Status};

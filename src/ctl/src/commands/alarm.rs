@@ -1,4 +1,4 @@
-//! The command `alarm`: lists alarms, and clears them. `quoratectl` runs it through the command table in `commands`.
+//! The command `alarm`: lists alarms, and clears them.
 
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmResponse, AlarmType};

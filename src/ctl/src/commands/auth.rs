@@ -1,5 +1,4 @@
-//! The command `auth`: switches authentication on and off, and shows whether it is on. `quoratectl` runs it through the
-//! command table in `commands`.
+//! The command `auth`: switches authentication on and off, and shows whether it is on.
 
 use quorate_proto::etcdserverpb::{
     AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest, AuthUserGrantRoleRequest,

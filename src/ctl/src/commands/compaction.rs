@@ -1,5 +1,4 @@
-//! The command `compaction`: removes old revisions of all keys. `quoratectl` runs it through the command table in
-//! `commands`.
+//! The command `compaction`: removes old revisions of all keys.
 
 use quorate_cli::flag::Flag;
 use quorate_proto::etcdserverpb::CompactionRequest;

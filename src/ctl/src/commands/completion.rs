@@ -1,5 +1,4 @@
-//! The command `completion`: prints a completion script for a shell. `quoratectl` runs it through the command table in
-//! `commands`.
+//! The command `completion`: prints a completion script for a shell.
 
 use quorate_cli::command::Mistake;
 use quorate_cli::completion::script;

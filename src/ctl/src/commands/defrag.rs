@@ -1,5 +1,4 @@
-//! The command `defrag`: lets members give free space in their databases back to the disk. `quoratectl` runs it through
-//! the command table in `commands`.
+//! The command `defrag`: lets members give free space in their databases back to the disk.
 
 use quorate_proto::etcdserverpb::DefragmentRequest;
 use quorate_types::GoDuration;

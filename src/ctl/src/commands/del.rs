@@ -1,5 +1,4 @@
-//! The command `del`: deletes keys. `quoratectl` runs it through the command table in `commands`. `txn` calls `request`
-//! for its `del` lines.
+//! The command `del`: deletes keys.
 
 use std::thread;
 use std::time::Duration;

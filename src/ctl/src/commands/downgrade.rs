@@ -1,5 +1,4 @@
-//! The command `downgrade`: checks, enables and cancels a downgrade of the cluster. `quoratectl` runs it through the
-//! command table in `commands`.
+//! The command `downgrade`: checks, enables and cancels a downgrade of the cluster.
 
 use quorate_proto::etcdserverpb::DowngradeRequest;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;

@@ -1,5 +1,4 @@
-//! The command `elect`: campaigns in an election, or follows its leaders. `quoratectl` runs it through the command
-//! table in `commands`.
+//! The command `elect`: campaigns in an election, or follows its leaders.
 
 use bytes::Bytes;
 use quorate_cli::flag::Flag;

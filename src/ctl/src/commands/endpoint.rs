@@ -1,5 +1,4 @@
-//! The command `endpoint`: shows the health, the status and the hash of members. `quoratectl` runs it through the
-//! command table in `commands`.
+//! The command `endpoint`: shows the health, the status and the hash of members.
 
 use futures_util::future::join_all;
 use quorate_cli::flag::Flag;

@@ -1,5 +1,4 @@
-//! The commands `help`, `options` and `version`: print texts about the program, and need no server. `quoratectl` runs
-//! them through the command table in `commands`.
+//! The commands `help`, `options` and `version`: print texts about the program, and need no server.
 
 use quorate_cli::command::find;
 use quorate_cli::help::{flags, help, usage};

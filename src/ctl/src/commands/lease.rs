@@ -1,5 +1,4 @@
-//! The command `lease`: grants, revokes, renews and shows leases. `quoratectl` runs it through the command table in
-//! `commands`. `holder` calls `renew` for the leases of its sessions.
+//! The command `lease`: grants, revokes, renews and shows leases.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! The command `lock`: holds a lock until a signal comes, or while a program runs. `quoratectl` runs it through the
-//! command table in `commands`.
+//! The command `lock`: holds a lock until a signal comes, or while a program runs.
 
 use bytes::Bytes;
 use quorate_cli::flag::Flag;

@@ -1,5 +1,4 @@
-//! The command `make-mirror`: copies all keys to another cluster, and then each change. `quoratectl` runs it through
-//! the command table in `commands`.
+//! The command `make-mirror`: copies all keys to another cluster, and then each change.
 
 use std::time::Duration;
 

@@ -1,5 +1,4 @@
-//! The command table of the v3 API (`ROOT`), with one file for each command or group of commands. `crate::run` looks up
-//! the command line in it.
+//! The command table of the v3 API (`ROOT`), with one file for each command or group of commands.
 
 mod alarm;
 mod auth;

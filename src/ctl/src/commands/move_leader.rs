@@ -1,5 +1,4 @@
-//! The command `move-leader`: makes another member the leader. `quoratectl` runs it through the command table in
-//! `commands`.
+//! The command `move-leader`: makes another member the leader.
 
 use quorate_proto::etcdserverpb::MoveLeaderRequest;
 

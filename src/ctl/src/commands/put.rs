@@ -1,5 +1,4 @@
-//! The command `put`: stores a value. `quoratectl` runs it through the command table in `commands`. `txn` calls
-//! `request` for its `put` lines.
+//! The command `put`: stores a value.
 
 use std::io::{self, Read};
 

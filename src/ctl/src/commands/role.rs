@@ -1,5 +1,4 @@
-//! The command `role`: changes and shows roles and their permissions. `quoratectl` runs it through the command table in
-//! `commands`.
+//! The command `role`: changes and shows roles and their permissions.
 
 use bytes::Bytes;
 use quorate_cli::flag::Flag;

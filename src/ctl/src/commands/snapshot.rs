@@ -1,5 +1,4 @@
-//! The command `snapshot save`: downloads a snapshot of a member. `quoratectl` runs it through the command table in
-//! `commands`.
+//! The command `snapshot save`: downloads a snapshot of a member.
 //!
 //! Success means that the file is whole, and has every write that was acknowledged before the command began.
 

@@ -1,5 +1,4 @@
-//! The command `txn`: reads a transaction from standard input, and sends it. `quoratectl` runs it through the command
-//! table in `commands`.
+//! The command `txn`: reads a transaction from standard input, and sends it.
 //!
 //! The input has three parts, each of which ends with an empty line: the comparisons, the requests to run if all
 //! comparisons hold, and the requests to run otherwise.

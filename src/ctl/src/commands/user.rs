@@ -1,5 +1,4 @@
-//! The command `user`: changes and shows users, their passwords and their roles. `quoratectl` runs it through the
-//! command table in `commands`.
+//! The command `user`: changes and shows users, their passwords and their roles.
 
 use quorate_cli::flag::Flag;
 use quorate_proto::authpb::UserAddOptions;

@@ -1,5 +1,4 @@
-//! The command `watch`: prints the changes of keys, and can run a program for each change. `quoratectl` runs it through
-//! the command table in `commands`.
+//! The command `watch`: prints the changes of keys, and can run a program for each change.
 //!
 //! The key comes from the arguments or from `ETCDCTL_WATCH_KEY`. With `-i`, each line of standard input creates a
 //! watch, and all of them run at the same time.

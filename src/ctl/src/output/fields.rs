@@ -1,4 +1,4 @@
-//! The form `fields`: a line with name and value for each field. The answers in `output` build their lines with it.
+//! The form `fields`: a line with name and value for each field.
 
 use std::fmt::{Display, Write};
 

@@ -1,6 +1,5 @@
 //! JSON in the form of Go's `encoding/json` for etcd's messages: names as in the `.proto` files, fields in their order,
-//! numbers as numbers, bytes as base64, and no fields with a zero value. The answers in `output` are written with it.
-//! `log` and `v2` use its quoting of texts.
+//! numbers as numbers, bytes as base64, and no fields with a zero value.
 
 use std::fmt::Write;
 

@@ -1,5 +1,4 @@
-//! The form `table`, with etcdctl's frame: headings are centred, and cells are aligned to the right. The answers of
-//! `member list` and `endpoint` use it.
+//! The form `table`, with etcdctl's frame: headings are centred, and cells are aligned to the right.
 
 use std::fmt;
 

@@ -1,5 +1,4 @@
-//! The exit statuses of the v2 commands, and their errors on standard error. The v2 commands, their options and their
-//! client call these functions to print an error, and return the resulting `Failure`.
+//! The exit statuses of the v2 commands, and their errors on standard error.
 
 use std::fmt::Display;
 

@@ -1,5 +1,4 @@
-//! The routes of the discovery server: those of etcd's public service, with the JSON of etcd's v2 key API. Each
-//! connection of the server (`server`) passes its requests here.
+//! The routes of the discovery server: those of etcd's public service, with the JSON of etcd's v2 key API.
 //!
 //! | request | answer |
 //! |---|---|

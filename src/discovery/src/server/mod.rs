@@ -1,5 +1,5 @@
 //! A discovery server with the protocol of etcd's public discovery service, for members that cannot or should not reach
-//! that service. The command `quorate discovery` runs it.
+//! that service.
 //!
 //! It keeps its tokens in one file (`journal`), which a single task writes (`store`). `registry` has the rules, and
 //! `answers` the routes.

@@ -1,7 +1,5 @@
 //! The registry with its file. One task makes all changes, one after the other: check, write to the file, apply,
 //! answer. So no client sees a change that a crash could undo.
-//!
-//! The server (`server`) runs that task, and the routes (`answers`) send it the changes that clients request.
 
 use std::io;
 use std::path::Path;

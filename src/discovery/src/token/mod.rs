@@ -9,8 +9,6 @@
 //! list again after each change, until all founders are in it. If the other cluster cannot be reached, the member tries
 //! again and again.
 //!
-//! The program calls `join` before a new member starts (`discovery` in `quorate`).
-//!
 //! Source: etcd `server/etcdserver/api/v3discovery/discovery.go`.
 
 mod service;

@@ -11,8 +11,6 @@
 //! the directory again after each change, until all founders are in it. If the service cannot be reached, the member
 //! tries again and again.
 //!
-//! The program calls `join` before a new member starts (`discovery` in `quorate`).
-//!
 //! Source: etcd 3.4 `etcdserver/api/v2discovery/discovery.go`.
 
 mod keys;

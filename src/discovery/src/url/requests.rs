@@ -1,6 +1,4 @@
 //! HTTP requests to a discovery service, directly or through a proxy. Each request has a connection of its own.
-//!
-//! The client of the v2 key API (`keys`) sends all its requests through it.
 
 use std::sync::Arc;
 use std::time::Duration;

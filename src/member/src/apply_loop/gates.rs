@@ -6,8 +6,6 @@
 //! would then write each answer out with a system call of its own. So all outcomes for another reactor travel in one
 //! message to a task there, its *gate*. The gate wakes all waiting tasks at once, and each connection has all its
 //! answers when it writes.
-//!
-//! The apply loop uses this, through `waiters`.
 
 use quorate_runtime::Rt;
 use quorate_runtime::sync::mpsc;

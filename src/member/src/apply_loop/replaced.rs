@@ -1,4 +1,4 @@
-//! Databases that a received snapshot or a defragmented copy has replaced. The apply loop owns them.
+//! Databases that a received snapshot or a defragmented copy has replaced.
 //!
 //! A replaced database stays open while views of it are read. Then it is closed, and its disk space is given back. Its
 //! file has no name any more.

@@ -1,5 +1,4 @@
-//! Logs clients in, and finds the user in whose name a request is made. The API (`quorate_api`) calls it through
-//! `Member`.
+//! Logs clients in, and finds the user in whose name a request is made.
 //!
 //! Users, roles and rights are replicated state, which the store keeps. This module has the part that is local to one
 //! member:

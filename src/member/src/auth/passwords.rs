@@ -1,4 +1,4 @@
-//! Hashes new passwords, and checks the passwords of clients that log in. `Logins` in `auth` calls it.
+//! Hashes new passwords, and checks the passwords of clients that log in.
 //!
 //! bcrypt is slow on purpose, so it runs on workers of its own. Further calls wait in the fair queue, where a client that
 //! gives up costs nothing.

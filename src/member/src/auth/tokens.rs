@@ -1,5 +1,4 @@
-//! Simple tokens: random texts that every member remembers for the user who got them. The apply loop adds and revokes
-//! them, and `Logins` in `auth` looks them up.
+//! Simple tokens: random texts that every member remembers for the user who got them.
 //!
 //! Members learn of tokens from the log, but tokens are not part of the replicated state: a restart forgets them, and a
 //! member that was restarted asks clients to log in again. Each member counts for itself how long a token was not used.

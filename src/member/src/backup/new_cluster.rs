@@ -1,5 +1,4 @@
-//! Makes the data directory of a backup: the only member of a new cluster, with random ids. `quorateutl backup` calls
-//! it.
+//! Makes the data directory of a backup: the only member of a new cluster, with random ids.
 //!
 //! As after `etcdctl backup`, the member has the peer URL `http://localhost:2380`. The operator must change it before
 //! another member is added.

@@ -1,5 +1,4 @@
 //! The tool's side of a backup: asks the member that runs on a data directory for a snapshot, and waits for it.
-//! `quorateutl backup` calls it.
 
 use std::io;
 use std::path::{Path, PathBuf};

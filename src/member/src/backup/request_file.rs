@@ -1,4 +1,4 @@
-//! The file through which a running member hands a snapshot to a tool. `request` reads it, and `responder` writes it.
+//! The file through which a running member hands a snapshot to a tool.
 //!
 //! | offset | content |
 //! |---|---|

@@ -1,6 +1,5 @@
 //! Linearizable reads: before a caller reads this member's view, a quorum confirms the leader, and this member applies
-//! everything that was committed by then. The API calls it through `Member::linearize`. Logins, leases and background
-//! tasks call it directly.
+//! everything that was committed by then.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

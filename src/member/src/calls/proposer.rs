@@ -1,6 +1,4 @@
 //! Proposing: a request is encoded once, goes into the raft loop's queue, and its caller waits for the outcome.
-//!
-//! The API calls it through `Member::propose`. The member's background tasks call it directly.
 
 use std::pin::pin;
 use std::sync::Arc;

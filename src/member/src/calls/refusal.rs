@@ -1,5 +1,4 @@
-//! Keeps large requests out of the log while a NOSPACE alarm stands. `proposer` calls it before it proposes a large
-//! request.
+//! Keeps large requests out of the log while a NOSPACE alarm stands.
 //!
 //! The store refuses such a request when it applies it. But by then every member has written it to its log, so clients
 //! that repeat their puts would fill the rest of a small volume.

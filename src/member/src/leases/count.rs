@@ -1,5 +1,4 @@
-//! Counts when each lease ends. Only the leader counts. The count reads no clock: its callers pass the time. `lessor`
-//! keeps it behind a lock for the apply loop, renewals and `expiry`.
+//! Counts when each lease ends. Only the leader counts. The count reads no clock: its callers pass the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

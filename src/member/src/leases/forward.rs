@@ -1,5 +1,4 @@
-//! Asks the leader about leases, at its peer port. Only the leader counts their time. `leases` calls this module for
-//! each renewal and each question about a lease's time.
+//! Asks the leader about leases, at its peer port. Only the leader counts their time.
 //!
 //! `POST /leases` renews leases (`renewals`), and `POST /leases/internal` tells the time that it has left. During an election no
 //! leader is known. Then, and when the leader does not answer, the question is asked again until the request times out.

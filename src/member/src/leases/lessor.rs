@@ -1,5 +1,4 @@
-//! Shares the leader's count of leases between threads. The apply loop reports grants and revocations to it. Renewals
-//! (`leases`) and the task in `expiry` read and change the count.
+//! Shares the leader's count of leases between threads.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

@@ -1,5 +1,4 @@
-//! Counts the time of leases, renews them, and revokes those that have ended. The API calls it through `Member`, for
-//! clients and for other members.
+//! Counts the time of leases, renews them, and revokes those that have ended.
 //!
 //! The store knows which leases exist. Only the leader counts their time. When it finds that a lease has ended, it puts
 //! a revocation into the log.

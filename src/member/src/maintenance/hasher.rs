@@ -1,5 +1,4 @@
 //! Hashes the rows, so that members can be compared. Each hash reads all rows, so it runs on a worker of low priority.
-//! The checks in `corruption` use it, and so does the API, through `Member`.
 
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
-//! Hands leadership to another voter, because an operator asks for it or because this member stops. The API's
-//! `Maintenance` service and the program (`quorate`) call it through `Member`.
+//! Hands leadership to another voter, because an operator asks for it or because this member stops.
 //!
 //! The leader first sends its successor all entries that the successor lacks. Meanwhile the leader takes no proposals;
 //! they are held, and go to the new leader (`held`). Then it tells the successor to begin an election at once. The

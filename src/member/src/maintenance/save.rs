@@ -1,5 +1,5 @@
 //! Snapshots for operators: the whole state of one view, as a file in the format of etcd's database, followed by its
-//! SHA-256. The API streams them to clients (`Member::save`), and `backup` writes them for a tool.
+//! SHA-256.
 //!
 //! A task reads the file's pieces from the disk as the client takes them, at most `PIECES_AHEAD` ahead. So a slow
 //! client costs no memory. But the database cannot reuse old pages while the snapshot is read. The API bounds that for its

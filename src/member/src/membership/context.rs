@@ -1,5 +1,4 @@
-//! The context of a configuration change: a member in JSON, as etcd's encoder writes it. `membership` puts it into each
-//! change that it proposes.
+//! The context of a configuration change: a member in JSON, as etcd's encoder writes it.
 //!
 //! These bytes are in the log of every member, and members of etcd read them. So they are the same as etcd's: the order
 //! of the fields, the fields that are left out, `null` for Go's nil list, and Go's escapes. Only `--auto-join` and standbys

@@ -1,6 +1,6 @@
 //! Reacts to a new membership or cluster version: updates the transport's peers, logs the change, and stops this member
-//! if it must not go on. The apply loop calls it at the start, after each entry that changes either of them, and after
-//! it has installed a snapshot.
+//! if it must not go on. It runs at the start, after each entry that changes either of them, and after a snapshot is
+//! installed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

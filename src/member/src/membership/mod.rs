@@ -1,4 +1,4 @@
-//! Changes the cluster's members: adds, removes, updates and promotes them. The API calls it through `Member`.
+//! Changes the cluster's members: adds, removes, updates and promotes them.
 //!
 //! Each change is a Raft entry of a kind of its own, and one change is made at a time:
 //!

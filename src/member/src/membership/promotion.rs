@@ -1,5 +1,4 @@
-//! Asks the leader to promote a learner, because only the leader knows how much of the log a learner has. `membership`
-//! calls it on a member that does not lead.
+//! Asks the leader to promote a learner, because only the leader knows how much of the log a learner has.
 //!
 //! The request is `POST /members/promote/<id>` at one of the leader's peer URLs. If clients must log in, the request
 //! carries the client's token. Refusals arrive as texts.

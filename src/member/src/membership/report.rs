@@ -1,5 +1,5 @@
 //! Reports changes of the membership and of the cluster's version, in etcd's log lines and metrics, and in the audit
-//! log. `follow` calls it with each new membership.
+//! log.
 //!
 //! The reporter finds changes by comparing each membership with the last one that it has seen. So it also reports
 //! changes that came with a snapshot.

@@ -1,5 +1,5 @@
 //! etcd's rules of `--strict-reconfig-check`: which membership changes are refused because the cluster could lose its
-//! quorum. `membership` checks them.
+//! quorum.
 //!
 //! Apart from the exceptions that the functions name, a change is accepted if both conditions hold:
 //!

@@ -1,5 +1,5 @@
 //! A series for each alarm: 1 while it is raised, 0 after it was taken back (etcd
-//! `server/etcdserver/apply/metrics.go`). The apply loop updates them on each tick.
+//! `server/etcdserver/apply/metrics.go`).
 //!
 //! In etcd a series counts how often the alarm was raised since the member's start. Here it says whether the alarm is
 //! raised now, also right after a start.

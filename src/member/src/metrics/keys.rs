@@ -1,5 +1,4 @@
-//! Metrics of keys and their history: operations, compactions, and the time that hashing takes. The apply loop and
-//! `hasher` update them, and the API counts its reads here.
+//! Metrics of keys and their history: operations, compactions, and the time that hashing takes.
 //!
 //! Source: etcd `server/storage/mvcc/metrics.go`.
 

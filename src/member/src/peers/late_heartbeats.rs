@@ -1,5 +1,4 @@
-//! Warns when this member, as the leader, sends heartbeats too late. `peer_outbox` shows it each message that the raft
-//! loop sends.
+//! Warns when this member, as the leader, sends heartbeats too late.
 //!
 //! A leader sends a heartbeat on each tick. Its raft loop may be late because the machine is short of processor time or
 //! its disk is slow. After an election timeout without a heartbeat the followers elect another leader. The warning

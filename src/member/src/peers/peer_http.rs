@@ -1,5 +1,4 @@
-//! Single HTTP requests to another member's peer port. `bootstrap`, `cluster_version`, `corruption`, `leases`,
-//! `membership` and `v2` send them.
+//! Single HTTP requests to another member's peer port.
 //!
 //! Raft's messages have streams of their own (`quorate_raft::transport`). Everything else that members ask each other
 //! is a plain HTTP request on the same port: the list of members, a member's version, the hash of its rows, a promotion

@@ -1,6 +1,5 @@
 //! Takes what the transport receives, and passes it on: Raft's messages and reports about peers to the raft loop,
-//! snapshots to a worker that builds databases. The transport (`quorate_raft::transport`) calls it through its trait
-//! `Inbox`.
+//! snapshots to a worker that builds databases.
 
 use std::path::PathBuf;
 use std::sync::Arc;

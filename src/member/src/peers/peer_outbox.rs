@@ -1,5 +1,5 @@
 //! Passes Raft's messages to the transport, and knows how long old log entries must be kept for the receivers of
-//! snapshots. The raft loop owns it.
+//! snapshots.
 
 use std::sync::Arc;
 use std::time::Duration;

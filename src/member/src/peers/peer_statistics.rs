@@ -1,5 +1,4 @@
-//! Collects statistics of the messages between this member and its peers. The API reads them through
-//! `Member::peer_statistics`, for `/v2/stats`.
+//! Collects statistics of the messages between this member and its peers.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

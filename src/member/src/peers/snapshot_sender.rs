@@ -1,5 +1,5 @@
 //! Sends snapshots to peers that are too far behind. Each is made from the newest view, and read from the disk while it
-//! is sent. `peer_outbox` calls it when Raft asks for a snapshot.
+//! is sent.
 
 use std::io;
 use std::sync::Arc;

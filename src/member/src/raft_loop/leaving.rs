@@ -1,5 +1,4 @@
-//! How a member leaves its cluster without harm to the others. These functions are a part of the raft loop, which calls
-//! them.
+//! How a member leaves its cluster without harm to the others. These functions are a part of the raft loop.
 //!
 //! - A leader that is to be removed first hands leadership over.
 //! - A member applies its own removal only when the remaining members no longer need its vote ([`Node::may_leave`]), or

@@ -1,5 +1,5 @@
 //! Moves proposals into Raft: those of this member's callers, and on the leader those that other members have forwarded.
-//! These functions are a part of the raft loop, which calls them.
+//! These functions are a part of the raft loop.
 
 use bytes::Bytes;
 use quorate_proto::raftpb;

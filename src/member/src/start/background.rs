@@ -1,5 +1,4 @@
-//! Spawns the tasks that run beside the raft loop and the apply loop until the member stops. The start of a member
-//! (`start`) calls it once.
+//! Spawns the tasks that run beside the raft loop and the apply loop until the member stops.
 //!
 //! | task | what it does |
 //! |---|---|

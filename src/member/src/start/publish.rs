@@ -1,4 +1,4 @@
-//! Publishes this member's name and client URLs to the cluster, by an entry of the log. `recovery` calls it.
+//! Publishes this member's name and client URLs to the cluster, by an entry of the log.
 //!
 //! A member is ready to serve once its name is in the membership. It does not wait for the cluster's version
 //! (`cluster_version`), because that may depend on a founder that does not answer.

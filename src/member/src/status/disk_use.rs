@@ -1,5 +1,4 @@
-//! What the API needs to know to bound the disk space of reads that wait for their clients. The apply loop tells it after
-//! each job of the store.
+//! What the API needs to know to bound the disk space of reads that wait for their clients.
 
 use std::sync::atomic::AtomicU64;
 

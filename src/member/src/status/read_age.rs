@@ -1,5 +1,4 @@
-//! Estimates how stale a read of this member's own state can be. The raft loop feeds it through `heard`, and the v2 API
-//! reads it through `Member::read_age`.
+//! Estimates how stale a read of this member's own state can be.
 //!
 //! Each message of the leader has the commit index at the time of sending. Once this member has applied that index, its
 //! state is at most as old as the message. A leader uses the time at which it last heard from a quorum: no other leader

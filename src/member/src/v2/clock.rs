@@ -1,5 +1,5 @@
 //! Counts the time by which v2 keys expire. `quorate_store::v2` describes that time. The apply loop sets this clock
-//! from the log. Requests (`v2`) and the task in `expiry` read it.
+//! from the log.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -1,6 +1,5 @@
 //! Downgrades: an operator lowers the cluster's version by one minor version, so that members of that version can
-//! replace the present members, one after the other. The API's `Maintenance` service calls this module through
-//! `Member`.
+//! replace the present members, one after the other.
 //!
 //! The request is an entry of the log. The leader then lowers the cluster's version (`cluster_version`).
 //!

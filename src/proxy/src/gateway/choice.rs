@@ -2,8 +2,6 @@
 //!
 //! Among the endpoints that work, those with the lowest priority are used. Each gets a share of the connections in
 //! proportion to its weight. Without weights the endpoints take turns.
-//!
-//! The gateway (the parent module) asks it for each new connection.
 
 use quorate_runtime::net::SrvRecord;
 

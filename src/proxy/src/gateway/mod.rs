@@ -6,8 +6,6 @@
 //! 3. Bytes flow until both sides have closed. A side may close its half of the connection earlier.
 //!
 //! Endpoints that were set aside are tried again after a while. Log lines are those of etcd.
-//!
-//! The program runs it for `quorate gateway start`.
 
 mod choice;
 

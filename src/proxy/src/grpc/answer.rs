@@ -1,4 +1,4 @@
-//! Builds the HTTP responses of gRPC calls. `service` calls it with the results of the handlers.
+//! Builds the HTTP responses of gRPC calls.
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};

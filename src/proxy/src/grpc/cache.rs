@@ -4,7 +4,7 @@
 //! through this proxy has changed one of its keys. The proxy does not see writes that bypass it, so an answer is used
 //! for at most [`AGE_MAX`].
 //!
-//! The handlers of `kv` read, fill and invalidate it. Compactions, revoked leases and Auth.AuthEnable clear it.
+//! Compactions, revoked leases and Auth.AuthEnable clear it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

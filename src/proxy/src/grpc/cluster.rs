@@ -1,7 +1,5 @@
 //! Answers Cluster.MemberList with the proxies in place of the members. So clients that take their endpoints from this
 //! list keep using the proxies.
-//!
-//! `service` calls the handler.
 
 use std::sync::Arc;
 

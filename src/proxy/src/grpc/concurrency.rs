@@ -1,7 +1,5 @@
 //! Locks and elections for a proxy with a namespace. Their names and keys are keys like all others, so they get the
 //! prefix, too. Without a namespace these calls pass as they are.
-//!
-//! `service` calls these handlers.
 
 use std::sync::Arc;
 

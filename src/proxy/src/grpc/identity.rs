@@ -4,7 +4,7 @@
 //! share watches and renewals only if they come from the same user. A token that the proxy does not know counts as a
 //! separate user.
 //!
-//! `service` records each login. `watch` and `renewals` ask for the user of a call.
+//! `service` records each login.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};

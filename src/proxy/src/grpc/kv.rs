@@ -3,8 +3,7 @@
 //! The cache is for clients without a login. Rights can change at any time, so the members must see each read of a
 //! user.
 //!
-//! `service` calls these handlers. If leasing is switched on, the handlers pass writes and linearizable reads to
-//! `leasing`.
+//! If leasing is switched on, the handlers pass writes and linearizable reads to `leasing`.
 
 use std::sync::{Arc, MutexGuard, PoisonError};
 

@@ -1,7 +1,5 @@
 //! The handlers for the Lease calls that the proxy cannot pass on unchanged. A revocation clears the cache, keys lose
 //! the prefix of the namespace, and clients share renewals (`renewals`).
-//!
-//! `service` calls these handlers.
 
 use std::fmt::Display;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The metrics of the gRPC proxy, with etcd's names. `kv` and the watch hub update them, and `pages` shows them.
+//! The metrics of the gRPC proxy, with etcd's names.
 
 use prometheus::{IntCounter, IntGauge, Registry};
 

@@ -1,8 +1,6 @@
 //! Adds a prefix to the keys in requests, and removes it from the keys in answers (`--namespace`).
 //!
 //! Clients of the proxy then see only the keys with this prefix, and cannot reach others.
-//!
-//! Each handler whose messages contain keys calls it. `leasing` also uses it for the prefix of its lease keys.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;

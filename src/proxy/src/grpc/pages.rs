@@ -1,6 +1,4 @@
 //! The pages of the proxy: health and metrics, of a member and of the proxy itself.
-//!
-//! `service` calls it for requests that are not gRPC.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -5,8 +5,6 @@
 //!
 //! A client counts the TTL from the moment when it gets the answer. So a client that gets a reused answer is told a TTL
 //! that is a second shorter. Answers with short TTLs are not reused.
-//!
-//! The handler of LeaseKeepAlive (`lease`) calls it for each request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -5,8 +5,6 @@
 //!
 //! A revision is remembered for a minute or two. If the cluster is restored from a backup, its revisions are lower than
 //! before, and new watches must not wait for the higher revisions from before the restore.
-//!
-//! `kv` and the watch hub record the revisions of answers here. `watch` reads the newest one for each new watch.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! The HTTP service of the proxy's listeners. It finds the handler of each call.
 //!
-//! Calls without a handler go to a member unchanged (`call`), and requests that are not gRPC go to `pages`. The program
-//! (`quorate`) serves it with the HTTP server of `quorate_serve`.
+//! Calls without a handler go to a member unchanged (`call`), and requests that are not gRPC go to `pages`.
 
 use std::convert::Infallible;
 use std::fmt::Display;

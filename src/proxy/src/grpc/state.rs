@@ -1,6 +1,6 @@
 //! The state that the handlers of the gRPC proxy share, and the operator's options.
 //!
-//! `start` in the parent module creates the `Proxy`. The handlers are its methods, and `service` calls them.
+//! The handlers are its methods.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;

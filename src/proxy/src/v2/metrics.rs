@@ -1,5 +1,4 @@
-//! The metrics of the proxy for plain HTTP, with etcd's names. The proxy (the parent module) counts each request that
-//! it forwards.
+//! The metrics of the proxy for plain HTTP, with etcd's names.
 
 use std::time::Duration;
 

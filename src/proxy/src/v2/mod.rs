@@ -6,8 +6,6 @@
 //! - [`transport`] keeps connections to them.
 //!
 //! A request goes to one endpoint after the other until one answers. Errors, headers and metrics are etcd's.
-//!
-//! The program (`quorate`) serves it with the HTTP server of `quorate_serve`.
 
 pub mod cluster;
 mod endpoints;

@@ -1,7 +1,7 @@
 //! Sends requests to members within the proxy's time limits, over a pool of connections.
 //!
-//! The proxy (the parent module) forwards requests with it, and `cluster` uses it to list the members. A request is
-//! sent again on another connection only if the server has certainly not seen it, or if its method is safe to repeat.
+//! A request is sent again on another connection only if the server has certainly not seen it, or if its method is safe
+//! to repeat.
 
 use std::io;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Reads settings from `ETCD_*` variables, by etcd's rules. `main` calls it after the command line is parsed, unless
-//! there is a configuration file.
+//! Reads settings from `ETCD_*` variables, by etcd's rules. The environment is not read if there is a configuration
+//! file.
 //!
 //! The variable of `--some-flag` is `ETCD_SOME_FLAG`. An empty variable counts as unset. If a flag and its variable
 //! have different values, the program ends with an error, as etcd does since 3.4. Equal values get a warning, as in

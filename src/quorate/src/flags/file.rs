@@ -1,5 +1,4 @@
-//! Reads the configuration file: YAML or JSON, with etcd's keys. `main` calls it if `--config-file` or
-//! `ETCD_CONFIG_FILE` names a file.
+//! Reads the configuration file: YAML or JSON, with etcd's keys.
 //!
 //! If there is a file, flags and variables are ignored (etcd `server/etcdmain/config.go`). Most keys are the names of
 //! flags; `FILE_KEYS` has the others. Values have the types of etcd's structures (`server/embed/config.go`), which

@@ -1,4 +1,4 @@
-//! Parses the command line by the rules of Go's `flag` package. `flags::read` calls it as its first step.
+//! Parses the command line by the rules of Go's `flag` package.
 //!
 //! - `-name` and `--name` are equal.
 //! - A value follows as `=value` or as the next argument. A boolean flag accepts only `=value`.

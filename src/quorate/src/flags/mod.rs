@@ -1,5 +1,4 @@
-//! Reads the settings from the command line, from variables, or from a configuration file. `main` calls it, and passes
-//! the settings to `log` and `config`.
+//! Reads the settings from the command line, from variables, or from a configuration file.
 //!
 //! 1. [`go_rules`] parses the command line by Go's rules, and rewrites each flag as `--name=value` for clap.
 //! 2. A clap command, built from the [`table`] of flags, parses each value ([`value`]) and knows the help texts.

@@ -1,5 +1,4 @@
 //! Parses YAML as etcd does. etcd uses `sigs.k8s.io/yaml` on top of `go.yaml.in/yaml/v2`, which implements YAML 1.1.
-//! The reader of the configuration file (`file`) calls this module.
 //!
 //! In YAML 1.1, `007` is the number 7 and `n` is false, even where a text is expected. So a [`Scalar`] keeps both the
 //! text in the file and the value that etcd's library reads. Only numeric and boolean settings use the library's value.

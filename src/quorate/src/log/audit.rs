@@ -1,4 +1,4 @@
-//! Writes the audit log to outputs like those of the log. `main` starts it, and the member hands it finished lines.
+//! Writes the audit log to outputs like those of the log.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,4 @@
-//! Sends log lines to systemd's journal, one datagram for each. `log` opens this output for
-//! `--log-outputs=systemd/journal`.
+//! Sends log lines to systemd's journal, one datagram for each.
 //!
 //! As in etcd, an entry has the whole line as its message, the level as its priority, and the directory in the line's
 //! `caller` field as its `PACKAGE`. A line that cannot be sent, for example because it is too long for a datagram, goes

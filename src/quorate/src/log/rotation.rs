@@ -1,4 +1,4 @@
-//! Rotates the log file. `file` uses this module if `--enable-log-rotation` is set.
+//! Rotates the log file.
 //!
 //! The file names are those of etcd (lumberjack), because operators' scripts know them. `etcd.log` is the current file.
 //! When it is full, it is renamed to `etcd-2026-11-23T01-02-03.456.log`, and gets the suffix `.gz` when it is

@@ -1,5 +1,4 @@
 //! Reads jemalloc's heap profile: a text file with the stacks of all sampled allocations that were not freed yet.
-//! `profile` calls it for each request for a heap profile.
 //!
 //! This module parses the file itself. The crates that could parse it switch off prost's recursion limit in the whole
 //! program. That limit protects the stack from hostile requests.

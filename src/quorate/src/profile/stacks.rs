@@ -1,5 +1,4 @@
-//! Builds profiles in the format of pprof's tools (`profile.proto`, gzipped) from stacks of addresses. `profile` calls
-//! it for CPU and heap profiles.
+//! Builds profiles in the format of pprof's tools (`profile.proto`, gzipped) from stacks of addresses.
 //!
 //! A profile contains the names of its functions, so its reader needs neither this program nor its debug information.
 //! An inlined function has a name without a path, such as `poll`. It gets its file as a prefix:

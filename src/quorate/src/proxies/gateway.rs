@@ -1,5 +1,5 @@
-//! `quorate gateway start`: passes on TCP connections to the cluster's endpoints. `proxies::run` parses the flags and
-//! calls this module, which sets up the proxy of `quorate-proxy` and runs it until a signal.
+//! `quorate gateway start`: passes on TCP connections to the cluster's endpoints. It sets up the proxy of
+//! `quorate-proxy`, and runs it until a signal.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

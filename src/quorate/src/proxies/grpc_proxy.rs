@@ -1,5 +1,5 @@
-//! `quorate grpc-proxy start`: passes on gRPC calls, and takes load off the members. `proxies::run` parses the flags
-//! and calls this module, which sets up the proxy of `quorate-proxy` and runs it until a signal.
+//! `quorate grpc-proxy start`: passes on gRPC calls, and takes load off the members. It sets up the proxy of
+//! `quorate-proxy`, and runs it until a signal.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,6 +1,5 @@
 //! Runs proxies in place of a member: by the commands `gateway` and `grpc-proxy`, and by the flag `--proxy` ([`v2`]).
-//! The proxies themselves are in `quorate-proxy`. `main` calls `run` with the command line before it parses the flags
-//! of a member.
+//! The proxies themselves are in `quorate-proxy`.
 //!
 //! The flags of the commands follow the rules of etcd's commands, which differ from those of the server: names have two
 //! dashes, and environment variables are not read. Mistakes in the flags are printed, and the exit status is then 1.

@@ -1,6 +1,5 @@
 //! The proxy for plain HTTP: `--proxy on` and `--proxy readonly`. With `--discovery-fallback proxy` it also runs in
-//! place of a member that came too late to found its cluster. `main` starts it in the first case, and `run` in the
-//! second.
+//! place of a member that came too late to found its cluster.
 
 use std::path::Path;
 use std::sync::Arc;

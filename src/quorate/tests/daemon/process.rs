@@ -1,5 +1,4 @@
-//! Helpers that start the program, read its output, and send requests to it. All other files of this test program use
-//! them.
+//! Helpers that start the program, read its output, and send requests to it.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

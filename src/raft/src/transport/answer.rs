@@ -1,6 +1,4 @@
 //! Reads the answers of peers to requests of this member, and keeps only a bounded part of each.
-//!
-//! The tasks that post (`pipeline`, `snapshot_send`) call `check_answer`. `reader` and `probe` only need `read_text`.
 
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;

@@ -3,8 +3,7 @@
 //! The task that dials also runs the connection, together with the work that needs it ([`Connection::drive`]). When the
 //! task drops the connection, the socket closes. So a connection cannot outlive its owner.
 //!
-//! The transport's tasks dial such connections for streams, posts, probes and snapshots. `quorate-member` dials them
-//! for its other requests to peers (`peer_http`).
+//! The transport's tasks dial such connections for streams, posts, probes and snapshots.
 
 use std::io;
 use std::sync::Arc;

@@ -1,7 +1,4 @@
 //! Sends frames to peers through the [`Carrier`](super::frames::Carrier), and notices when a peer stops sending frames.
-//!
-//! If the transport has a carrier, `Transport::send` calls `send_each`, and a task for each member runs
-//! `keep_in_touch`.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

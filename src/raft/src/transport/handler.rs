@@ -1,4 +1,4 @@
-//! Answers the requests of peers, all under `/raft`. The peer port (`peer` in `quorate-api`) passes them here.
+//! Answers the requests of peers, all under `/raft`.
 //!
 //! | path | method | what |
 //! |---|---|---|

@@ -1,7 +1,7 @@
 //! The state that all tasks of one transport share: runtime, settings, and the inbox that leads to Raft.
 //!
-//! `Transport` creates it, and each peer (`peer`) refers to it. Every received message except a snapshot reaches Raft
-//! through `LocalMember::deliver`, which drops the types that no peer may send.
+//! Every received message except a snapshot reaches Raft through `LocalMember::deliver`, which drops the types that no
+//! peer may send.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};

@@ -5,8 +5,6 @@
 //!
 //! A *remote* is a sender that is not in this member's list of members. It reads no streams of this member, and this
 //! member reads no streams of the remote. Messages to it are posted until it is added as a member.
-//!
-//! `Transport` keeps one `Peer` for each member and each remote, and shares it with the tasks that serve this peer.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

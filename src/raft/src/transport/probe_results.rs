@@ -1,6 +1,4 @@
 //! The results of probing one peer: round-trip time, difference of the clocks, and the last error.
-//!
-//! The probing task (`probe`) records them, and `peer` copies them into the peer's status for metrics.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Bodies of this member's answers to peers: a short text, or a stream of messages without end.
 //!
-//! `handler` creates them, and the HTTP server of the peer port polls them. The body of a stream takes its messages
-//! from `outbox`. If the connection breaks, the body reports the peer as unreachable.
+//! The body of a stream takes its messages from `outbox`. If the connection breaks, the body reports the peer as
+//! unreachable.
 
 use std::fmt;
 use std::pin::Pin;

@@ -1,6 +1,4 @@
 //! Settings of the transport, and constants that several of its files use.
-//!
-//! `quorate-member` fills in the settings when it starts a member (`start`).
 
 use std::path::PathBuf;
 use std::time::Duration;

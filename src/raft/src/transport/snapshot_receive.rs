@@ -1,5 +1,4 @@
-//! Receives a snapshot: a POST whose body is the Raft message, followed by the database file. `handler` calls it for
-//! each request to `/raft/snapshot`.
+//! Receives a snapshot: a POST whose body is the Raft message, followed by the database file.
 //!
 //! First the transfer waits until the member can accept a snapshot ([`Inbox::ready_for_snapshot`]). Then the database
 //! is written to `<snapshot dir>/<index, 16 hex digits>-<number>.snap.db`, a name that no other transfer uses. If the

@@ -1,4 +1,4 @@
-//! Sends a snapshot to a peer in one POST. `Transport::send_snapshot` runs it as a task of its own.
+//! Sends a snapshot to a peer in one POST.
 //!
 //! The body is the Raft message, as a frame of the codec [`message`](super::codec::message), and then the database up
 //! to the end of the body (`upload`).

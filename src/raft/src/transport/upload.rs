@@ -2,8 +2,6 @@
 //!
 //! A worker thread reads each chunk of the database when the connection has room for it. So chunks do not pile up in
 //! memory if the peer is slow.
-//!
-//! `snapshot_send` creates the body, and ends the transfer if the body's progress stalls.
 
 use std::io;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! The URLs at which a peer can be reached, and which of them to try next.
 //!
 //! Each peer (`peer`) has a `UrlPicker`. The tasks that dial take a URL from it, and report the URL if it fails.
-//! `quorate-member` also parses peer URLs here (`peer_http`).
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

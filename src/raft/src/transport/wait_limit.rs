@@ -1,7 +1,4 @@
 //! A timeout for each of many waits in a row, such as the frames of a stream.
-//!
-//! The readers of streams (`reader`), of posts (`handler`) and of snapshots (`snapshot_receive`) use it to notice a
-//! silent peer.
 
 use std::time::Duration;
 

@@ -1,9 +1,8 @@
 //! The write-ahead log of one member: everything that Raft must not forget. The log makes it durable before any other
 //! member or client hears of it.
 //!
-//! The raft loop in `quorate-member` appends to it on a worker thread (`log_writer`). The member opens it when it
-//! starts (`bootstrap`), and `quorateutl` reads and writes the logs of stopped members. The files have etcd's format:
-//! etcd's `wal` package reads what is written here, and this module reads what etcd wrote.
+//! The files have etcd's format: etcd's `wal` package reads what is written here, and this module reads what etcd
+//! wrote.
 //!
 //! # How a batch becomes durable
 //!

@@ -13,9 +13,6 @@
 //! The chain covers neither the type of a record nor its frame. So recovery (`assemble`) also checks that the data has
 //! exactly the fields of its type (see [`has_shape`]). A record whose type byte is corrupt is then never taken for a
 //! record of another type.
-//!
-//! The writer (`writer`) encodes records here. The segment reader (`reader`) and the check of the tail (`tail`) decode
-//! them.
 
 use bytes::{Buf, BufMut, Bytes};
 use prost::Message;

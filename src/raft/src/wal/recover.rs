@@ -8,9 +8,6 @@
 //! Recovery writes nothing until all checks have passed. It copies a torn tail aside, overwrites it with zeros, and
 //! syncs. Then it syncs the whole log, because a killed process may have left bytes in the page cache only. From then
 //! on all of the log counts as durable.
-//!
-//! The member calls `Wal::open` when it starts (`bootstrap` in `quorate-member`). `quorateutl` reads logs with
-//! `visit_records`, which writes nothing.
 
 use std::io;
 use std::path::Path;

@@ -10,8 +10,7 @@
 //! has a name that recovery ignores (`0.tmp` or `1.tmp`). When [`Wal`](super::Wal) begins the segment, it takes the
 //! file, writes the header, and only then renames the file to the segment's name.
 //!
-//! The writer (`writer`) owns the preallocator. Recovery (`recover`) and the reader of old entries (`entries`) list the
-//! segments here.
+//! The writer (`writer`) owns the preallocator.
 
 use std::fmt;
 use std::io;

@@ -1,5 +1,4 @@
 //! Decides what an unreadable end of the last segment is: a torn tail, or damage to bytes that had been durable.
-//! Recovery (`recover`) calls `judge` when it has read the last intact record.
 //!
 //! A power failure keeps any subset of the sectors that were written and not synced. So a gap can follow the last
 //! intact record, and intact records of the same unsynced batches can follow the gap. That is a torn tail. None of its

@@ -1,5 +1,4 @@
-//! A runtime that has only a disk in memory, which can crash. Tests of the log and of the member use it, and so do the
-//! fuzz targets.
+//! A runtime that has only a disk in memory, which can crash.
 //!
 //! The disk assumes no more than [`quorate_runtime::disk`] promises. Between two syncs it remembers every version of
 //! each 512-byte sector, of each length and of each file name. [`TestDisk::crash`] keeps any one version of each,

@@ -1,5 +1,5 @@
-//! Writes the log: appends batches and snapshot records, begins new segments, and removes old ones. The member calls it
-//! on the worker `wal` (`log_writer` in `quorate-member`).
+//! Writes the log: appends batches and snapshot records, begins new segments, and removes old ones. It runs on the
+//! worker `wal`.
 //!
 //! Every change of the disk goes through [`Wal::change`]. After the first error it refuses all later changes with that
 //! error, for two reasons. After a failed write the contents of the file are unknown. After a failed sync the kernel

@@ -1,5 +1,4 @@
-//! The system's settings for DNS: `/etc/resolv.conf`, or a file in the same format. The resolver in `dns` reads them
-//! for each look-up.
+//! The system's settings for DNS: `/etc/resolv.conf`, or a file in the same format.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;

@@ -1,6 +1,4 @@
 //! Shows gRPC messages as text, for logs. Values, passwords and tokens may be secret, so only their lengths are shown.
-//!
-//! The log of slow calls (`request_stats`) and the gRPC proxy's log of messages (`quorate_proxy`) use it.
 
 use std::fmt::Write as _;
 

@@ -1,6 +1,6 @@
 //! Reads the query parameters of a URL.
 //!
-//! Pages such as `health`, `probes` and `pprof` use it. The v2 API has stricter rules (`v2::form`).
+//! The v2 API has stricter rules (`v2::form`).
 
 use std::borrow::Cow;
 

@@ -1,6 +1,4 @@
 //! Builds responses of plain HTTP, with the headers and texts of Go's server.
-//!
-//! The pages, the JSON gateway, the v2 API, the peer port and the proxies use it.
 
 use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_TYPE, HeaderValue, X_CONTENT_TYPE_OPTIONS};

@@ -1,5 +1,4 @@
-//! How log entries change users and roles, and what they answer. The store's `apply` calls this module for each such
-//! entry.
+//! How log entries change users and roles, and what they answer.
 //!
 //! Requests that only read users and roles go through the log, too, as in etcd. Most requests need the role `root`.
 //! Every user may read their own user record and their own roles.

@@ -1,5 +1,4 @@
-//! Users, roles and their rights, and whether clients must log in. `apply` calls this module for each request in the
-//! log, and the API calls it before it answers a read.
+//! Users, roles and their rights, and whether clients must log in.
 //!
 //! The state changes only through log entries (`changes`), so all members have the same state. Each change raises the
 //! *auth revision*, which has nothing to do with the revision of keys. A request carries its user, and the auth

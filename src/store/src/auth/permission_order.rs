@@ -1,5 +1,4 @@
-//! Puts a new permission where etcd puts it in the list of a role. `changes` calls it when a role is granted a
-//! permission.
+//! Puts a new permission where etcd puts it in the list of a role.
 //!
 //! The list is ordered by key. etcd appends the new permission and calls Go's `sort.Sort`, which is not stable: in
 //! lists of 13 to 49 permissions, those with equal keys can change places. This matters, because a later grant looks

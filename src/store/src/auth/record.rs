@@ -1,4 +1,4 @@
-//! Users and roles as a record of the database. `tables` writes the record, and `open` reads it.
+//! Users and roles as a record of the database.
 //!
 //! | bytes | content |
 //! |---|---|

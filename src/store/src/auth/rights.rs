@@ -1,5 +1,4 @@
-//! Decides which requests a user may make. `apply` calls it for each request in the log, and the API calls it for reads
-//! and watches.
+//! Decides which requests a user may make.
 //!
 //! The checks and their order are etcd's. A member makes them in two places: before it answers a read, and when it
 //! applies an entry. When an entry is applied, the state is the same on all members, and so is the result.

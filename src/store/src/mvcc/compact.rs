@@ -1,5 +1,4 @@
-//! Deletes the rows that a compaction has made unreadable. The writer (`store`) takes one slice of rows from here for
-//! each job.
+//! Deletes the rows that a compaction has made unreadable.
 //!
 //! Applying a compaction at revision c only sets a bound: from then on, reads below c are refused. The rows are deleted
 //! later, in an order that keeps everything readable after a crash at any point:

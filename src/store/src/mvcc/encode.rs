@@ -1,5 +1,5 @@
 //! Encodes and parses `mvccpb.KeyValue` without the generated code. A row is encoded once, when its write is applied,
-//! and is read without copying. `write` encodes rows here. Ranges, watches and the import of snapshots parse them here.
+//! and is read without copying.
 //!
 //! The bytes are exactly etcd's: proto3, with the fields in order and without zero fields. They must be, because
 //! members compare hashes over rows.

@@ -1,5 +1,5 @@
 //! The key space and its history. Each write adds a row under a new revision, and old rows stay until a compaction
-//! removes them. `apply` calls this module for writes, and `view` for reads.
+//! removes them.
 //!
 //! - **Write.** An entry that writes gets the next revision, `main`. Its writes are numbered by `sub`, from 0. `write`
 //!   looks the key up in the [`index`], which gives the create revision and the version of the new row. It encodes the

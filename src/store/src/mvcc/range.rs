@@ -1,4 +1,4 @@
-//! Answers range requests. `view` calls it for clients, and `txn` for the ranges inside a transaction.
+//! Answers range requests.
 //!
 //! The order of the steps is etcd's, because clients can notice it:
 //!

@@ -1,5 +1,5 @@
 //! Transactions. A transaction evaluates comparisons, and then runs one of two lists of operations. An operation can be
-//! a nested transaction. `apply` calls this module for transactions in the log, and `view` for those that only read.
+//! a nested transaction.
 //!
 //! 1. **Compare.** All comparisons see the state before the entry, including those of nested transactions. Their
 //!    results give the path: which branch is taken at each level.

@@ -1,4 +1,4 @@
-//! Writes within one entry: puts and deletes under one new revision. `apply` and `txn` call it.
+//! Writes within one entry: puts and deletes under one new revision.
 //!
 //! The writes of an entry have the revision after the current one. The current revision changes when the entry is
 //! complete. Until then readers see none of the writes, because no view is published in between. So a long delete can

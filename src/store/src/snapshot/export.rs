@@ -1,5 +1,4 @@
-//! Exports a view as a snapshot file, in chunks. The member calls it to send a snapshot to a peer (`snapshot_sender`)
-//! or to an operator (`save`).
+//! Exports a view as a snapshot file, in chunks.
 //!
 //! The file's header states its length, so there are two passes over the rows. The first pass reads only their lengths,
 //! and the second one writes them. Both see the same rows: the export keeps the pages of the database and the pending

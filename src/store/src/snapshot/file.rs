@@ -1,5 +1,4 @@
-//! Reads a snapshot file, and checks each of its records. `import` copies them, and the tools hash, measure and compare
-//! them.
+//! Reads a snapshot file, and checks each of its records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;

@@ -1,5 +1,4 @@
-//! Computes `HashKV` over a snapshot file or the database of a stopped etcd, without importing it. `quorateutl hashkv`
-//! calls it.
+//! Computes `HashKV` over a snapshot file or the database of a stopped etcd, without importing it.
 
 use std::path::Path;
 

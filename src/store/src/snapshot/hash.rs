@@ -1,5 +1,4 @@
 //! etcd's hash over the whole database file: a CRC-32C over the name of each bucket and its pairs, in order.
-//! `View::hash` calls it for the member's `hasher`.
 //!
 //! Some data may differ between members with the same state, and are left out: the position in the log, and the version
 //! of the file layout (etcd `server/storage/schema/bucket.go`, `DefaultIgnores`).

@@ -1,5 +1,4 @@
-//! Builds a new database from a snapshot file. The member calls it for a snapshot that it has received (`incoming`),
-//! and `quorateutl` to restore or convert data.
+//! Builds a new database from a snapshot file.
 //!
 //! The file comes from another member, which may be an etcd, or from an operator. Nothing in it is trusted. First the
 //! small buckets are read and checked against each other. Then leases and rows are copied, in transactions of a few

@@ -1,5 +1,4 @@
-//! Exports the whole state as a snapshot file, and imports such a file. The member uses this module for snapshots
-//! between peers and for backups, and `quorateutl` to restore and convert data.
+//! Exports the whole state as a snapshot file, and imports such a file.
 //!
 //! The file has the format of etcd's own database: bbolt, with etcd's ten buckets. Two further buckets are read only by
 //! this program. So members of etcd can use our snapshots, and we can use theirs. etcd's tools can read the snapshots

@@ -1,4 +1,4 @@
-//! The v2 store of a stopped etcd. `quorateutl` reads it with this module when it converts etcd's data.
+//! The v2 store of a stopped etcd.
 //!
 //! etcd up to 3.5 keeps these keys in memory. It writes them whole into each Raft snapshot, as JSON, and replays the
 //! later entries of its log when it starts. [`V2Replay`] does the same. It applies the entries with the code that a

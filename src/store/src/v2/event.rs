@@ -1,5 +1,4 @@
-//! Nodes and events, as clients of the v2 API get them. The v2 store creates them, and the API (`v2::json` in
-//! `src/api`) writes them as JSON.
+//! Nodes and events, as clients of the v2 API get them.
 
 /// What a request did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

@@ -1,5 +1,4 @@
-//! The last events, for watches that begin at an earlier index. `state` adds the event of each change, and `watch`
-//! reads them.
+//! The last events, for watches that begin at an earlier index.
 //!
 //! As in etcd, the history covers the last 1,000 indexes of the whole store. Changes of members also take an index, but
 //! have no event here. Events with very large values can shorten the history. All members then drop the same events.

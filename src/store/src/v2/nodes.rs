@@ -1,5 +1,5 @@
 //! Finds nodes: among the changes that are not in the database yet, among the rows that were written last, or in the
-//! database. `apply` and `removal` use it for the writer, and `state` for the reads of a view.
+//! database.
 //!
 //! Only a limited number of nodes is in memory. So a million keys take little more memory than a thousand, and a start
 //! does not load the nodes.

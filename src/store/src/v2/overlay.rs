@@ -1,5 +1,4 @@
-//! An ordered map whose copies cost one pointer. It holds the rows that are not in the database yet. `nodes` keeps the
-//! changed nodes in it.
+//! An ordered map whose copies cost one pointer. It holds the rows that are not in the database yet.
 //!
 //! The entries are in chunks, ordered by key. Copies share the chunks. A write to a shared map copies only the affected
 //! chunk and the list of chunks. So readers keep their state, and the writer never waits for them.

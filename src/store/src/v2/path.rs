@@ -1,5 +1,4 @@
-//! Paths of the v2 store, and the keys under which the rows of the database are ordered. `v2::apply` and `v2::state`
-//! clean the path of each request here, and `nodes` gets the keys of its rows here.
+//! Paths of the v2 store, and the keys under which the rows of the database are ordered.
 
 use std::borrow::Cow;
 

@@ -1,5 +1,5 @@
 //! A cache of the nodes that were most recently written to the database. Most reads find their node here, without the
-//! database. `nodes` looks here after the pending changes, and adds the changes of each flush.
+//! database.
 //!
 //! Everything here is also in the database. So nothing is lost when nodes are dropped, and the cache is empty after a
 //! start.

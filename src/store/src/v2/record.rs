@@ -1,5 +1,5 @@
 //! The v2 store's records in the database, as protobuf messages: nodes, events, and one record with the store's index,
-//! time and totals. `tables` and `snapshot` write and read them.
+//! time and totals.
 //!
 //! Field numbers must not change. Snapshots contain the same messages.
 

@@ -1,5 +1,4 @@
 //! Removes nodes: one that a client deletes, or all that have expired. A directory is removed with its whole content.
-//! `apply` calls this module for deletions and for `SYNC` entries.
 //!
 //! A removal can cover a million keys. So it is done in slices, and other tasks run between them. Until the last slice
 //! is done, readers see the state from before the entry.

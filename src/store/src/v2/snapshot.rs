@@ -1,5 +1,5 @@
 //! v2 keys in a snapshot file. They have a bucket of their own, which etcd ignores. The bucket exists only if there was
-//! ever a v2 key. The export and the import of snapshot files (`crate::snapshot`) call this module for that bucket.
+//! ever a v2 key.
 //!
 //! | key | value |
 //! |---|---|

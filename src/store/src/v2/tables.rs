@@ -1,5 +1,4 @@
-//! The tables of the database for v2 keys. They exist from the first v2 key on. Flushes and imports write them through
-//! this module. `open`, `defragment` and `verify` read them through it.
+//! The tables of the database for v2 keys. They exist from the first v2 key on.
 //!
 //! | table | key | value after the checksum |
 //! |---|---|---|

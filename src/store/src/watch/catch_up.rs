@@ -1,5 +1,5 @@
 //! Sends the history to watchers that start in the past or have fallen behind, until they are *in step*: they were sent
-//! every event up to the hub's revision. `WatchHub::step` calls it each time.
+//! every event up to the hub's revision.
 //!
 //! A *cursor* reads the history once for a group of watchers that need it from about the same revision on. Each turn of
 //! a cursor reads a few rows from the newest state, and then drops that state. So no old view of the database is kept,

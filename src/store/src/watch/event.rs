@@ -1,5 +1,4 @@
-//! The events that watchers are sent. Each event is made once, and shared by all watchers that want it. `gather` makes
-//! them, and the API encodes them for the client.
+//! The events that watchers are sent. Each event is made once, and shared by all watchers that want it.
 //!
 //! The key-value of an event is the encoded row itself. For a delete, the revision is appended to the row. Nothing is
 //! decoded and encoded again.

@@ -1,5 +1,4 @@
-//! Reads rows from the newest state of the store and makes the events that watchers want. `hub` calls it for the
-//! watchers in step, and `catch_up` for each cursor.
+//! Reads rows from the newest state of the store and makes the events that watchers want.
 //!
 //! Pending rows come from memory, and others from the database. The rows for watchers in step are usually pending. Rows
 //! that no watcher wants are not copied. A revision is always read completely, because a watcher gets all events of a

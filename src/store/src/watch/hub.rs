@@ -1,5 +1,4 @@
-//! The hub: the state machine that serves the watches of one reactor. The member's task for watches calls it
-//! (`src/member`).
+//! The hub: the state machine that serves the watches of one reactor.
 //!
 //! A watcher is *in step* if it was sent every event up to the hub's revision. This file creates and ends watches, and
 //! sends new events to the watchers in step. `catch_up` serves the others.

@@ -1,5 +1,5 @@
 //! Finds the watchers of a key. The hub keeps one such index for its watchers in step, and each cursor keeps one for
-//! its own watchers. `gather` asks it for each row.
+//! its own watchers.
 //!
 //! Watchers of the same key or range share an *interest*. An ordered map holds the interests for single keys, and an
 //! interval tree holds those for ranges. So the cost of a write depends on the number of watchers that want it, and not

@@ -1,5 +1,5 @@
 //! Finds the key ranges that contain a key. The ranges are in a search tree, ordered by their start. Each node also
-//! knows the greatest end below it. `interests` uses it for the watches of ranges.
+//! knows the greatest end below it.
 //!
 //! A look-up enters the left subtree only if a range there ends above the key, and the right subtree only if ranges
 //! there can begin at or below the key. So it takes O(log n) for each range that it finds. Clients choose the ranges,

@@ -1,5 +1,4 @@
-//! A slab: a list in which each value has a number. The number of a removed value is used again. `hub` keeps its
-//! watchers and streams in such lists, and `interests` keeps its interests in one.
+//! A slab: a list in which each value has a number. The number of a removed value is used again.
 
 /// A list in which each value keeps its number until it is removed.
 #[derive(Clone, Debug)]

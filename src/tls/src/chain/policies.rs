@@ -2,8 +2,6 @@
 //!
 //! The rules are those of RFC 5280 (section 6.1), as in Go, with one exception: the policies of one authority are not
 //! translated to those of another one (policy mappings). So a chain is refused if it needs such a translation.
-//!
-//! The search for a chain (`chain`) calls it for each chain that reaches a trusted certificate.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Copies a member of Quorate, running or stopped, as the only member of a new cluster. Both backup commands call it.
+//! Copies a member of Quorate, running or stopped, as the only member of a new cluster.
 //!
 //! A snapshot of the member goes into the new directory first. `quorate_member::backup` makes the new member from it.
 

@@ -1,5 +1,4 @@
-//! Copies the data directory of an etcd, as `etcdctl backup` did in versions up to 3.5. `quoratectl backup` calls it
-//! through `back_up`.
+//! Copies the data directory of an etcd, as `etcdctl backup` did in versions up to 3.5.
 //!
 //! The copy is the newest Raft snapshot and the log after it, with new ids. So a member that starts on it with
 //! `--force-new-cluster` is the first member of another cluster, and never disturbs the old cluster. Entries about

@@ -1,4 +1,4 @@
-//! The flags of a command by their names. `execute` in `lib.rs` builds the options of each command from these values.
+//! The flags of a command by their names.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;

@@ -1,4 +1,4 @@
-//! Reads the log in a copy that `etcdctl backup` made. `from_etcd` calls it if a log looks damaged to `Wal::open`.
+//! Reads the log in a copy that `etcdctl backup` made.
 //!
 //! Such a log begins with the entry after the snapshot, and has the record of that snapshot at its end. The rules for a
 //! member's log would discard these entries: there, a snapshot record whose entry is not in the log means that a leader

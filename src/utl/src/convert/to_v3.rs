@@ -1,4 +1,4 @@
-//! `--to-v3`: turns the keys of the v2 API into keys of the v3 API. `from_etcd` calls it when it writes the new log.
+//! `--to-v3`: turns the keys of the v2 API into keys of the v3 API.
 //!
 //! The new log gets entries that put these keys, as if a client had done so after the last entry. The member applies
 //! them when it starts. Before that they are applied here, in memory only (`overlay`), to see whether all of them

@@ -1,6 +1,5 @@
 //! Turns a request of the log into values that can be printed. Any kind of request works, because the fields are found
-//! through the protobuf descriptors. `dump wal` calls it for each entry. Passwords, their hashes and tokens are never
-//! shown.
+//! through the protobuf descriptors. Passwords, their hashes and tokens are never shown.
 
 use std::sync::LazyLock;
 

@@ -1,5 +1,4 @@
-//! Verifies the SHA-256 at the end of a saved snapshot. `snapshot status` and `snapshot restore` call it to refuse a
-//! damaged file.
+//! Verifies the SHA-256 at the end of a saved snapshot.
 
 use std::path::Path;
 

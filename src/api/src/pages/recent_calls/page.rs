@@ -1,7 +1,5 @@
 //! The page `/debug/requests`. It shows a table of all services, and, if the query names a service and a column, the
 //! calls in that column.
-//!
-//! `router` calls it if the server records recent calls.
 
 use std::fmt::Write as _;
 use std::time::Duration;

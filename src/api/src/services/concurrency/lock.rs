@@ -4,7 +4,7 @@
 //! first of its queue, and then checks that the key still exists, because the lease may have ended meanwhile. The
 //! response has a revision at which the caller owned the lock.
 //!
-//! `dispatch` calls these handlers. The parent module describes the queue.
+//! The parent module describes the queue.
 
 use std::sync::Arc;
 

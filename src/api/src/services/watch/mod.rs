@@ -13,7 +13,7 @@
 //! If clients must log in, a watch is refused unless the user may read all its keys. If the user loses a right later, a
 //! watch is cancelled as soon as it would show a key that the user may no longer read (`rights`).
 //!
-//! `dispatch` calls the handler, and `encode` makes the messages.
+//! The module `encode` makes the messages.
 
 mod encode;
 mod record;

@@ -1,6 +1,4 @@
 //! Ensures that a watch shows only keys that its user may read, even if the user's rights change later.
-//!
-//! The Watch call (the parent module) asks it before it creates a watch, and before it sends events.
 
 use std::collections::BTreeSet;
 

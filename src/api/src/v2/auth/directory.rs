@@ -2,8 +2,6 @@
 //! `enabled` tells whether clients must log in.
 //!
 //! Reads before a change go through the log, so that they see all earlier changes. Other reads use this member's state.
-//!
-//! The handlers of `/v2/auth` change users and roles through it, and `access` reads them.
 
 use std::sync::atomic::Ordering;
 

@@ -3,8 +3,6 @@
 //! - `directory` keeps them in the store.
 //! - `user` and `role` define their JSON, and `fields` helps to read it.
 //! - `access` decides who may make which request.
-//!
-//! The v2 API's router (the parent module) calls it.
 
 pub mod access;
 mod directory;

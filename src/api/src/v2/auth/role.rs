@@ -1,6 +1,4 @@
 //! A role of the v2 API: the keys that its users may read and write, and its JSON.
-//!
-//! `directory` stores roles, and `access` asks them whether they allow a request.
 
 use std::collections::BTreeSet;
 

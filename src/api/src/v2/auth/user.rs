@@ -1,6 +1,4 @@
 //! A user of the v2 API: the password hash, the roles, and the user's JSON.
-//!
-//! `directory` stores users, and `access` checks logins against them.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,5 +1,4 @@
-//! The command `check datascale`: puts many keys, and measures how much memory the server needs for them. `quoratectl`
-//! runs it through the group `check`.
+//! The command `check datascale`: puts many keys, and measures how much memory the server needs for them.
 
 use std::cell::Cell;
 

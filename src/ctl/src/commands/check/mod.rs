@@ -1,6 +1,5 @@
 //! The command `check`: puts load on a cluster, and reports whether the cluster copes. A check deletes its keys
-//! afterwards, so it refuses a prefix that has keys already. `quoratectl` runs it through the command table in
-//! `commands`.
+//! afterwards, so it refuses a prefix that has keys already.
 
 mod datascale;
 mod load;

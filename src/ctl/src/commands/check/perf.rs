@@ -1,5 +1,4 @@
-//! The command `check perf`: puts keys at a fixed rate for a minute, and judges throughput and latency. `quoratectl`
-//! runs it through the group `check`.
+//! The command `check perf`: puts keys at a fixed rate for a minute, and judges throughput and latency.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Formats help texts as etcdctl does for the v2 API. `v2::cli` prints them on request, and after a wrong flag.
+//! Formats help texts as etcdctl does for the v2 API.
 
 use super::flag::{Flag, Kind};
 use super::{Body, Command};

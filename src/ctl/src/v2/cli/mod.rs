@@ -1,5 +1,4 @@
-//! The command line of the v2 API, as the Go package `urfave/cli` reads it. `v2::run` calls it with the command table
-//! in `v2::commands`.
+//! The command line of the v2 API, as the Go package `urfave/cli` reads it.
 //!
 //! - [`flag`] has the types of flags, and their rules.
 //! - [`execute`] finds the command, parses its flags and runs it.

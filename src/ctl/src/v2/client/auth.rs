@@ -1,4 +1,4 @@
-//! The v2 client's calls for users, roles and authentication. The v2 commands `user`, `role` and `auth` make them.
+//! The v2 client's calls for users, roles and authentication.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};

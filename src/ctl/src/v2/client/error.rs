@@ -1,5 +1,4 @@
-//! Why a call has failed, in the words of etcd's Go client for the v2 API. `v2::client` returns these errors, and the
-//! v2 commands print them through `v2::failure`.
+//! Why a call has failed, in the words of etcd's Go client for the v2 API.
 
 use std::fmt;
 

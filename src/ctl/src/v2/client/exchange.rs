@@ -1,5 +1,4 @@
-//! Sends one request to one server over HTTP/1.1, and reads the answer. `v2::client` calls it for each server that it
-//! tries.
+//! Sends one request to one server over HTTP/1.1, and reads the answer.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;

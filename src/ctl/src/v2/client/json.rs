@@ -1,4 +1,4 @@
-//! Parses answers in JSON. The v2 calls for members, users and roles use it.
+//! Parses answers in JSON.
 
 use serde::de::DeserializeOwned;
 

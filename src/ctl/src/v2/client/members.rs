@@ -1,5 +1,4 @@
-//! The v2 client's calls for the members of a cluster and their health. The v2 commands `member` and `cluster-health`
-//! make them, and the client itself learns the members' URLs with them.
+//! The v2 client's calls for the members of a cluster and their health.
 
 use quorate_runtime::clock::{Elapsed, timeout};
 use quorate_types::Quoted;

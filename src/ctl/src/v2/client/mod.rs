@@ -7,8 +7,6 @@
 //! 3. Each server must begin to answer within `--timeout`, and all together within `--total-timeout`.
 //!
 //! [`request`] describes a request, [`exchange`] sends it, [`url`] writes its path, and [`json`] reads the answer.
-//!
-//! The commands in `v2::commands` send their requests through this client.
 
 pub mod auth;
 pub mod error;

@@ -1,5 +1,4 @@
-//! Describes a request to the v2 API. The v2 commands and the client's calls build it, and `exchange` sends it. The
-//! `curl` line that `--debug` prints for a request hides its password.
+//! Describes a request to the v2 API. The `curl` line that `--debug` prints for a request hides its password.
 
 use bytes::Bytes;
 

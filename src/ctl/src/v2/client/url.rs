@@ -1,5 +1,4 @@
-//! Parses the URLs of servers, and writes paths and queries as Go's `net/url` does. `v2::options` parses the endpoints
-//! with it, and `v2::client` builds the target of each request.
+//! Parses the URLs of servers, and writes paths and queries as Go's `net/url` does.
 
 use std::fmt::{self, Write};
 

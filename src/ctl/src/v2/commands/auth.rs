@@ -1,5 +1,4 @@
-//! The command `auth` for the v2 API: switches authentication on and off. `quoratectl` runs it through the command
-//! table in `v2::commands`.
+//! The command `auth` for the v2 API: switches authentication on and off.
 
 use super::{no_arguments, with_admin};
 use crate::failure::Failure;

@@ -1,5 +1,4 @@
-//! The command `backup`: copies the data directory of a member, so that a new cluster can start from it. `quoratectl`
-//! runs it through the command table in `v2::commands`.
+//! The command `backup`: copies the data directory of a member, so that a new cluster can start from it.
 
 use std::path::PathBuf;
 

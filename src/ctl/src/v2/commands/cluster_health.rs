@@ -1,5 +1,4 @@
-//! The command `cluster-health`: asks each member whether it is healthy. `quoratectl` runs it through the command table
-//! in `v2::commands`.
+//! The command `cluster-health`: asks each member whether it is healthy.
 
 use std::time::Duration;
 

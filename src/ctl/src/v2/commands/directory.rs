@@ -1,5 +1,4 @@
-//! The commands `mkdir`, `setdir` and `updatedir`: create directories and change their time to live. `quoratectl` runs
-//! them through the command table in `v2::commands`.
+//! The commands `mkdir`, `setdir` and `updatedir`: create directories and change their time to live.
 
 use super::{TTL, answered, key, with_client};
 use crate::failure::Failure;

@@ -1,5 +1,4 @@
-//! The command `exec-watch`: runs a program for each change of a key. `quoratectl` runs it through the command table in
-//! `v2::commands`.
+//! The command `exec-watch`: runs a program for each change of a key.
 
 use quorate_runtime::Rt;
 

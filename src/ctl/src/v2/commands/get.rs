@@ -1,5 +1,4 @@
-//! The commands `get` and `ls`: print a value, and the keys of a directory. `quoratectl` runs them through the command
-//! table in `v2::commands`.
+//! The commands `get` and `ls`: print a value, and the keys of a directory.
 
 use super::{answered, key, with_client};
 use crate::failure::Failure;

@@ -1,5 +1,4 @@
-//! The command `import`: writes the keys of a snapshot of etcd 0.4 to a cluster. `quoratectl` runs it through the
-//! command table in `v2::commands`.
+//! The command `import`: writes the keys of a snapshot of etcd 0.4 to a cluster.
 //!
 //! etcd 0.4 had snapshots of its whole tree. Such a file has a checksum in its first line, and then an object whose
 //! field `state` is the tree in base64. A file with the tree alone works too.

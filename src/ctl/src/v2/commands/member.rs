@@ -1,5 +1,4 @@
-//! The command `member` for the v2 API: lists, adds, removes and updates members. `quoratectl` runs it through the
-//! command table in `v2::commands`.
+//! The command `member` for the v2 API: lists, adds, removes and updates members.
 
 use quorate_types::Url;
 

@@ -1,5 +1,4 @@
 //! The command table of the v2 API (`PROGRAM`), with one file for each group of commands, and their common helpers.
-//! `v2::run` looks up the command line in it.
 
 mod auth;
 mod backup;

@@ -1,5 +1,4 @@
-//! The commands `rm` and `rmdir`: remove keys and directories. `quoratectl` runs them through the command table in
-//! `v2::commands`.
+//! The commands `rm` and `rmdir`: remove keys and directories.
 
 use super::{answered, key, with_client};
 use crate::failure::Failure;

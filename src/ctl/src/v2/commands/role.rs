@@ -1,5 +1,4 @@
-//! The command `role` for the v2 API: changes and shows roles and their permissions. `quoratectl` runs it through the
-//! command table in `v2::commands`.
+//! The command `role` for the v2 API: changes and shows roles and their permissions.
 
 use super::{no_arguments, only_argument, with_admin};
 use crate::failure::Failure;

@@ -1,5 +1,5 @@
 //! The commands `set`, `update` and `mk`: store a value. `update` requires that the key exists, and `mk` that it does
-//! not. `quoratectl` runs them through the command table in `v2::commands`.
+//! not.
 
 use std::io::{self, Read};
 

@@ -1,5 +1,4 @@
-//! The command `user` for the v2 API: changes and shows users, their passwords and their roles. `quoratectl` runs it
-//! through the command table in `v2::commands`.
+//! The command `user` for the v2 API: changes and shows users, their passwords and their roles.
 
 use super::{no_arguments, only_argument, with_admin, with_client};
 use crate::failure::Failure;

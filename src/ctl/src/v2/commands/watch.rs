@@ -1,5 +1,4 @@
-//! The command `watch` for the v2 API: prints the changes of a key. `quoratectl` runs it through the command table in
-//! `v2::commands`.
+//! The command `watch` for the v2 API: prints the changes of a key.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;

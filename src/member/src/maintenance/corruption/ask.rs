@@ -1,5 +1,4 @@
-//! Asks other members for the hash of their rows: `GET /members/hashkv` at the peer port, with a JSON body. The
-//! comparisons in `corruption` call it.
+//! Asks other members for the hash of their rows: `GET /members/hashkv` at the peer port, with a JSON body.
 //!
 //! Source: etcd `server/etcdserver/corrupt.go` (`HashByRev`).
 

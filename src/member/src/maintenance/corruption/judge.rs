@@ -1,5 +1,4 @@
-//! Decides from the members' hashes which members hold other data than the rest. It uses no I/O and no clock. The
-//! leader's `CorruptionMonitor` calls it.
+//! Decides from the members' hashes which members hold other data than the rest. It uses no I/O and no clock.
 
 use std::collections::BTreeMap;
 

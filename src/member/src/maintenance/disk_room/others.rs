@@ -1,4 +1,4 @@
-//! Finds out whether the other voters can go on without this member. `monitor` asks them while this member lacks room.
+//! Finds out whether the other voters can go on without this member.
 
 use std::time::Duration;
 

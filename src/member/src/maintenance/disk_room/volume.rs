@@ -3,9 +3,6 @@
 //! A log segment has 64 MB, and as many bytes of applied rows may wait in memory for the next flush. The sum of both
 //! must stay free (see `disk_room`). That would be most of a small volume, and the member would refuse writes from its
 //! start on. So both are made smaller there.
-//!
-//! The member's start (`start`) calls `fit`, and so do the tools that create a data directory. `bootstrap` calls
-//! `explain` if it cannot create a new member.
 
 use std::io;
 use std::path::Path;

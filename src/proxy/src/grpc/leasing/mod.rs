@@ -11,8 +11,7 @@
 //! This is only correct if all writers use the same prefix. Reads of clients with a login always go to the members,
 //! because rights can change at any time. A proxy gives up its keys when the members begin to ask for a login.
 //!
-//! The program switches it on with `begin_leasing`. The handlers of `kv` then call it for writes and linearizable
-//! reads.
+//! The program switches it on with `begin_leasing`.
 
 mod owned;
 mod session;

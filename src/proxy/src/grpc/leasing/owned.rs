@@ -3,8 +3,7 @@
 //! The proxy answers a read from a row only while its lease is certain to be alive, and while no write of that key
 //! through this proxy is in flight.
 //!
-//! The handlers in the parent module read and update this state. `session` records the lease here, and the keys that
-//! other proxies want to write.
+//! The handlers in the parent module read and update this state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

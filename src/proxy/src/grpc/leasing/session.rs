@@ -2,8 +2,6 @@
 //!
 //! The lease and the watch begin and end together. Without the watch, this proxy would miss the requests of other
 //! proxies, and they would have to wait until the lease expires.
-//!
-//! `begin` in the parent module starts `keep` as a task.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,5 @@
 //! A batch is one response of a member to a feed (a shared watch at that member): events, or a progress notification.
 //! Many client watches share a batch, so its events are encoded once for all watches with the same filters.
-//!
-//! `hub` makes the batches, `feed` keeps them, and the Watch call (the parent module) encodes them.
 
 use std::sync::OnceLock;
 

@@ -8,8 +8,6 @@
 //!   continue with another feed.
 //!
 //! So a slow client neither stops other clients, nor costs the proxy memory.
-//!
-//! `hub` creates the feeds and fills them. The Watch call (the parent module) takes their batches.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -7,7 +7,7 @@
 //! If a member stops or loses its leader, the feed continues at another member, from the first revision that it has not
 //! received.
 //!
-//! The proxy has one hub. The Watch call (the parent module) calls `FeedHub::join` for each new watch.
+//! The proxy has one hub.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -6,8 +6,8 @@
 //! 3. When the feed has received a [`batch`], it rings the [`bell`] of each call, and the call encodes a response for
 //!    each of its watches.
 //!
-//! `service` calls the handler. A call has no task of its own: it runs when its response body is polled, which happens
-//! when the client can receive more.
+//! A call has no task of its own: it runs when its response body is polled, which happens when the client can receive
+//! more.
 
 mod batch;
 mod bell;

@@ -2,8 +2,6 @@
 //!
 //! A link heartbeat is a heartbeat message without sender and receiver. The upload of a snapshot begins with a frame in
 //! this format, too.
-//!
-//! Streams use it through `Encoder` and `Decoder` in `codec`. `snapshot_send` uses the encoder directly.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;

@@ -10,9 +10,6 @@
 //! arrived.
 //!
 //! After an error the stream must end, because the decoder cannot find the beginning of the next frame.
-//!
-//! The body of a stream (`response_body`) encodes the frames, and the task that reads a peer's stream (`reader`)
-//! decodes them.
 
 pub mod message;
 pub mod msgapp;

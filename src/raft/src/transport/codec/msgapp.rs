@@ -16,8 +16,6 @@
 //! So a leader that continues its stream sends `01`, even for a new commit index alone. After a change of term, for a
 //! probe, or to send entries again, it sends `02`. The state belongs to the connection. Every frame changes it, even if
 //! Raft refuses the message. Messages that are posted or sent on the other stream do not change it.
-//!
-//! Streams use it through `Encoder` and `Decoder` in `codec`.
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;

@@ -1,5 +1,4 @@
-//! Builds the index from all rows at once, when a member starts. `open` calls it, and so does `snapshot::file_hash` for
-//! the rows of a file.
+//! Builds the index from all rows at once, when a member starts.
 //!
 //! The rows come in the order in which they were written, so their keys are unordered. Inserting a million keys one by
 //! one into a growing tree is slow. Instead the keys are collected in one buffer and sorted, and full leaves are built

@@ -1,5 +1,4 @@
-//! Compacts the index in slices. Writes and snapshots continue between two slices. `mvcc::compact` calls it through
-//! `KeyIndex::compact`.
+//! Compacts the index in slices. Writes and snapshots continue between two slices.
 //!
 //! A slice works leaf by leaf. It searches for the next key with a row to remove; this copies nothing, and skips
 //! subtrees without old rows. Then it changes the leaf of that key once. A slice ends at a key and not at a position in

@@ -1,5 +1,4 @@
-//! The keys of one tree node, in one buffer. Copying a node copies this buffer, and updates no reference counts. `tree`
-//! uses it for the keys of leaves and for the separators of branches.
+//! The keys of one tree node, in one buffer. Copying a node copies this buffer, and updates no reference counts.
 //!
 //! A search spends its time on memory accesses, not on comparisons. So each key also has a *head*: the four bytes after
 //! the prefix that all keys of the node share. The heads are stored in the node itself, and few keys of a node have

@@ -1,5 +1,4 @@
-//! The key index, which is in memory. For each key it has the current state, and the revisions of its older rows. The
-//! writes, reads and compactions of `mvcc` use it.
+//! The key index, which is in memory. For each key it has the current state, and the revisions of its older rows.
 //!
 //! The database stores values by the revision of their row, `(main, sub)`. The index answers what the database cannot
 //! answer quickly: which row a key had at a revision, which keys are in a range, and how many. A write gets the key's

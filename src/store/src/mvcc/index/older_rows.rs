@@ -1,5 +1,4 @@
-//! The older rows of one key, from the oldest on. `key_history` keeps such a list for each key that has more than one
-//! row.
+//! The older rows of one key, from the oldest on.
 //!
 //! Most keys have no older rows, or a few. A key that serves as a counter or a heartbeat has millions. Each row needs
 //! 16 bytes: its revision, and whether it is a tombstone. Nothing else of an old row is ever needed.

@@ -1,4 +1,4 @@
-//! Walks through the index, and counts keys. The scans and counts of `KeyIndex` call it.
+//! Walks through the index, and counts keys.
 //!
 //! A walk descends once to the start of its range, and then goes from leaf to leaf. It skips subtrees without a visible
 //! key, so tombstones that wait for a compaction cost little. A count adds up the summaries of subtrees along both

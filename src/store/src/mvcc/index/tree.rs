@@ -1,5 +1,4 @@
-//! The tree of the index: leaves with sorted keys, and branches with a summary of each subtree. `KeyIndex` keeps all
-//! its keys in it.
+//! The tree of the index: leaves with sorted keys, and branches with a summary of each subtree.
 //!
 //! Snapshots share nodes. A change walks from the root to one leaf. It modifies each node on this path in place if no
 //! snapshot shares the node, and otherwise replaces it by a copy. So a snapshot costs one pointer, and the first change
