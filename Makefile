@@ -1,4 +1,5 @@
-# `make help` lists the targets. All build results are under CARGO_TARGET_DIR (default: target/).
+# `make help` lists the main targets, and docs/contributing.md has the others.
+# All build results are under CARGO_TARGET_DIR (default: target/).
 #
 # The gate always builds the whole workspace with the same features. Cargo chooses the features of a dependency for all
 # selected packages together, so a different selection of packages would build every dependency again.
@@ -17,10 +18,9 @@ programs = --server $(TARGET)/$(1)/quorate --wal-dump $(TARGET)/$(1)/examples/wa
 # The tools are the server program under other names.
 tool-links = ln -sf quorate $(TARGET)/$(1)/quoratectl && ln -sf quorate $(TARGET)/$(1)/quorateutl
 
-# Builds the tests and all programs. Tests and examples need more features of some dependencies than programs. So all debug
-# builds include the examples, or cargo would build most crates twice.
-BUILD := env OUTER_RUSTC_WRAPPER=$(RUSTC_WRAPPER) RUSTC_WRAPPER=$(abspath scripts/rustc.sh) $(CARGO) build $(WORKSPACE)
-BUILD_ALL := $(BUILD) --tests --bins --examples
+# Tests and examples need more features of some dependencies than programs. So all debug builds include the examples, or cargo
+# would build most crates twice.
+BUILD := env OUTER_RUSTC_WRAPPER=$(RUSTC_WRAPPER) RUSTC_WRAPPER=$(abspath scripts/rustc.sh) $(CARGO) build $(WORKSPACE) --examples
 
 # The debug build of the simulator, because it builds fastest. `make nightly` uses the build that runs fastest.
 SIMULATOR := $(TARGET)/debug/quorate-sim
@@ -39,12 +39,13 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 # Three groups run at a time. The longest come first, so that all end together. Groups that mainly wait alternate with those
 # that keep a core busy.
 SHORT := mixed utl http watch compare packages maintenance tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls judge-rules
-CLUSTERS := browser sim-manual soak-job top traces v2 v2-guides v2-clients patroni own-tests ctl2 logins discovery proxy bootstrap cluster procfile migration player real incidents cures programs doctor bystanders mending moves recovery take-over chaos flaws
 
-.PHONY: quick clippy features measured help demo run cluster doc install packages dist deb rpm image sim-image reference program sim-program test check unit hunts sim scenarios bugs fuzz fuzz-smoke lint deny advisories release server debug-server sim-binary server-with-bugs interop-tools interop interop-clusters interop-full bench measured-before bench-catch-up growth instructions profiled soak soak-plain soak-membership soak-membership-short incidents incidents-simulated incidents-etcd profiled-scenarios profiled-bugs same-trace nightly clean
+.PHONY: help demo quick run cluster doc release program sim-program install packages dist deb rpm image sim-image reference test \
+    clippy check unit slow-tests scenarios bugs fuzz-smoke fuzz lint deny advisories server debug-server sim-binary server-with-bugs \
+    interop-tools interop interop-full-judge measured growth instructions bench profiled soak soak-plain soak-membership nightly
 
-help: ## print this list
-	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 18
+help:
+	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
 
 # Optimising the simulator's own crate takes minutes, and would save the demo seconds.
 demo: ## let the simulator find a seeded bug, cut it down to a few lines, and write its report
@@ -65,6 +66,10 @@ cluster: quick ## build and run three members, clients on 127.0.0.1:2379, :22379
 doc: ## open the documentation of Quorate as a crate
 	$(CARGO) doc --locked --no-deps -p quorate-embed --open
 
+release: ## build the server and the links to its tools, in target/release
+	$(CARGO) build --release --locked -p quorate --bin quorate
+	@$(call tool-links,release)
+
 program:
 	@[ -n "$(BINARY)" ] || $(CARGO) build --profile dist --locked -p quorate
 
@@ -78,41 +83,31 @@ install: ## install the release build with its service and man pages (PREFIX=/us
 	@[ -n "$(BUILT)" ] || $(MAKE) program
 	@packaging/install.sh $(or $(BUILT),$(PROGRAM))
 
-packages: dist deb rpm image $(if $(SIM_BINARY),sim-image) ## all of the following packages, in target/packages with their checksums
+packages: dist deb rpm image $(if $(SIM_BINARY),sim-image) ## build all packages in target/packages; dist, deb, rpm, image and sim-image build one kind
 
 # Equal sources make equal packages: all times in them are the time of the last commit.
 dist deb rpm image sim-image: export SOURCE_DATE_EPOCH ?= $(shell git log -1 --format=%ct 2>/dev/null || echo 0)
 dist deb rpm image sim-image: export VERSION := $(VERSION)
 CHECKSUMS = @cd $(PACKAGES) && sha256sum quorate[-_]* >SHA256SUMS
 
-dist: program sim-program ## a tarball
+dist deb rpm: program sim-program
 	@mkdir -p $(PACKAGES)
-	@packaging/dist.sh $(PROGRAM) $(PACKAGES) $(SIM_BINARY)
+	@[ $@ != rpm ] || command -v rpmbuild >/dev/null || { apt-get update && apt-get install -y rpm; }
+	@packaging/$@.sh $(PROGRAM) $(PACKAGES) $(SIM_BINARY)
 	$(CHECKSUMS)
 
-deb: program sim-program ## Debian packages
-	@mkdir -p $(PACKAGES)
-	@packaging/deb.sh $(PROGRAM) $(PACKAGES) $(SIM_BINARY)
-	$(CHECKSUMS)
-
-rpm: program sim-program ## rpm packages
-	@mkdir -p $(PACKAGES)
-	@command -v rpmbuild >/dev/null || { apt-get update && apt-get install -y rpm; }
-	@packaging/rpm.sh $(PROGRAM) $(PACKAGES) $(SIM_BINARY)
-	$(CHECKSUMS)
-
-image: program ## the container image in OCI layout, and its tag that takes the place of etcd's image
+image: program
 	@mkdir -p $(PACKAGES)
 	@packaging/image.py $(PROGRAM) $(PACKAGES)
 	@packaging/image.py --etcd $(PROGRAM) $(PACKAGES)
 	$(CHECKSUMS)
 
-sim-image: sim-program ## a container image of the simulator, for a soak on Kubernetes
+sim-image: sim-program
 	@mkdir -p $(PACKAGES)
 	@packaging/image.py --simulator $(SIM_BINARY) $(PACKAGES)
 	$(CHECKSUMS)
 
-reference: $(if $(BINARY),,quick) ## write docs/flags.md from the help text of the program
+reference: $(if $(BINARY),,quick)
 	scripts/flags.py $(or $(BINARY),$(TARGET)/quick/quorate)
 
 test: clippy unit fuzz-smoke ## lints and tests that need only a Rust toolchain
@@ -125,32 +120,23 @@ ifndef CLIPPY_IN_BUILD
 	$(STEP) "clippy" $(CARGO) clippy $(WORKSPACE) --all-targets -- -D warnings
 endif
 
-check: clippy ## check formatting, lints and documentation
+check: clippy
 	$(STEP) "clippy, as released" $(CARGO) clippy --workspace --locked --features libraries --lib --bins --examples -- -D warnings
 	$(STEP) "documentation" env RUSTDOCFLAGS="-D warnings --cfg madsim" $(CARGO) doc $(WORKSPACE) --no-deps --quiet
 
-features: ## check the builds without default features, and `cargo install`
-	$(STEP) "features" scripts/features.sh $(TARGET)
-
-unit: ## run unit, golden and property tests, and the simulator's chaos seeds
-	$(STEP) "build" $(BUILD_ALL)
+unit: debug-server
 	$(STEP) "tests" $(CARGO) test $(WORKSPACE) --no-fail-fast
 
-hunts: ## check that the runs on volumes find their seeded bugs, and that the exams and presets repeat to the bit
-	$(STEP) "build" $(BUILD_ALL)
-	$(STEP) "hunts" $(CARGO) test $(WORKSPACE) --tests -- --ignored
-
-sim: ## run only the simulator's chaos seeds (SIM_SEEDS=n for more, SIM_SEED=n for a single seed)
-	$(CARGO) test $(WORKSPACE) --test chaos -- --nocapture
+slow-tests: debug-server
+	$(STEP) "slow tests" $(CARGO) test $(WORKSPACE) --tests -- --ignored
 
 scenarios: sim-binary server-with-bugs ## every scenario on 10 seeds (SEEDS=n), then with each seeded bug that it must catch
 	$(SIMULATOR) scenario scenarios --seeds $(or $(SEEDS),10) --bug-seeds 200 $(REAL_SERVER)
 
-bugs: sim-binary server-with-bugs ## how many seeds it takes to catch each seeded bug
+bugs: sim-binary server-with-bugs
 	$(SIMULATOR) bugs $(REAL_SERVER)
 
-fuzz-smoke: ## a short run of every fuzz target, with fixed seeds
-	$(STEP) "build" $(BUILD_ALL)
+fuzz-smoke: debug-server
 	$(STEP) "fuzz smoke" $(TARGET)/debug/quorate-fuzz smoke
 
 fuzz: ## fuzz all targets side by side for ten minutes, guided by coverage (FUZZ_SECONDS=n, FUZZ_TARGETS="v2 wal"); needs g++
@@ -171,49 +157,46 @@ lint: $(TOOLS)/installed ## linters for Python, Go, JavaScript and shell, and a 
 	$(STEP) "import cycles" python3 scripts/circles.py src/*/src sim/src sim/program/src
 	$(STEP) "cycles of folders" python3 scripts/circles.py --folders src/member/src
 
-deny: $(TOOLS)/installed ## dependencies: licences, sources, banned crates, unused entries
+deny: $(TOOLS)/installed
 	$(CARGO) fetch --locked --quiet
 	$(STEP) "cargo deny" $(TOOLS)/bin/cargo-deny --offline check licenses bans sources
 	$(STEP) "cargo shear" $(TOOLS)/bin/cargo-shear
 
-advisories: $(TOOLS)/installed ## look the dependencies up in RustSec's database; needs the internet
+advisories: $(TOOLS)/installed
 	$(TOOLS)/bin/cargo-deny --locked check advisories
 
-release: ## build the server and the links to its tools, in target/release
-	$(CARGO) build --release --locked -p quorate --bin quorate
-	@$(call tool-links,release)
-
-server: ## for developers: build the server, its links and interop's programs incrementally, in target/optimised
+# For developers: the server, its links and interop's programs, built incrementally.
+server:
 	$(STEP) "build of the server" $(CARGO) build --profile optimised --locked --bin quorate --examples
 	@$(call tool-links,optimised)
 
-# Debug builds of the same programs, with the simulator's hooks. If the tests have been built, nothing is left to build.
+# Debug builds of all programs, with the simulator's hooks, and of the tests.
 debug-server:
-	$(STEP) "build" $(BUILD_ALL)
+	$(STEP) "build" $(BUILD) --tests --bins
 	@$(call tool-links,debug)
 
-sim-binary: ## build the simulator, in target/debug
-	$(BUILD) --bin quorate-sim --examples
+sim-binary:
+	$(BUILD) --bin quorate-sim
 
-server-with-bugs: ## build a server whose seeded bugs can be switched on, for tests that must find them
+# A server whose seeded bugs can be switched on.
+server-with-bugs:
 	$(CARGO) build $(WORKSPACE) --bin quorate --examples
 	cd $(TARGET)/debug && { cmp -s quorate quorate-with-bugs || cp --remove-destination quorate quorate-with-bugs; }
 
-interop-tools: $(TOOLS)/installed ## install and build ahead what `make interop` needs beside the server
+interop-tools: $(TOOLS)/installed
 	$(STEP) "tools for interop" python3 interop/prepare.py
 
 # `make nightly` does the same with optimised builds.
 interop: lint debug-server ## test with etcd's own tools and clients, and with etcd and quorate in one cluster
 	python3 interop/interop.py $(call programs,debug) --at-a-time 3 --only $(SHORT)
 
-interop-clusters: server sim-binary server-with-bugs ## test clusters of real processes: member changes, migration under load, faults, discovery, proxies
-	python3 interop/interop.py $(call programs,optimised) --only $(CLUSTERS)
-
-interop-full: server sim-binary server-with-bugs ## both with more rounds and the long migration, and clients in Node.js, Rust and Java
-	python3 interop/interop.py --full $(call programs,optimised)
-
+# A part of `interop.py --list-parts`, with more rounds and data.
 interop-full-%: server sim-binary server-with-bugs
 	python3 interop/interop.py --full $(call programs,optimised) --part $*
+
+# The judge compares times.
+interop-full-judge: server
+	python3 interop/interop.py --full --part judge --server $(TARGET)/optimised/quorate $(if $(BEFORE),--previous "$(BEFORE)") $(OPTIONS)
 
 # The path of a program that interop installs or builds.
 interop-path = $$(cd interop && python3 -c 'from harness import install; print(install.$(1)($(2)))' | tail -1)
@@ -224,20 +207,20 @@ BENCH := $(TARGET)/$(PROFILE)/quorate-bench
 measured:
 	$(CARGO) build --profile $(PROFILE) --locked --bin quorate --bin quorate-bench
 
-growth: measured ## measure at tenfold steps of pods, keys and watchers (OPTIONS of `quorate-bench growth`)
+growth: measured
 	$(BENCH) growth $(OPTIONS)
 
 # The counts are those of the gate's build.
 instructions: export CARGO_INCREMENTAL = 0
 instructions: export CARGO_PROFILE_DEV_CODEGEN_UNITS = 1
-instructions: debug-server ## check that the main calls take as many instructions as expected (OPTIONS=--update)
+instructions: debug-server
 	@command -v valgrind >/dev/null || { apt-get update && apt-get install -y valgrind; }
 	$(STEP) "instructions" $(TARGET)/debug/quorate-bench instructions --expected src/bench/instructions.json $(OPTIONS)
 
 # The previous release, built with the same profile. BEFORE=path replaces it.
 BEFORE_PROGRAM = $(or $(BEFORE),$(call interop-path,previous_quorate,"$(PROFILE)"))
 # Each part has a folder of its own, which keeps its JSON and its plots.
-BESIDE = --before "$(BEFORE_PROGRAM)" --rounds 3 --dir $(TARGET)/bench/$(@:bench-%=%)
+BESIDE = --before "$(BEFORE_PROGRAM)" --rounds 3 --dir $(TARGET)/bench/$*
 # The parts after `bench-cluster`, which has the rows `nodes` and `nodes-tls`.
 BENCH_PARTS := $(addprefix bench-,storage calls heavy compaction catch-up)
 
@@ -245,21 +228,13 @@ BENCH_PARTS := $(addprefix bench-,storage calls heavy compaction catch-up)
 bench: ## compare with etcd 3.7 and the previous release, for hours; a part is bench-nodes or bench-calls (BEFORE=path, OPTIONS of `quorate-bench costs`)
 	@$(MAKE) --no-print-directory -j1 --keep-going bench-cluster $(if $(findstring --rows,$(OPTIONS)),,$(BENCH_PARTS))
 
-measured-before: measured
+ETCDS = --etcd "$(call interop-path,etcd37_with_tools)" --etcd-v2 "$(call interop-path,etcd)" --kube-apiserver "$(call interop-path,kubernetes_server)/kube-apiserver"
+# `catch-up`, a row of `quorate-bench costs`, or a group of rows.
+bench-%: measured
 	"$(BEFORE_PROGRAM)" --version
+	$(BENCH) $(if $(filter catch-up,$*),catch-up $(BESIDE),costs $(BESIDE) $(ETCDS) --rows $* $(OPTIONS))
 
-# The judge compares times.
-interop-full-judge: server
-	python3 interop/interop.py --full --part judge --server $(TARGET)/optimised/quorate $(if $(BEFORE),--previous "$(BEFORE)") $(OPTIONS)
-
-# A row of `quorate-bench costs`, or a group of rows.
-bench-%: measured-before
-	$(BENCH) costs $(BESIDE) --etcd "$(call interop-path,etcd37_with_tools)" --etcd-v2 "$(call interop-path,etcd)" --kube-apiserver "$(call interop-path,kubernetes_server)/kube-apiserver" --rows $* $(OPTIONS)
-
-bench-catch-up: measured-before
-	$(BENCH) catch-up $(BESIDE)
-
-profiled: ## build the simulator with profile-guided optimisation: it runs a third faster
+profiled:
 	scripts/profiled.sh $(TARGET) $(WORKSPACE)
 
 soak: soak-plain soak-membership ## simulate 10,000 new seeds, then as many with membership changes (SEEDS=n, FIRST=n)
@@ -267,37 +242,5 @@ soak: soak-plain soak-membership ## simulate 10,000 new seeds, then as many with
 soak-plain soak-membership: profiled
 	$(TARGET)/profiled/quorate-sim soak --first $(or $(FIRST),$(shell date +%s)0000) --seeds $(or $(SEEDS),10000) $(if $(filter %-membership,$@),--membership)
 
-# Only a soak of 10,000 seeds must reach every rare event. A night has time for one.
-soak-membership-short:
-	$(MAKE) soak-membership SEEDS=$(or $(SEEDS),2000)
-
-incidents: incidents-simulated incidents-etcd ## judge explain and import on 1,000 new simulated incidents (SEEDS=n), and on 60 of etcd (FIRST=n)
-
-DRAWN = $(TARGET)/profiled/quorate-sim incidents --from $(or $(FIRST),$(shell date +%s)0000)
-incidents-simulated: profiled
-	$(DRAWN) --seeds $(or $(SEEDS),1000)
-
-incidents-etcd: profiled
-	$(DRAWN) --seeds 60 --no-import --jobs 4 --real "$(call interop-path,etcd37)"
-
-profiled-scenarios profiled-bugs: profiled
-	$(MAKE) $(@:profiled-%=%) SIMULATOR=$(TARGET)/profiled/quorate-sim
-
-# These only compute, so they run beside the others.
-SIMULATED = profiled incidents-simulated soak-plain soak-membership-short
-# These need an idle machine, or the build of the simulations.
-LAST = interop-full-judge incidents-etcd same-trace profiled-scenarios profiled-bugs
-# The builds are parts of their own, so that they do not count for the first test.
-PARTS = sim-binary server $(filter-out $(LAST),$(addprefix interop-full-,$(shell python3 interop/interop.py --list-parts))) \
-    hunts check features fuzz $(SIMULATED) $(LAST)
-
-nightly: ## the tests that take too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz hunts")
-	@SIMULATED="$(SIMULATED)" LAST="$(LAST)" scripts/nightly.sh $(TARGET)/nightly $(PARTS)
-
-same-trace: sim-binary profiled ## check that the debug build and the build of `make soak` run each seed identically
-	@trace_of() { $(TARGET)/$$1/quorate-sim soak --seeds 20 | grep "hash over"; }; \
-	debug=$$(trace_of debug) && profiled=$$(trace_of profiled) && echo "$$debug" && if [ "$$debug" != "$$profiled" ]; then \
-	    echo "the build of make soak has a different hash: $$profiled" >&2; exit 1; fi
-
-clean: ## remove all build results
-	$(CARGO) clean
+nightly: ## the tests that take too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz slow-tests")
+	@scripts/nightly.sh $(TARGET) $(PARTS)

@@ -1,17 +1,26 @@
 #!/usr/bin/env bash
-# Runs targets of the Makefile as the parts of `make nightly`, and keeps the result of each in a file.
+# Runs the parts of `make nightly`, or those that are named, and keeps the result of each in a file.
 #
-#   SIMULATED="PART…" LAST="PART…" scripts/nightly.sh FOLDER PART…
+#   scripts/nightly.sh TARGET [PART…]
 #
-# Tests of real processes mainly wait. So the parts that SIMULATED names run meanwhile, at the lowest priority. They are
-# simulations, whose results do not depend on the machine's load. The parts that LAST names wait for them.
-#
-# FOLDER/PART.txt has the result, the time and the commit in its first line, and then the output. A part that has passed
-# at this commit is left out, so an interrupted run continues.
+# TARGET/nightly/PART.txt has the result, the time and the commit in its first line, and then the output. A part that has
+# passed at this commit is left out, so an interrupted run continues.
 set -uo pipefail
-folder=${1:?the first argument is the folder for the results}
+target=${1:?the first argument is the target directory}
 shift
-: "${1:?name at least one part}"
+folder=$target/nightly
+simulator=$target/profiled/quorate-sim
+# Tests of real processes mainly wait. These parts only compute, so they run meanwhile, at the lowest priority.
+simulated=(profiled incidents-simulated soak-plain soak-membership-short)
+# These need an idle machine, or the build of the simulations.
+last=(interop-full-judge incidents-etcd same-trace profiled-scenarios profiled-bugs)
+if [ $# = 0 ]; then
+    names=$(python3 interop/interop.py --list-parts) || exit 1
+    # The builds are parts of their own, so that they do not count for the first test.
+    set -- sim-binary server
+    for name in $names; do [ "$name" = judge ] || set -- "$@" "interop-full-$name"; done
+    set -- "$@" slow-tests check features fuzz "${simulated[@]}" "${last[@]}"
+fi
 minutes_max=30
 hours_max=6
 
@@ -32,11 +41,30 @@ has_passed() {
 }
 
 is_beside() {
-    [[ " ${SIMULATED:-} " == *" $1 "* ]]
+    [[ " ${simulated[*]} " == *" $1 "* ]]
 }
 
 is_last() {
-    [[ " ${LAST:-} " == *" $1 "* ]]
+    [[ " ${last[*]} " == *" $1 "* ]]
+}
+
+# A part that is not listed here is a target of the Makefile.
+run_part() {
+    local make=(make --no-print-directory) first=${FIRST:-$(date +%s)0000} etcd hash
+    case $1 in
+    features) scripts/features.sh "$target" ;;
+    # Only a soak of 10,000 seeds must reach every rare event. A night has time for one.
+    soak-membership-short) "${make[@]}" soak-membership SEEDS="${SEEDS:-2000}" ;;
+    profiled-*) "${make[@]}" profiled && "${make[@]}" "${1#profiled-}" SIMULATOR="$simulator" ;;
+    incidents-simulated) "${make[@]}" profiled && "$simulator" incidents --from "$first" --seeds "${SEEDS:-1000}" ;;
+    incidents-etcd)
+        "${make[@]}" profiled && etcd=$(cd interop && python3 -c 'from harness import install; print(install.etcd37())' | tail -1) &&
+            "$simulator" incidents --from "$first" --seeds 60 --no-import --jobs 4 --real "$etcd" ;;
+    same-trace)
+        "${make[@]}" sim-binary profiled && hash=$("$target/debug/quorate-sim" soak --seeds 20 | grep "hash over") && echo "$hash" &&
+            diff <(echo "$hash") <("$simulator" soak --seeds 20 | grep "hash over") ;;
+    *) "${make[@]}" "$1" ;;
+    esac
 }
 
 run() {
@@ -47,9 +75,9 @@ run() {
     echo "== $part"
     rm -f "$folder/$part.txt"
     if is_beside "$part"; then
-        nice -n 19 make --no-print-directory "$part" >"$folder/$part.log" 2>&1 || result=FAILED
+        (renice -n 19 -p $BASHPID >/dev/null; run_part "$part") >"$folder/$part.log" 2>&1 || result=FAILED
     else
-        make --no-print-directory "$part" 2>&1 | tee "$folder/$part.log" || result=FAILED
+        run_part "$part" 2>&1 | tee "$folder/$part.log" || result=FAILED
         [ $((SECONDS - began)) -le $((minutes_max * 60)) ] || result+=", but slower than $minutes_max minutes,"
     fi
     { echo "$result in $((SECONDS - began)) s on $(date -u +%F) at $commit"; cat "$folder/$part.log"; } >"$folder/$part.txt"

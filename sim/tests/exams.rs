@@ -4,7 +4,7 @@ use quorate_sim::run::{Options, examine, outages, recovery, run, service, volume
 use quorate_sim::{bugs, exams};
 
 #[test]
-#[ignore = "`make hunts` runs it"]
+#[ignore = "`make slow-tests` runs it"]
 fn the_same_seed_gives_the_same_exam() {
     for seed in 0..exams::ALL.len() as u64 {
         let [first, second] = [(); 2].map(|()| examine(&Options::new(seed)));
@@ -14,7 +14,7 @@ fn the_same_seed_gives_the_same_exam() {
 }
 
 #[test]
-#[ignore = "`make hunts` runs it"]
+#[ignore = "`make slow-tests` runs it"]
 fn the_same_seed_gives_the_same_preset() {
     let worlds = [recovery::world(), service::world(), volumes::world(), outages::world(true, |_| {})];
     for (number, world) in worlds.into_iter().enumerate() {
@@ -36,7 +36,7 @@ fn every_part_of_the_exams_on_members_passes() {
 }
 
 #[test]
-#[ignore = "`make hunts` runs it"]
+#[ignore = "`make slow-tests` runs it"]
 fn volumes_runs_find_the_decisions_that_lose_data() {
     for bug in bugs::ALL.iter().filter(|bug| bug.checker == "last_copy") {
         assert!(bugs::hunt(bug, 200, 1, |_| {}).caught.is_some(), "no run finds {}", bug.name);
