@@ -150,7 +150,7 @@ mod simulated {
 
         #[test]
         fn code_that_is_never_called_declares_its_marks_and_thresholds() {
-            fn _never_called<T>() -> Duration {
+            fn _never_called() -> Duration {
                 crate::mark!("never_reached");
                 crate::tunable!("never-asked", Duration::ZERO, ms = 2..=30, scope = All)
             }
