@@ -21,8 +21,6 @@ pub struct ArchiveEvidence {
     pub prunings: Vec<Pruning>,
     /// The names of series that a member has put in vain, and then neither put again nor removed.
     pub abandoned: Vec<String>,
-    /// True if a member was forced into a new cluster.
-    pub was_forced: bool,
     /// What members and tools have said of the archive.
     pub claims: ArchiveClaims,
 }

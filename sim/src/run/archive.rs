@@ -220,7 +220,6 @@ impl ArchiveAuditor {
             lacking: self.lacking.get().copied(),
             prunings: std::mem::take(&mut *lock(&self.prunings)),
             abandoned: self.bucket.abandoned(),
-            was_forced: self.cluster.was_forced(),
             ..ArchiveEvidence::default()
         };
         if let Some(midway) = midway {
