@@ -1,5 +1,4 @@
-//! A running member: one Raft node, one store, and the two loops between them. The program (`quorate`) and the
-//! simulator start it. The API (`quorate_api`) serves clients through its handle, `Member`.
+//! A running member: one Raft node, one store, and the two loops between them.
 //!
 //! Follow a put from the socket to disk and back. Each place where it can **wait** or be **refused** is marked.
 //!
@@ -734,7 +733,7 @@ impl Member {
     /// Why this member takes no part in its cluster for now; `None` if it does.
     pub fn stepped_aside(&self) -> Option<&'static str> {
         let is_aside = self.parts.core.status.health.get() == Health::Aside;
-        // `quoratectl snapshot save` of 0.4.0 refuses a member by the words before the colon.
+        // `quoratectl doctor` recognises the words before the colon.
         is_aside.then_some("this member has stepped aside: its volume is nearly full")
     }
 

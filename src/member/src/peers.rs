@@ -1,5 +1,4 @@
-//! Keeps the transport's peers the same as the cluster's members. `membership::follow` calls it with each new
-//! membership.
+//! Keeps the transport's peers the same as the cluster's members.
 
 pub(crate) mod incoming;
 pub mod late_heartbeats;
@@ -61,7 +60,7 @@ impl Peers {
             self.known.remove(&id);
             let (rt, transport) = (self.rt.clone(), Arc::clone(&self.transport));
             self.rt.spawn(Box::pin(async move {
-                rt.sleep(tunable!("removed-linger-time", REMOVED_LINGERS_FOR)).await;
+                rt.sleep(tunable!("removed-linger-time", REMOVED_LINGERS_FOR, ms = 10..=1_000)).await;
                 // A removed id never returns, so no new member loses its peer here.
                 transport.remove_peer(id);
             }));

@@ -1,4 +1,4 @@
-//! The workers that read the database for clients, so that no reactor does. The API reaches them through `Member`.
+//! The workers that read the database for clients, so that no reactor does.
 //!
 //! Short and long reads have separate workers, so that a get does not wait behind lists. A worker's thread is started
 //! when all others are busy.
@@ -42,8 +42,8 @@ impl Readers {
     /// Starts no thread yet.
     pub fn new(rt: &Rt) -> Self {
         Self {
-            short: WorkerPool::new(rt, "read", tunable!("short-readers", SHORT_WORKERS)),
-            long: WorkerPool::new(rt, "long-read", tunable!("long-readers", LONG_WORKERS)),
+            short: WorkerPool::new(rt, "read", tunable!("short-readers", SHORT_WORKERS, 1..=16)),
+            long: WorkerPool::new(rt, "long-read", tunable!("long-readers", LONG_WORKERS, 1..=4)),
         }
     }
 

@@ -28,7 +28,6 @@ pub enum Standing {
         volume: u64,
         founds: Option<u64>,
         /// `None` if it has no files.
-        #[serde(default)]
         waits: Option<Box<Waits>>,
     },
     /// It has the log of this member, and waits for a database.
@@ -138,10 +137,8 @@ pub struct JoinRequest {
     /// Check everything, and change nothing.
     pub is_trial: bool,
     /// The member will ask for its promotion.
-    #[serde(default)]
     pub wants_vote: bool,
     /// See `trust`.
-    #[serde(default)]
     pub proof: Option<u128>,
 }
 
@@ -151,9 +148,7 @@ pub struct Admission {
     pub cluster: u64,
     pub id: u64,
     pub members: Vec<StoredMember>,
-    #[serde(default)]
     pub continued: Continued,
-    #[serde(default)]
     pub history: String,
 }
 
@@ -164,23 +159,18 @@ pub struct RepairRequest {
     pub id: u64,
     /// If false, only the [`Confirmation`] is wanted.
     pub wants_state: bool,
-    /// The state may come as a packed snapshot.
-    #[serde(default)]
+    /// Release 0.5.0 gives a packed snapshot only if this is set. This release always does.
+    #[serde(skip_deserializing)]
     pub reads_packed: bool,
     /// The member that asks knows that its database is damaged, so its state is no opinion.
-    #[serde(default)]
     pub is_damaged: bool,
     /// The member that asks has no repairs left, and only wants to know that the quorum can spare it.
-    #[serde(default)]
     pub is_spent: bool,
     /// If set, only the receiver's own hashes at this barrier are wanted. It expects the barrier once it has begun to answer.
-    #[serde(default)]
     pub barrier: Option<u64>,
     /// The barrier is that of a routine comparison (`divergence`), which is in no hurry and needs no credential.
-    #[serde(default)]
     pub is_routine: bool,
     /// See `trust`.
-    #[serde(default)]
     pub proof: Option<u128>,
 }
 
@@ -190,12 +180,8 @@ pub struct Confirmation {
     pub revision: i64,
     pub compact_revision: i64,
     pub hash: u32,
-    #[serde(default)]
-    pub hash_beside_kv: u32,
     /// See `quorate_store::StateHashes::rest`.
-    #[serde(default)]
-    pub hash_of_rest: Option<u32>,
-    #[serde(default)]
+    pub hash_of_rest: u32,
     pub history: String,
     /// The size of the snapshot; 0 if none follows.
     pub len_bytes: u64,

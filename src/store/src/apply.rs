@@ -1,5 +1,5 @@
 //! How one log entry changes the state. No other code does that, except when a received snapshot replaces the whole
-//! state. The writer (`store`) calls this module for each committed entry.
+//! state.
 //!
 //! The effect of an entry depends on the state and on the entry only. It depends on no clock, no random number, and no
 //! setting that may differ between members. Three settings are exceptions, as in etcd: the minimum time to live of a
@@ -220,7 +220,7 @@ fn step(
     request: &mut SlicedRequest,
     fits: bool,
 ) -> Result<Option<ApplyOutcome>, StoreError> {
-    let mut budget_rows = tunable!("apply-slice-rows", SLICE_ROWS);
+    let mut budget_rows = tunable!("apply-slice-rows", SLICE_ROWS, 1..=50);
     let response = match request {
         SlicedRequest::Delete(delete) => delete.step(state, writes, &mut budget_rows).map(Response::DeleteRange),
         SlicedRequest::Txn(execution) => execution.step(state, writes, &mut budget_rows)?.map(Response::Txn),

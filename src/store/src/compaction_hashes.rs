@@ -1,6 +1,5 @@
 //! The hashes that are computed at each compaction. A `HashKV` request for the revision of a compaction is answered
-//! with such a hash. `apply` records each compaction here, the writer (`store`) adds the computed hashes, and `view`
-//! reads them.
+//! with such a hash.
 //!
 //! etcd finishes each compaction before it starts the next one. While it deletes rows, it hashes everything that was
 //! written since the compaction before. Here rows are deleted later. By then more compactions may have been applied,
@@ -57,7 +56,9 @@ impl CompactionHashes {
 
     /// Records a compaction at revision `at`, of a store with `row_bytes`. The one before it was at `before`.
     pub(crate) fn compacted(&mut self, before: i64, at: i64, row_bytes: u64) {
-        if row_bytes > tunable!("hashed-unasked-bytes", UNASKED_BYTES_MAX) && !self.are_wanted.load(Ordering::Relaxed) {
+        if row_bytes > tunable!("hashed-unasked-bytes", UNASKED_BYTES_MAX, 0..=64 << 10)
+            && !self.are_wanted.load(Ordering::Relaxed)
+        {
             mark!("compaction_leaves_no_hash");
             return;
         }

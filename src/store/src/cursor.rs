@@ -1,4 +1,4 @@
-//! Reads many entries of a table straight from the file. Scans, hashes, snapshots, copies and large lists use it.
+//! Reads many entries of a table straight from the file.
 //!
 //! redb allocates each page that it reads and evicts another one for it, which costs several times the read itself. A cursor
 //! reads leaves into one buffer, and neighbouring leaves in one call. Only branches go to the row cache.
@@ -217,7 +217,8 @@ impl Cursor {
             let follows = |end: u64, next: &Range<u64>| (end..=end + GAP_BYTES_MAX).contains(&next.start);
             let last = std::mem::take(&mut run.place);
             run.sequence_bytes = if follows(last.end, &place) { run.sequence_bytes + last.end - last.start } else { 0 };
-            let end_max = place.start + run.sequence_bytes.min(tunable!("cursor-run-bytes", RUN_BYTES_MAX));
+            let end_max =
+                place.start + run.sequence_bytes.min(tunable!("cursor-run-bytes", RUN_BYTES_MAX, 0..=128 << 10));
             let mut end = place.end;
             if let Some(branch) = self.path.last().filter(|_| end < end_max) {
                 let page = branch.page()?;

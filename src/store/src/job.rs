@@ -1,5 +1,4 @@
-//! Jobs write to the database. Each one is a single transaction, and runs on a thread that may block on the disk. The
-//! writer (`store`) creates them, and the member's apply loop has a worker run them.
+//! Jobs write to the database. Each one is a single transaction, and runs on a thread that may block on the disk.
 //!
 //! - A **flush** writes one sealed generation of rows, and everything else that the entries up to that point have
 //!   changed: applied index and term, Raft's configuration, the current revision, the compaction bounds, members,
@@ -262,7 +261,7 @@ impl Job {
                 JobWork::Trim(trim) => return Ok(JobResult::Trimmed(trim.step(&file))),
                 JobWork::PutOff => return Ok(JobResult::PutOff),
                 JobWork::Hash(mut hashing) => {
-                    let hash = hashing.step(tunable!("hash-slice-bytes", HASH_SLICE_BYTES))?;
+                    let hash = hashing.step(tunable!("hash-slice-bytes", HASH_SLICE_BYTES, 100..=64 << 10))?;
                     if hash.is_none() {
                         mark!("compaction_hashed_in_slices");
                     }

@@ -1,4 +1,4 @@
-//! Pending rows: applied, and not yet in the database. `rows` keeps them for the writer and for each view.
+//! Pending rows: applied, and not yet in the database.
 //!
 //! A *generation* is a list of rows in the order of their revisions. The writer appends to it while readers hold it.
 //! Each view knows how many rows of the generation belong to it. So an append needs no lock, and moves no row: the rows
@@ -35,7 +35,7 @@ pub(crate) struct Generation {
 
 /// The size of the first chunk. It must not change while a generation exists.
 fn first_chunk_rows() -> usize {
-    tunable!("pending-chunk-rows", FIRST_CHUNK_ROWS)
+    tunable!("pending-chunk-rows", FIRST_CHUNK_ROWS, 1..=256, scope = All)
 }
 
 /// The chunk that holds row `index`, and the position of the row in it.

@@ -103,7 +103,7 @@ type PartsEncoder = Box<dyn FnOnce(Option<&RowList>) -> Result<InParts, Status> 
 
 impl Reply {
     fn of<M: Message + 'static>(api: &Api, reserved: Reserved<M>) -> Result<Self, Status> {
-        let is_long = reserved.encoded_len() > tunable!("encode-at-once-bytes", ENCODE_AT_ONCE_BYTES);
+        let is_long = reserved.encoded_len() > tunable!("encode-at-once-bytes", ENCODE_AT_ONCE_BYTES, 100..=64 << 10);
         if !is_long && reserved.listed.is_none() {
             return api.answers.encode(reserved).map(|(framed, reservation)| Self::Encoded(framed, reservation));
         }

@@ -1,5 +1,4 @@
-//! Simple tokens: random texts that every member remembers for the user who got them. The apply loop adds and revokes
-//! them, and `Logins` in `auth` looks them up.
+//! Simple tokens: random texts that every member remembers for the user who got them.
 //!
 //! Members learn of tokens from the log, but tokens are not part of the replicated state: a restart forgets them, and a
 //! member that was restarted asks clients to log in again. Each member counts for itself how long a token was not used.
@@ -132,7 +131,7 @@ impl SimpleTokens {
         let mut known = self.known();
         if known.forget_at.is_none_or(|at| at <= now) {
             known.by_digest.retain(|_, token| token.ends_at > now);
-            known.forget_at = Some(now + tunable!("token-forget-interval", FORGET_INTERVAL));
+            known.forget_at = Some(now + tunable!("token-forget-interval", FORGET_INTERVAL, ms = 100..=2_000));
         }
         known.by_digest.insert(Sha256::digest(token).into(), KnownToken { username, ends_at: now + self.ttl });
     }

@@ -1,5 +1,4 @@
-//! Counts when each lease ends. Only the leader counts. The count reads no clock: its callers pass the time. `lessor`
-//! keeps it behind a lock for the apply loop, renewals and `expiry`.
+//! Counts when each lease ends. Only the leader counts. The count reads no clock: its callers pass the time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -249,7 +248,7 @@ impl LeaseCount {
             && let Some((look_at, id)) = self.queue.first().copied()
             && look_at <= now
         {
-            let again_at = now + tunable!("lease-revoke-retry-delay", LOOK_AGAIN_AFTER);
+            let again_at = now + tunable!("lease-revoke-retry-delay", LOOK_AGAIN_AFTER, ms = 200..=3_000);
             self.queue.remove(&(look_at, id));
             self.queue.insert((again_at, id));
             self.leases.get_mut(&id).expect("the queue has only counted leases").look_at = again_at;

@@ -1,5 +1,4 @@
-//! Asks the leader about leases, at its peer port. Only the leader counts their time. `leases` calls this module for
-//! each renewal and each question about a lease's time.
+//! Asks the leader about leases, at its peer port. Only the leader counts their time.
 //!
 //! `POST /leases` renews leases (`renewals`), and `POST /leases/internal` tells the time that it has left. During an election no
 //! leader is known. Then, and when the leader does not answer, the question is asked again until the request times out.
@@ -100,14 +99,14 @@ impl LeaderClient {
                     Some(_) => Error::Timeout,
                 });
             }
-            rt.sleep(tunable!("lease-forward-retry-delay", RETRY_AFTER)).await;
+            rt.sleep(tunable!("lease-forward-retry-delay", RETRY_AFTER, ms = 5..=200)).await;
         }
     }
 
     /// Completes when a member other than `asked` leads.
     async fn leader_is_replaced(&self, asked: Option<MemberId>) {
         loop {
-            self.rt.sleep(tunable!("lease-forward-retry-delay", RETRY_AFTER)).await;
+            self.rt.sleep(tunable!("lease-forward-retry-delay", RETRY_AFTER, ms = 5..=200)).await;
             if self.config.fast_failover && self.status.leader().is_some_and(|leader| Some(leader) != asked) {
                 return;
             }

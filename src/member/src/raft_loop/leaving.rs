@@ -1,5 +1,4 @@
-//! How a member leaves its cluster without harm to the others. These functions are a part of the raft loop, which calls
-//! them.
+//! How a member leaves its cluster without harm to the others. These functions are a part of the raft loop.
 //!
 //! - A leader that is to be removed first hands leadership over.
 //! - A member applies its own removal only when the remaining members no longer need its vote ([`Node::may_leave`]), or
@@ -52,10 +51,10 @@ impl RaftLoop {
         let now = self.context.rt.mono_now();
         // A member that was really removed may hear this from its peers while its old leader still counts as alive. So
         // the first error comes only after a while.
-        let doubted_at =
-            *self.removal_doubted_at.get_or_insert(now + tunable!("removal-doubt-interval", REMOVAL_DOUBT_INTERVAL));
+        let interval = tunable!("removal-doubt-interval", REMOVAL_DOUBT_INTERVAL, ms = 1_000..=10_000);
+        let doubted_at = *self.removal_doubted_at.get_or_insert(now + interval);
         if now >= doubted_at {
-            self.removal_doubted_at = Some(now + tunable!("removal-doubt-interval", REMOVAL_DOUBT_INTERVAL));
+            self.removal_doubted_at = Some(now + interval);
             tracing::error!(
                 peer = %by,
                 leader = ?self.raft_status.leader,

@@ -1,4 +1,4 @@
-//! Answers the requests of peers, all under `/raft`. The peer port (`peer` in `quorate-api`) passes them here.
+//! Answers the requests of peers, all under `/raft`.
 //!
 //! | path | method | what |
 //! |---|---|---|
@@ -132,7 +132,6 @@ fn attach(transport: &Transport, headers: &HeaderMap, rest: &str) -> Result<Stre
         );
         return Err((StatusCode::PRECONDITION_FAILED, "to field mismatch"));
     }
-    peer.set_reads_raises(headers.contains_key(headers::READS_RAISES));
     StreamBody::attach(peer, kind, PeerProgram::of_request(headers)).ok_or(not_found)
 }
 

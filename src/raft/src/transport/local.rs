@@ -1,7 +1,7 @@
 //! The state that all tasks of one transport share: runtime, settings, and the inbox that leads to Raft.
 //!
-//! `Transport` creates it, and each peer (`peer`) refers to it. Every received message except a snapshot reaches Raft
-//! through `LocalMember::deliver`, which drops the types that no peer may send.
+//! Every received message except a snapshot reaches Raft through `LocalMember::deliver`, which drops the types that no
+//! peer may send.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -96,7 +96,7 @@ impl LocalMember {
     /// Adds this member's history to a request for a peer.
     pub(super) fn with_history<B>(&self, mut request: http::Request<B>) -> http::Request<B> {
         // Simulated members may leave it out, as etcd does.
-        if quorate_runtime::tunable!("history-headers", 1_u64) == 0 {
+        if quorate_runtime::tunable!("history-headers", 1_u64, 0..=1, scope = All) == 0 {
             return request;
         }
         let history = self.inbox.history().encode().try_into().expect("digits and punctuation are a valid header");

@@ -5,8 +5,6 @@
 //!
 //! A *remote* is a sender that is not in this member's list of members. It reads no streams of this member, and this
 //! member reads no streams of the remote. Messages to it are posted until it is added as a member.
-//!
-//! `Transport` keeps one `Peer` for each member and each remote, and shares it with the tasks that serve this peer.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -80,8 +78,6 @@ struct Reachability {
     disconnects: u64,
     /// The program that has dialed a stream last.
     program: Option<PeerProgram>,
-    /// True if that program applies the entry that raises the revision. Quorate 0.4.0 does not.
-    reads_raises: bool,
 }
 
 impl Peer {
@@ -177,11 +173,7 @@ impl Peer {
 
     /// `None` while the peer reads no stream: another program may have taken its place.
     pub(super) fn reads_raises(&self) -> Option<bool> {
-        self.message.is_attached().then(|| self.activity().reads_raises)
-    }
-
-    pub(super) fn set_reads_raises(&self, reads: bool) {
-        self.activity().reads_raises = reads;
+        self.message.is_attached().then(|| self.program() == Some(PeerProgram::Quorate))
     }
 
     pub(super) fn set_program(&self, program: PeerProgram) {

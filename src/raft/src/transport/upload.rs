@@ -2,8 +2,6 @@
 //!
 //! A worker thread reads each chunk of the database when the connection has room for it. So chunks do not pile up in
 //! memory if the peer is slow.
-//!
-//! `snapshot_send` creates the body, and ends the transfer if the body's progress stalls.
 
 use std::io;
 use std::sync::Arc;
@@ -63,7 +61,11 @@ impl UploadProgress {
     }
 
     fn limit(&self) -> Duration {
-        if self.complete.load(Ordering::Relaxed) { ANSWER_LIMIT } else { tunable!("upload-stall-limit", STALL_LIMIT) }
+        if self.complete.load(Ordering::Relaxed) {
+            ANSWER_LIMIT
+        } else {
+            tunable!("upload-stall-limit", STALL_LIMIT, ms = 3_000..=30_000)
+        }
     }
 
     /// Completes when the upload has made no progress for too long. Returns the limit that it has exceeded.

@@ -8,9 +8,6 @@
 //! Recovery writes nothing until all checks have passed. It copies a torn tail aside, overwrites it with zeros, and
 //! syncs. Then it syncs the whole log, because a killed process may have left bytes in the page cache only. From then
 //! on all of the log counts as durable.
-//!
-//! The member calls `Wal::open` when it starts (`bootstrap` in `quorate-member`). `quorateutl` reads logs with
-//! `visit_records`, which writes nothing.
 
 use std::io;
 use std::path::Path;
@@ -334,7 +331,7 @@ fn copy_prefix(rt: &Rt, from: &dyn File, to: &Path, end: u64, options: WalOption
     let mut buffer = Vec::new();
     let mut at = 0;
     while at < end {
-        buffer.resize((end - at).min(tunable!("log-copy-bytes", COPY_CHUNK_BYTES)) as usize, 0);
+        buffer.resize((end - at).min(tunable!("log-copy-bytes", COPY_CHUNK_BYTES, 512..=1 << 20)) as usize, 0);
         from.read_exact_at(&mut buffer, at)?;
         copy.write_all_at(&buffer, at)?;
         at += buffer.len() as u64;

@@ -1,5 +1,4 @@
-//! Builds a new database from a snapshot file. The member calls it for a snapshot that it has received (`incoming`),
-//! and `quorateutl` to restore or convert data.
+//! Builds a new database from a snapshot file.
 //!
 //! The file comes from another member, which may be an etcd, or from an operator. Nothing in it is trusted. First the
 //! small buckets are read and checked against each other. Then leases and rows are copied, in transactions of a few
@@ -382,7 +381,8 @@ impl SnapshotFile<'_> {
             {
                 let wrote = |error: redb::Error| StoreError::database(to, "writing leases", error);
                 let mut table = transaction.open_table(tables::LEASE).map_err(|error| wrote(error.into()))?;
-                let batch_len = tunable!("import-batch-bytes", BATCH_BYTES) / size_of::<(LeaseId, Grant)>();
+                let batch_len =
+                    tunable!("import-batch-bytes", BATCH_BYTES, 24..=64 << 10) / size_of::<(LeaseId, Grant)>();
                 for lease in leases.by_ref().take(batch_len) {
                     let (id, grant) = lease?;
                     tables::put_lease(&mut table, id, Some(grant)).map_err(wrote)?;
@@ -397,7 +397,7 @@ impl SnapshotFile<'_> {
         let mut copied = CopiedRows::default();
         let mut batch = Vec::new();
         let mut batch_bytes = 0;
-        let batch_bytes_max = tunable!("import-batch-bytes", BATCH_BYTES);
+        let batch_bytes_max = tunable!("import-batch-bytes", BATCH_BYTES, 24..=64 << 10);
         let mut has_packed = false;
         let mut put = |batch: &mut Vec<(KeyValueRow, Option<Packing>)>| -> Result<(), StoreError> {
             let transaction = begin_unfinished(database, to)?;
@@ -436,7 +436,7 @@ impl SnapshotFile<'_> {
         let mut pairs = self.pairs(V2).peekable();
         while pairs.peek().is_some() {
             let mut batch_bytes = 0;
-            while batch_bytes < tunable!("import-batch-bytes", BATCH_BYTES)
+            while batch_bytes < tunable!("import-batch-bytes", BATCH_BYTES, 24..=64 << 10)
                 && let Some(pair) = pairs.next()
             {
                 let (key, value) = pair?;

@@ -1,5 +1,4 @@
-//! The last events, for watches that begin at an earlier index. `state` adds the event of each change, and `watch`
-//! reads them.
+//! The last events, for watches that begin at an earlier index.
 //!
 //! As in etcd, the history covers the last 1,000 indexes of the whole store. Changes of members also take an index, but
 //! have no event here. Events with very large values can shorten the history. All members then drop the same events.
@@ -87,7 +86,7 @@ impl V2History {
 
     /// The first index that a watch may ask for. `index` is the store's current index.
     pub(super) fn start(&self, index: u64) -> u64 {
-        self.from.max((index + 1).saturating_sub(tunable!("v2-history-indexes", HISTORY_LEN)))
+        self.from.max((index + 1).saturating_sub(tunable!("v2-history-indexes", HISTORY_LEN, 5..=1000, scope = All)))
     }
 
     /// Adds an event, and drops those that no longer fit. `index` is the store's index after the event.

@@ -1,5 +1,4 @@
 //! Removes nodes: one that a client deletes, or all that have expired. A directory is removed with its whole content.
-//! `apply` calls this module for deletions and for `SYNC` entries.
 //!
 //! A removal can cover a million keys. So it is done in slices, and other tasks run between them. Until the last slice
 //! is done, readers see the state from before the entry.
@@ -60,7 +59,7 @@ impl Removal {
 
     /// Removes the next nodes. Returns the answer once all are removed.
     pub(super) fn step(&mut self, state: &mut V2State) -> Result<Option<V2Answer>, StoreError> {
-        let mut budget = tunable!("apply-slice-rows", SLICE_ROWS);
+        let mut budget = tunable!("apply-slice-rows", SLICE_ROWS, 1..=50);
         loop {
             if let Some(current) = &mut self.current {
                 if !current.step(state, &mut budget)? {

@@ -1,5 +1,4 @@
-//! Reads rows from the newest state of the store and makes the events that watchers want. `hub` calls it for the
-//! watchers in step, and `catch_up` for each cursor.
+//! Reads rows from the newest state of the store and makes the events that watchers want.
 //!
 //! Pending rows come from memory, and others from the database. The rows for watchers in step are usually pending. Rows
 //! that no watcher wants are not copied. A revision is always read completely, because a watcher gets all events of a
@@ -204,7 +203,7 @@ fn previous_of(
     };
     let all: Vec<_> = reader.rows_at(keys).into_iter().map(found).collect();
     let missing = all.iter().filter(|(_, previous)| previous.unread.is_some()).count();
-    let reads = bytes_max.is_none() || missing <= tunable!("watch-previous-reads", PREVIOUS_READS_MAX);
+    let reads = bytes_max.is_none() || missing <= tunable!("watch-previous-reads", PREVIOUS_READS_MAX, 0..=8);
     if reads && missing > 0 && !may_wait {
         return Ok(None);
     }

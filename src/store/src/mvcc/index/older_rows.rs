@@ -1,5 +1,4 @@
-//! The older rows of one key, from the oldest on. `key_history` keeps such a list for each key that has more than one
-//! row.
+//! The older rows of one key, from the oldest on.
 //!
 //! Most keys have no older rows, or a few. A key that serves as a counter or a heartbeat has millions. Each row needs
 //! 16 bytes: its revision, and whether it is a tombstone. Nothing else of an old row is ever needed.
@@ -79,7 +78,7 @@ impl OlderRows {
 
     /// Adds a row. It must be newer than all others.
     pub(super) fn push(&mut self, row: OldRow) {
-        if self.tail.len() >= tunable!("index-tail-rows", TAIL_ROWS_MAX) {
+        if self.tail.len() >= tunable!("index-tail-rows", TAIL_ROWS_MAX, 2..=32) {
             self.seal_tail();
         }
         if self.tail.len() == self.tail.capacity() {
@@ -91,7 +90,7 @@ impl OlderRows {
 
     fn seal_tail(&mut self) {
         let runs = self.runs.get_or_insert_default();
-        if runs.recent.len() >= tunable!("index-recent-runs", RECENT_RUNS_MAX) {
+        if runs.recent.len() >= tunable!("index-recent-runs", RECENT_RUNS_MAX, 2..=32) {
             mark!("old_rows_become_a_long_run");
             let long: Vec<OldRow> = runs.recent.drain(..).flat_map(|run| run.to_vec()).collect();
             Arc::make_mut(&mut runs.long).push(long.into());

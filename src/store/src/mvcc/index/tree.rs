@@ -1,5 +1,4 @@
-//! The tree of the index: leaves with sorted keys, and branches with a summary of each subtree. `KeyIndex` keeps all
-//! its keys in it.
+//! The tree of the index: leaves with sorted keys, and branches with a summary of each subtree.
 //!
 //! Snapshots share nodes. A change walks from the root to one leaf. It modifies each node on this path in place if no
 //! snapshot shares the node, and otherwise replaces it by a copy. So a snapshot costs one pointer, and the first change
@@ -42,17 +41,17 @@ const COPY_ROOM: usize = 4;
 
 /// The number of keys at which a leaf is full.
 pub(super) fn leaf_len_max() -> usize {
-    tunable!("index-leaf-keys", LEAF_LEN_MAX)
+    tunable!("index-leaf-keys", LEAF_LEN_MAX, 8..=32)
 }
 
 /// The number of children at which a branch is full.
 pub(super) fn branch_len_max() -> usize {
-    tunable!("index-branch-children", BRANCH_LEN_MAX)
+    tunable!("index-branch-children", BRANCH_LEN_MAX, 8..=16)
 }
 
 /// The number of key bytes at which a node with several keys is full.
 pub(super) fn key_bytes_max() -> usize {
-    tunable!("index-node-bytes", KEY_BYTES_MAX)
+    tunable!("index-node-bytes", KEY_BYTES_MAX, 256..=8192)
 }
 
 /// A summary of everything below a node.
