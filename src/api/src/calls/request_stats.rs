@@ -5,7 +5,7 @@
 //! Only the end of a call tells whether it was slow. Until then the request's bytes are kept as they were received.
 //! Values may be secret, so the log only shows their lengths.
 //!
-//! `call` passes each unary call through it. It also passes the call on to `top`, which needs the same facts.
+//! Each call also goes on to `top`, which needs the same facts.
 
 use std::sync::Arc;
 

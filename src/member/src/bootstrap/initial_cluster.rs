@@ -1,5 +1,4 @@
-//! Reads and checks `--initial-cluster`, without asking other members. The errors have etcd's words. `founding` and
-//! `joining` call it.
+//! Reads and checks `--initial-cluster`, without asking other members. The errors have etcd's words.
 //!
 //! Source: etcd `server/config/config.go` (`VerifyBootstrap`, `VerifyJoinExisting`).
 

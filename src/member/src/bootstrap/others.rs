@@ -1,5 +1,4 @@
-//! Asks a running cluster for its members, its version, and whether it is being downgraded. `founding` and `joining`
-//! call it for a member that starts without a log.
+//! Asks a running cluster for its members, its version, and whether it is being downgraded.
 //!
 //! The requests have none of the headers that Raft's requests have, because the starting member has no identity yet.
 //!

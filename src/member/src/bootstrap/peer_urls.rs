@@ -1,4 +1,4 @@
-//! Compares lists of peer URLs by the addresses that they lead to. `initial_cluster` and `joining` call it.
+//! Compares lists of peer URLs by the addresses that they lead to.
 //!
 //! A cluster knows its members' URLs as they were first written. One operator may write a host's name where another
 //! operator wrote its IP address. So lists that differ as text are compared once more with every host name resolved.

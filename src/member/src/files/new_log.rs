@@ -1,5 +1,4 @@
-//! Writes the log for a database that exists already. Conversions and backups call it. etcd and Quorate read the same
-//! format.
+//! Writes the log for a database that exists already. etcd and Quorate read the same format.
 
 use std::path::Path;
 
