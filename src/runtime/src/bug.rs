@@ -32,6 +32,9 @@ mod plain {
         false
     }
 
+    /// Does nothing outside the simulator.
+    pub const fn switch_to(_name: Option<&'static str>) {}
+
     /// True if a seeded bug is switched on. Never, outside the simulator.
     #[inline(always)]
     pub const fn is_any_on() -> bool {
@@ -86,6 +89,6 @@ mod simulated {
 }
 
 #[cfg(not(feature = "simulation"))]
-pub use plain::{is_any_on, is_wanted, switch_on};
+pub use plain::{is_any_on, is_wanted, switch_on, switch_to};
 #[cfg(feature = "simulation")]
 pub use simulated::{is_any_on, is_wanted, reached, switch_on, switch_to};

@@ -28,10 +28,12 @@ mod give;
 mod history;
 mod holdings;
 mod join;
-mod look;
+#[doc(hidden)]
+pub mod look;
 mod monitor;
 mod parts;
-mod record;
+#[doc(hidden)]
+pub mod record;
 mod repair;
 mod restore;
 mod running;
@@ -39,7 +41,8 @@ mod scrub;
 mod start;
 mod trust;
 mod waiting;
-mod wire;
+#[doc(hidden)]
+pub mod wire;
 mod words;
 
 use std::sync::Arc;

@@ -32,17 +32,15 @@ const TRIES_TO_WARNING: u32 = 60;
 /// What this member tells a peer that asks what it is.
 pub fn standing(parts: &Parts) -> Running {
     let core = &parts.core;
-    let serves = *parts.ready.borrow() && core.status.leader().is_some();
+    let is_current = parts.member.read_age().is_some_and(|age| age <= core.config.election_timeout());
+    let told = Running::of(&core.config, core.own.0, &core.history.get(), core.reader.view().members());
     Running {
         founders: parts.record.founders.clone(),
         promises: core.status.promises.borrow().clone().into_iter().collect(),
-        is_current: parts.member.read_age().is_some_and(|age| age <= core.config.election_timeout()),
-        serves_with: core.reader.view().members().iter().filter(|_| serves).map(|member| member.id.0).collect(),
-        leader: core.status.leader().map_or(0, |leader| leader.0),
         is_damaged: core.stopping.damage().is_some(),
         is_spent: check_count(parts).is_err(),
         intent: parts.intent.borrow().clone(),
-        ..Running::of(&core.config, core.own.0, &core.history.get(), core.reader.view().members())
+        ..told.with_leader(core.status.leader(), *parts.ready.borrow(), is_current)
     }
 }
 

@@ -135,6 +135,23 @@ impl Record {
         Ok(())
     }
 
+    /// Makes a lost record the most careful one: an instruction that stands now may be an old one, and an empty volume may have
+    /// had data. `members` is the size of the membership, if the files have opened. True if an instruction is used up by that.
+    pub fn make_up(
+        &mut self,
+        config: &MemberConfig,
+        desired: Option<&DesiredState>,
+        members: Option<usize>,
+        is_empty: bool,
+    ) -> bool {
+        // A member without peers leaves nobody behind.
+        let has_used_flag = config.force_new_cluster && members.is_none_or(|members| members > 1);
+        let wish = desired.and_then(|state| state.continue_from.as_ref()).filter(|wish| wish.member == config.name);
+        (self.is_lost, self.has_used_flag, self.has_vanished) = (false, has_used_flag, is_empty);
+        self.continued.tokens.extend(wish.map(|wish| wish.token.clone()));
+        has_used_flag || wish.is_some()
+    }
+
     /// Notes that the member runs Raft from now on. `has_flag` is `--force-new-cluster`.
     pub fn begin_to_run(&mut self, has_flag: bool, has_forced: bool) {
         (self.volume, self.volume_at, self.has_vanished, self.finding) = (None, Vec::new(), false, None);

@@ -9,9 +9,9 @@ use quorate_member::{Member, MemberConfig};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, clock, join, select, tunable};
 
-use crate::decide::{self, Action, Answer, Archive, Disk, Facts, Files, Peer, Phase, Reason, Resident, way_out};
+use crate::decide::{self, Action, Answer, Archive, Facts, Files, Peer, Phase, Reason, Resident, way_out};
+use crate::look::Own;
 use crate::look::peers::{self, Around};
-use crate::look::{self, Own};
 use crate::parts::Parts;
 use crate::record::Record;
 use crate::wire::{Intent, Presence};
@@ -95,16 +95,6 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
         }
         core.metrics.mending.refuses_history.set((!callers.is_empty()).into());
         let desired = parts.desired.borrow().clone().filter(|_| parts.intent.borrow().presence == Presence::Stays);
-        let (asked, has_leader) = (look::asked(&config, desired.as_ref(), &record), now - led_at < leaderless_for);
-        // The members that a forced start has left behind may not call before they have written.
-        let was_forced = core.config.force_new_cluster || !record.continued.forced.is_empty();
-        let is_instructed = asked.forces || asked.survivor.is_some();
-        let may_have_company = (was_forced || asked.has_desired) && has_absent_peers(parts);
-        let learns_tokens = asked.has_desired && now >= learns_at;
-        if has_leader && callers.is_empty() && !is_instructed && !may_have_company && !learns_tokens {
-            continue;
-        }
-        learns_at = now + TOKENS_INTERVAL;
         let (history, members) = (core.history.get(), core.reader.view().members().to_vec());
         let removed = core.reader.view().removed().to_vec();
         let own = Own {
@@ -116,11 +106,17 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
             members: &members,
             removed: &removed,
         };
+        let (asked, has_leader) = (own.asked(), now - led_at < leaderless_for);
+        let learns_tokens = asked.has_desired && now >= learns_at;
+        if has_leader && callers.is_empty() && !own.keeps_asking(core.config.force_new_cluster) && !learns_tokens {
+            continue;
+        }
+        learns_at = now + TOKENS_INTERVAL;
         let around =
             peers::ask(&core.rt, own, &Vec::from_iter(callers.iter().cloned()), None, config.peer_dial_timeout()).await;
         let facts = Facts {
             asked,
-            disk: Disk::Member(Files { cluster: Some(own.cluster(Resident::This)), ..Files::default() }),
+            disk: own.disk(Some(Files::default()), true, Resident::This),
             peers: Some(&around.peers),
             archive: Archive::Unknown,
             phase: Phase::Running { is_ready, has_leader: has_leader || core.status.leader().is_some() },
@@ -129,7 +125,7 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
         match decide::decide(&facts) {
             Action::Serve => {}
             action @ (Action::Wait(reason) | Action::Stop(reason)) => {
-                if let Some((url, history)) = in_the_way(&around, reason) {
+                if let Some((url, history)) = around.in_the_way(reason) {
                     let _ = parts.note(|record| _ = record.yielded_to.insert(url, history)).await;
                 }
                 return match action {
@@ -157,7 +153,7 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
         if now - led_at >= config.request_timeout() && advised_for.replace(led_at) != Some(led_at) {
             tracing::info!(advice = words::way_out(own, way_out(&facts)), "this member finds no quorum");
         }
-        let used = if is_instructed { use_up(parts, own, &around, is_ready).await } else { None };
+        let used = use_up(parts, own, &around, is_ready).await;
         if let Some(used) = learn_tokens(parts, &record, &around).await.or(used) {
             parts.intent.send_modify(|intent| intent.continued = used.continued.clone());
             record = used;
@@ -166,15 +162,9 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
     }
 }
 
-/// True if `--initial-cluster` has an address at which there is no member.
-fn has_absent_peers(parts: &Parts) -> bool {
-    let (view, listed) = (parts.core.reader.view(), &parts.core.config.initial_cluster);
-    listed.iter().any(|(_, urls)| view.members().iter().all(|member| !look::overlap(&member.peer_urls, urls)))
-}
-
 /// A quorum makes an instruction to force a new cluster needless, so that it has no effect later either. Returns the new record.
 async fn use_up(parts: &Parts, own: Own<'_>, around: &Around, is_ready: bool) -> Option<Record> {
-    let asked = look::asked(own.config, own.desired, own.record);
+    let asked = own.asked();
     if asked.forces && is_ready {
         tracing::info!("the cluster has a quorum, so --force-new-cluster has had no effect. Remove that flag");
         return parts.note(|record| record.has_used_flag = true).await.ok();
@@ -203,12 +193,6 @@ async fn learn_tokens(parts: &Parts, record: &Record, around: &Around) -> Option
         return None;
     }
     parts.note(|record| record.continued.tokens.extend(new)).await.ok()
-}
-
-/// The URL and the history of the peer that `reason` names, if this member gives way to it.
-pub fn in_the_way(around: &Around, reason: Reason) -> Option<(String, String)> {
-    let Reason::InTheWay(index) = reason else { return None };
-    Some((around.answers[index].0.clone(), around.told(index)?.history.clone()))
 }
 
 /// Notes for the next start what the member that has stopped has found, and releases the directory.

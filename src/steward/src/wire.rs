@@ -9,8 +9,8 @@ use quorate_member::peer_http;
 use quorate_member::{JOIN_PATH, STANDING_PATH};
 use quorate_runtime::Rt;
 use quorate_store::Member as StoredMember;
-use quorate_types::Error;
 use quorate_types::history::History;
+use quorate_types::{Error, MemberId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,9 @@ use super::record::Continued;
 
 /// Marks the request of a learner for its own promotion. The value is its proof (`trust`).
 pub const OWN_PROMOTION: HeaderName = HeaderName::from_static("x-quorate-own-promotion");
+
+/// The response to [`STANDING_PATH`], or why there is none.
+pub type Response = Result<Standing, Refusal>;
 
 /// What the process at a peer URL is.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -114,6 +117,13 @@ impl Running {
     pub fn of(config: &MemberConfig, id: u64, history: &History, members: &[StoredMember]) -> Self {
         let (name, flags) = (config.name.clone(), config.initial_cluster.clone());
         Self { id, name, members: members.to_vec(), flags, history: history.encode(), ..Self::default() }
+    }
+
+    /// Adds what a member that runs Raft tells of its leader.
+    #[must_use]
+    pub fn with_leader(self, leader: Option<MemberId>, is_ready: bool, is_current: bool) -> Self {
+        let serves_with = self.members.iter().filter(|_| is_ready && leader.is_some()).map(|it| it.id.0).collect();
+        Self { serves_with, leader: leader.map_or(0, |leader| leader.0), is_current, ..self }
     }
 
     /// True if the member `id` leaves before this one when both are damaged. One without repairs left would not come back.
@@ -238,12 +248,12 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
 }
 
 /// Asks the process at `url` what it is.
-pub async fn standing(rt: &Rt, url: &str, limit: Duration) -> Result<Standing, Refusal> {
+pub async fn standing(rt: &Rt, url: &str, limit: Duration) -> Response {
     call(rt, url, Method::GET, STANDING_PATH, Bytes::new(), limit).await
 }
 
 /// Asks at all `urls` of one process. Returns the first answer with its URL, or else the first refusal.
-pub async fn standing_at(rt: &Rt, urls: &[String], limit: Duration) -> (String, Result<Standing, Refusal>) {
+pub async fn standing_at(rt: &Rt, urls: &[String], limit: Duration) -> (String, Response) {
     let answers = futures_util::future::join_all(urls.iter().map(|url| standing(rt, url, limit))).await;
     let first = urls.iter().cloned().zip(answers).min_by_key(|(_, answer)| answer.is_err());
     first.unwrap_or_else(|| (String::new(), Err(Refusal::NotNow("it has no peer URL".to_owned()))))

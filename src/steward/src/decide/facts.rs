@@ -208,7 +208,7 @@ pub enum Activity {
 }
 
 /// What a bootstrap would find in the archive.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Archive {
     /// It was not asked.
     #[default]

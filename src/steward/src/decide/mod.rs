@@ -165,6 +165,10 @@ pub enum WayOut {
 pub fn way_out(facts: &Facts<'_>) -> WayOut {
     match facts.disk {
         Disk::Empty { .. } | Disk::Member(Files { fault: Some(Fault::Database { .. }), .. }) => WayOut::Restore,
+        // `continueFrom` refuses a learner.
+        Disk::Member(Files { cluster: Some(Cluster { seat: Seat::Learner, .. }), .. }) if facts.asked.has_desired => {
+            WayOut::Restore
+        }
         Disk::Member(_) if facts.asked.has_desired => WayOut::ContinueFrom,
         Disk::Member(_) => WayOut::Force,
     }

@@ -9,6 +9,7 @@ use quorate_store::{Member as StoredMember, ReadError, applied_of_database};
 use quorate_types::history::History;
 use quorate_types::{ClusterId, MemberId, Revision};
 
+use super::Own;
 use crate::decide::{self, Asked, Content, Fault, Files};
 use crate::record::Record;
 use crate::repair::WholeLog;
@@ -178,6 +179,12 @@ pub fn read(
 }
 
 impl Volume {
+    /// What a member with this volume knows of itself.
+    pub fn own<'a>(&'a self, config: &'a MemberConfig, desired: Option<&'a DesiredState>) -> Own<'a> {
+        let Self { record, id, history, members, removed, .. } = self;
+        Own { config, desired, record, id: *id, history, members: members.as_deref().unwrap_or_default(), removed }
+    }
+
     fn open(&mut self, rt: &Rt, config: &MemberConfig, forces: bool) -> Result<Files, StartError> {
         // A forced start accepts files that no other start would.
         let config = MemberConfig { force_new_cluster: forces, ..config.clone() };

@@ -1,7 +1,7 @@
 //! Compares a directory that has no history ID with peers that have one. Only its data can tell it from a later bootstrap
 //! with the same flags.
 
-use quorate_member::inner::ask::{self, HashError, HashSource};
+use quorate_member::inner::ask::{self, HashAnswer, HashError, HashSource};
 use quorate_runtime::Rt;
 use quorate_store::HashKv;
 use quorate_types::{ClusterId, MemberId};
@@ -21,19 +21,21 @@ pub fn in_doubt(own: Own<'_>, around: &Around) -> Vec<usize> {
     (0..around.peers.len()).filter(is_in_doubt).collect()
 }
 
+/// True if a peer's `response` shows that it lacks the revision of the `own` hash, or has other data there.
+fn differs(own: HashKv, response: &Result<HashAnswer, HashError>) -> bool {
+    match response {
+        Ok(its) => its.compact_revision == own.compact_revision.0 && its.hash != own.hash,
+        Err(why) => matches!(why, HashError::FutureRevision),
+    }
+}
+
 /// Sets [`Told::lacks_data`]. A member of the same log that serves is behind only for a moment.
 pub async fn compare(rt: &Rt, own: Own<'_>, (cluster, hash): (ClusterId, HashKv), around: &mut Around) {
+    let limit = own.config.request_timeout();
     for index in in_doubt(own, around) {
         let source = [HashSource { id: MemberId(0), urls: vec![around.answers[index].0.clone()] }];
         let lacks_data = around.history(index).is_some_and(|theirs| theirs.end() < own.history.end())
-            || match ask::ask_all(rt, cluster, &source, hash.hash_revision, own.config.request_timeout())
-                .await
-                .remove(0)
-                .answer
-            {
-                Ok(its) => its.compact_revision == hash.compact_revision.0 && its.hash != hash.hash,
-                Err(why) => matches!(why, HashError::FutureRevision),
-            };
+            || differs(hash, &ask::ask_all(rt, cluster, &source, hash.hash_revision, limit).await[0].answer);
         if let Answer::Member(told) = &mut around.peers[index].answer {
             told.lacks_data = lacks_data;
         }

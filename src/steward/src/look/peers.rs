@@ -11,15 +11,15 @@ use quorate_store::Member as StoredMember;
 use quorate_types::history::History;
 
 use super::{Own, overlap, seat_of, voters};
-use crate::decide::{Activity, Answer, Peer, Seat, Told};
-use crate::wire::{self, Refusal, Running, Standing};
+use crate::decide::{Activity, Answer, Peer, Reason, Resident, Seat, Told};
+use crate::wire::{self, Refusal, Response, Running, Standing};
 
 /// The answers of one round. Both lists have the same order.
 #[derive(Default)]
 pub struct Around {
     pub peers: Vec<Peer>,
     /// The URL at which each peer has answered, or its first one.
-    pub answers: Vec<(String, Result<Standing, Refusal>)>,
+    pub answers: Vec<(String, Response)>,
 }
 
 impl Around {
@@ -30,6 +30,26 @@ impl Around {
 
     pub fn history(&self, index: usize) -> Option<History> {
         self.told(index)?.history()
+    }
+
+    /// The URL and the history of the peer that `reason` names, if this member gives way to it.
+    pub fn in_the_way(&self, reason: Reason) -> Option<(String, String)> {
+        let Reason::InTheWay(index) = reason else { return None };
+        Some((self.answers[index].0.clone(), self.told(index)?.history.clone()))
+    }
+
+    /// The numbers of the volumes with which the volume `own` bootstraps a cluster.
+    pub fn founders(&self, own: u64) -> Vec<u64> {
+        let mut empty = vec![own];
+        for (peer, (_, standing)) in self.peers.iter().zip(&self.answers) {
+            match standing {
+                Ok(Standing::Running(its)) if its.founders.contains(&own) => return its.founders.clone(),
+                Ok(Standing::Joining { volume, .. }) if peer.is_in_flags => empty.push(*volume),
+                _ => {}
+            }
+        }
+        empty.sort_unstable();
+        empty
     }
 
     /// Why the log of `own`, which ends with this term and index, has lost a promise. The flag is false if the peer that says so
@@ -50,23 +70,66 @@ impl Around {
     }
 }
 
-/// Asks the members, the addresses in the flags and in the record, and `callers`. `founds` is the cluster that this member
-/// would bootstrap.
+/// Asks at all [`addresses`]. `founds` is the cluster that this member would bootstrap.
 pub async fn ask(rt: &Rt, own: Own<'_>, callers: &[String], founds: Option<u64>, limit: Duration) -> Around {
-    let members = own.members.iter().filter(|member| member.id.0 != own.id).map(|member| member.peer_urls.clone());
-    let flags = others_in_flags(own).map(|(_, urls)| urls.clone());
-    let further =
-        own.record.peers.iter().chain(own.record.yielded_to.keys()).chain(callers).map(|url| vec![url.clone()]);
+    let addresses = addresses(own, callers);
+    let answers = join_all(addresses.iter().map(|urls| standing_at(rt, own, urls, limit))).await;
+    let peers = facts(own, callers, founds, addresses.iter().zip(answers.iter().map(|(_, response)| response)));
+    Around { peers, answers }
+}
+
+async fn standing_at(rt: &Rt, own: Own<'_>, urls: &[String], limit: Duration) -> (String, Response) {
+    let (url, standing) = wire::standing_at(rt, urls, limit).await;
+    if matches!(standing, Err(Refusal::NotHere(_))) && own.listing().is_some() {
+        let listed = peer_http::call(rt, &url, Method::GET, "/members", HeaderMap::new(), Bytes::new(), limit).await;
+        let members: Option<Vec<_>> = listed.ok().and_then(|(.., body)| wire::decode(&body).ok());
+        return (url, foreign_etcd(own, &members.unwrap_or_default()).map_or(standing, Err));
+    }
+    (url, standing)
+}
+
+/// An etcd with these `members` counts as no response if it is of another cluster.
+pub fn foreign_etcd(own: Own<'_>, members: &[StoredMember]) -> Option<Refusal> {
+    let is_foreign = own.listing().is_some() && members.iter().all(|it| it.id.0 != own.id);
+    is_foreign.then(|| Refusal::NotNow("it is an etcd that does not list this member".to_owned()))
+}
+
+/// Who has given this `response` at the address at which the files list this member. `is_called` is true if a peer has called
+/// this process by that member's ID.
+pub fn resident(own: Own<'_>, response: &Response, process: u64, is_called: bool) -> Resident {
+    match response {
+        Ok(Standing::Joining { waits: Some(its), .. }) if its.process == process => Resident::This,
+        Ok(Standing::Running(its)) if its.id == own.id => Resident::Original,
+        Err(Refusal::NotHere(_)) => Resident::Original,
+        _ if is_called => Resident::This,
+        _ => Resident::Unknown,
+    }
+}
+
+/// The URLs of each other process that this member knows: from its membership, its flags, its record, and `callers`.
+pub fn addresses(own: Own<'_>, callers: &[String]) -> Vec<Vec<String>> {
+    let members = own.members.iter().filter(|member| member.id.0 != own.id).map(|member| &member.peer_urls[..]);
+    let flags = others_in_flags(own).map(|(_, urls)| &urls[..]);
+    let further = own.record.peers.iter().chain(own.record.yielded_to.keys()).chain(callers).map(std::slice::from_ref);
     let mut addresses: Vec<Vec<String>> = Vec::new();
-    for mut urls in members.chain(flags).chain(further) {
-        urls.retain(|url| !own.config.advertise_peer_urls.contains(url));
-        if !urls.is_empty() && !addresses.iter().any(|known| overlap(known, &urls)) {
-            addresses.push(urls);
+    for urls in members.chain(flags).chain(further) {
+        if !addresses.iter().any(|known| overlap(known, urls)) {
+            let urls = Vec::from_iter(urls.iter().filter(|url| !own.config.advertise_peer_urls.contains(url)).cloned());
+            addresses.extend(Some(urls).filter(|urls| !urls.is_empty()));
         }
     }
-    let answers = join_all(addresses.iter().map(|urls| standing_at(rt, own, urls, limit))).await;
+    addresses
+}
+
+/// Puts the response from each of the [`addresses`] into `decide`'s terms.
+pub fn facts<'a>(
+    own: Own<'_>,
+    callers: &[String],
+    founds: Option<u64>,
+    responses: impl Iterator<Item = (&'a Vec<String>, &'a Response)>,
+) -> Vec<Peer> {
     let mut volumes = Vec::from_iter(own.record.volume);
-    let peers = addresses.iter().zip(&answers).map(|(urls, (_, standing))| {
+    let peers = responses.map(|(urls, standing)| {
         let member = own.members.iter().find(|member| member.id.0 != own.id && overlap(&member.peer_urls, urls));
         let name = others_in_flags(own).find(|(_, listed)| overlap(listed, urls)).map(|(name, _)| name);
         let before = urls.iter().find_map(|url| own.record.yielded_to.get(url));
@@ -82,8 +145,7 @@ pub async fn ask(rt: &Rt, own: Own<'_>, callers: &[String], founds: Option<u64>,
                 let is_left_over = its.leader == own.id && own.removed.iter().any(|id| id.0 == its.id);
                 let activity = match its.serves_with.is_empty() || is_left_over {
                     true => Activity::Runs,
-                    // Release 0.4.0 does not say whether it is current, but a leader steps down without a quorum.
-                    false if its.is_current || (its.name.is_empty() && its.leader == its.id) => Activity::Serves,
+                    false if its.is_current => Activity::Serves,
                     false => Activity::Follows,
                 };
                 Answer::Member(told(own, &place, its, activity))
@@ -114,21 +176,7 @@ pub async fn ask(rt: &Rt, own: Own<'_>, callers: &[String], founds: Option<u64>,
             answer,
         }
     });
-    Around { peers: peers.collect(), answers }
-}
-
-/// An etcd of another cluster counts as no answer.
-async fn standing_at(rt: &Rt, own: Own<'_>, urls: &[String], limit: Duration) -> (String, Result<Standing, Refusal>) {
-    let (url, standing) = wire::standing_at(rt, urls, limit).await;
-    if matches!(standing, Err(Refusal::NotHere(_))) && own.listing().is_some() {
-        let listed = peer_http::call(rt, &url, Method::GET, "/members", HeaderMap::new(), Bytes::new(), limit).await;
-        if !listed.is_ok_and(|(.., body)| {
-            wire::decode::<Vec<StoredMember>>(&body).is_ok_and(|all| all.iter().any(|it| it.id.0 == own.id))
-        }) {
-            return (url, Err(Refusal::NotNow("it is an etcd that does not list this member".to_owned())));
-        }
-    }
-    (url, standing)
+    peers.collect()
 }
 
 fn others_in_flags<'a>(own: Own<'a>) -> impl Iterator<Item = &'a (String, Vec<String>)> {
@@ -144,16 +192,12 @@ struct Place<'a> {
     has_called: bool,
 }
 
-/// Release 0.4.0 tells no name, flags or URLs, so it is taken at its word.
 fn told(own: Own<'_>, place: &Place<'_>, its: &Running, activity: Activity) -> Told {
-    let (theirs, is_older) = (its.history().unwrap_or_default(), its.name.is_empty());
+    let theirs = its.history().unwrap_or_default();
     let lists =
         |name: &String, urls: &[String]| its.members.iter().any(|it| it.name == *name && overlap(&it.peer_urls, urls));
     let here = its.members.iter().find(|member| own.advertises(&member.peer_urls));
-    // Without files, this member's ID is the one in the flags of a peer that its own flags name.
-    let is_founder = is_older && own.members.is_empty() && place.name.is_some();
-    let has_id = its.serves_with.contains(&own.id) || its.members.iter().any(|member| member.id.0 == own.id);
-    let is_called = place.has_called || (is_older && place.seat.is_some());
+    let has_id = its.members.iter().any(|member| member.id.0 == own.id);
     // The cluster that this one was forced from goes on, and will differ with its next entry.
     let is_parent = place.seat.is_none() && theirs.id() != 0 && theirs.id() == own.history.parent();
     let wish = own.desired.and_then(|state| state.continue_from.as_ref());
@@ -167,12 +211,11 @@ fn told(own: Own<'_>, place: &Place<'_>, its: &Running, activity: Activity) -> T
         is_smaller: voters(&its.members) < voters(own.members),
         contains: theirs.contains(own.history) || bug!("replaced-without-a-proof"),
         lacks_data: false,
-        lists_id: its.id != own.id && here.map_or(is_founder || (has_id && is_called), |member| member.id.0 == own.id),
+        lists_id: its.id != own.id && here.map_or(has_id && place.has_called, |member| member.id.0 == own.id),
         lists_address: here.is_some(),
-        is_meant: place.name.is_some_and(|name| is_older || *name == its.name)
+        is_meant: place.name.is_some_and(|name| *name == its.name)
             || others_in_flags(own).any(|(name, urls)| lists(name, urls))
-            || (others_in_flags(own).next().is_none()
-                && (is_older || here.is_some_and(|it| it.name == own.config.name))),
+            || (others_in_flags(own).next().is_none() && here.is_some_and(|it| it.name == own.config.name)),
         knows_volume: own.record.volume.is_some_and(|volume| its.founders.contains(&volume)),
         knows_token: wish.is_some_and(|wish| used.has_used(&wish.token)),
         has_left: used.has_left(continued),

@@ -5,27 +5,10 @@ use quorate_member::inner::Plan;
 use super::{Failure, Ready, Starting, Step};
 use crate::decide::{Fault, Reason};
 use crate::record::Continued;
-use crate::wire::{Refusal, Standing};
+use crate::wire::Refusal;
 use crate::{join, repair};
 
 impl Starting<'_> {
-    /// The numbers of the volumes with which the cluster is bootstrapped.
-    pub(super) fn founders(&self) -> Vec<u64> {
-        let (own, around) =
-            (self.volume.record.volume.expect("it was drawn"), self.around.as_ref().expect("they were asked"));
-        let mut empty = vec![own];
-        for (peer, (_, standing)) in around.peers.iter().zip(&around.answers) {
-            match standing {
-                Ok(Standing::Running(its)) if its.founders.contains(&own) => return its.founders.clone(),
-                Ok(Standing::Joining { volume, .. }) if peer.is_in_flags => empty.push(*volume),
-                _ => {}
-            }
-        }
-        assert!(self.volume.files.is_none(), "only an empty volume bootstraps");
-        empty.sort_unstable();
-        empty
-    }
-
     pub(super) async fn begin_cluster(&mut self, founders: Vec<u64>) -> Result<(), Refusal> {
         // A new cluster has no earlier loss of a quorum to continue from.
         let tokens = self.desired.iter().flat_map(|state| &state.continue_from).map(|wish| wish.token.clone());

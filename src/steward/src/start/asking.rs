@@ -1,16 +1,16 @@
 //! What a starting member shows to its peers, and what it asks them.
 
-use quorate_member::inner::{Finding, FoundingPlan};
+use quorate_member::inner::Finding;
 use quorate_runtime::{mark, spawn};
 use quorate_types::Revision;
 
 use super::{Failure, Starting};
-use crate::decide::{Fault, Reason, Resident};
+use crate::decide::{Fault, Resident};
 use crate::look::peers::{self, Around};
 use crate::look::{disk, hashes};
 use crate::restore;
 use crate::waiting::{PATIENCE, Rounds};
-use crate::wire::{self, Intent, Refusal, Running, Standing, Waits};
+use crate::wire::{self, Refusal};
 
 impl Starting<'_> {
     /// Gives the volume a number, unless it has got one at this address. A copy of the volume would have that number too.
@@ -23,29 +23,9 @@ impl Starting<'_> {
         Ok(())
     }
 
-    /// The cluster that this member would bootstrap.
-    fn founds(&self) -> Option<u64> {
-        let (own, desired) = (self.own(), self.desired.clone().unwrap_or_default());
-        let would = self.facts().asked.may_bootstrap && (!own.record.has_vanished || desired.restore.is_some());
-        // A member that is to restore does not count for one with an outdated desired state, which would begin empty.
-        let plan = FoundingPlan::of(own.config).ok().filter(|_| would && self.volume.files.is_none())?;
-        Some(plan.cluster_id.0 ^ u64::from(restore::names_a_backup(&desired)))
-    }
-
     /// Answers on the member's ports from now on.
     pub(super) fn show(&self) {
-        let (own, fault) = (self.own(), self.volume.files.map(|files| files.fault));
-        let waits = fault.map(|fault| Waits {
-            process: self.process,
-            would_vote: fault.is_none() && self.waits_for.is_none_or(Reason::would_vote),
-            forces: self.facts().asked.forces,
-            with: Running {
-                intent: Intent { continued: own.record.continued.clone(), ..Intent::default() },
-                ..Running::of(own.config, own.id, own.history, own.members)
-            },
-        });
-        let (volume, waits) = (own.record.volume.unwrap_or_default(), waits.map(Box::new));
-        let standing = Standing::Joining { volume, founds: self.founds(), waits };
+        let standing = self.own().response(self.volume.files, self.waits_for, self.process);
         self.mender.lobby.show(Some(("joining", wire::encode(&standing))));
     }
 
@@ -59,7 +39,7 @@ impl Starting<'_> {
             }
             self.draw_number(false).await?;
         }
-        let is_in_doubt = self.facts().asked.forces || self.own().cluster(Resident::Unknown).is_listed_elsewhere;
+        let is_in_doubt = self.own().may_be_a_clone();
         if is_in_doubt || self.lock.is_some() {
             self.show();
         }
@@ -67,15 +47,12 @@ impl Starting<'_> {
         let is_in_a_hurry = self.volume.opened.is_some() && self.desired.is_none();
         let limit = if is_in_a_hurry { config.election_timeout() / 2 } else { config.peer_dial_timeout() };
         let callers = Vec::from_iter(mender.lobby.callers().into_keys());
-        let mut around = peers::ask(rt, self.own(), &callers, self.founds(), limit).await;
+        let mut around =
+            peers::ask(rt, self.own(), &callers, self.own().would_bootstrap(self.volume.files), limit).await;
         if let Some(listing) = self.own().listing().filter(|_| is_in_doubt) {
-            self.at_own_address = match wire::standing_at(rt, &listing.peer_urls, limit).await.1 {
-                Ok(Standing::Joining { waits: Some(its), .. }) if its.process == self.process => Resident::This,
-                Ok(Standing::Running(its)) if its.id == self.volume.id => Resident::Original,
-                Err(Refusal::NotHere(_)) => Resident::Original,
-                _ if mender.lobby.was_called_as(self.volume.id) => Resident::This,
-                _ => Resident::Unknown,
-            };
+            let (_, response) = wire::standing_at(rt, &listing.peer_urls, limit).await;
+            let is_called = mender.lobby.was_called_as(self.volume.id);
+            self.at_own_address = peers::resident(self.own(), &response, self.process, is_called);
         }
         if self.volume.files.is_some_and(|files| files.lacks_history) {
             self.compare_data(&mut around).await;

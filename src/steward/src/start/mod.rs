@@ -15,7 +15,7 @@ use quorate_runtime::{Rt, mark, witness};
 use quorate_store::HashKv;
 use quorate_types::{ClusterId, MemberId};
 
-use crate::decide::{Action, Archive, Disk, Facts, Fault, Files, Phase, Reason, Resident, decide, way_out};
+use crate::decide::{Action, Archive, Facts, Fault, Phase, Reason, Resident, decide, way_out};
 use crate::look::disk::{self, Volume};
 use crate::look::peers::Around;
 use crate::look::{self, Own};
@@ -75,10 +75,7 @@ async fn prepare(mender: &Mender<'_>, failed: Option<StartError>) -> Result<Opti
     if volume.record.is_lost && make_up_for_record(mender, &mut volume, desired.as_ref()).await? {
         return Ok(None);
     }
-    // Members that were added and have never served hold nothing, so the flag may take their addition back.
-    let others = Vec::from_iter(volume.members.iter().flatten().filter(|member| member.id.0 != volume.id));
-    let costs_nothing = !others.is_empty() && others.iter().all(|member| member.client_urls.is_empty());
-    if volume.record.has_used_flag && (!mender.config.force_new_cluster || costs_nothing) {
+    if volume.own(&mender.config, desired.as_ref()).renews_flag() {
         // Also if this start fails, because the operator may be about to give the flag again.
         volume.record =
             mender.change(|record| record.has_used_flag = false).await.map_err(|what| mender.mismatch(what))?;
@@ -111,29 +108,20 @@ async fn prepare(mender: &Mender<'_>, failed: Option<StartError>) -> Result<Opti
     }
 }
 
-/// Replaces a lost record by the most careful one: an instruction that stands now may be an old one, and an empty volume may
-/// have had data. True if the volume must be read again.
+/// Replaces a lost record. True if the volume must be read again.
 async fn make_up_for_record(
     mender: &Mender<'_>,
     volume: &mut Volume,
     desired: Option<&DesiredState>,
 ) -> Result<bool, StartError> {
-    // A member without peers leaves nobody behind.
-    let may_have_peers = volume.members.as_ref().is_none_or(|members| members.len() > 1);
-    let has_used_flag = mender.config.force_new_cluster && may_have_peers;
-    let wish = desired.and_then(|state| state.continue_from.as_ref());
-    let token = wish.filter(|wish| wish.member == mender.config.name).map(|wish| wish.token.clone());
-    let (disarms, has_vanished) = (has_used_flag || token.is_some(), volume.files.is_none());
+    let (mut careful, members) = (volume.record.clone(), volume.members.as_ref().map(Vec::len));
+    let disarms = careful.make_up(&mender.config, desired, members, volume.files.is_none());
     let advice = disarms.then_some(
         "the instruction to force a new cluster counts as used up. To go on alone, start once without \
          --force-new-cluster and then with it, or give continueFrom a new token",
     );
     tracing::warn!(advice, "member/quorate.mending and its copy are lost");
-    let careful = move |record: &mut Record| {
-        (record.is_lost, record.has_used_flag, record.has_vanished) = (false, has_used_flag, has_vanished);
-        record.continued.tokens.extend(token);
-    };
-    volume.record = mender.change(careful).await.map_err(|what| mender.mismatch(what))?;
+    volume.record = mender.change(|record| *record = careful).await.map_err(|what| mender.mismatch(what))?;
     Ok(disarms)
 }
 
@@ -181,23 +169,18 @@ struct Starting<'a> {
 
 impl Starting<'_> {
     fn own(&self) -> Own<'_> {
-        let Volume { record, id, history, members, removed, .. } = &self.volume;
-        let (config, desired) = (&self.mender.config, self.desired.as_ref());
-        Own { config, desired, record, id: *id, history, members: members.as_deref().unwrap_or_default(), removed }
+        self.volume.own(&self.mender.config, self.desired.as_ref())
     }
 
     fn facts(&self) -> Facts<'_> {
         let (own, now) = (self.own(), self.mender.rt.mono_now());
-        let asked = look::asked(own.config, own.desired, own.record);
+        let asked = own.asked();
         let listens = LISTENS_FOR * own.config.election_timeout();
         let waits = if asked.forces { listens } else { SURVIVOR_WAITS_FOR * own.config.request_timeout() };
         let last_call = self.mender.lobby.callers().into_values().fold(self.began_at, Ord::max);
-        let cluster = self.volume.members.as_ref().map(|_| own.cluster(self.at_own_address));
         Facts {
             asked,
-            disk: self.volume.files.map_or(Disk::Empty { has_vanished: own.record.has_vanished }, |files| {
-                Disk::Member(Files { cluster, has_yielded: !own.record.yielded_to.is_empty(), ..files })
-            }),
+            disk: own.disk(self.volume.files, self.volume.members.is_some(), self.at_own_address),
             peers: self.around.as_ref().map(|around| &around.peers[..]),
             archive: match &self.archive {
                 None => Archive::Unknown,
@@ -251,7 +234,8 @@ impl Starting<'_> {
             }
             Action::Bootstrap => {
                 assert!(self.lock.is_some(), "another process could show this volume's number");
-                let founders = self.founders();
+                let around = self.around.as_ref().expect("they were asked");
+                let founders = around.founders(self.volume.record.volume.expect("it was drawn"));
                 self.begin_cluster(founders).await?;
                 witness::recovers(self.volume.id, 1, 0, 0);
                 mark!("founded_with_all");
@@ -353,7 +337,7 @@ impl Starting<'_> {
     }
 
     async fn note_peer_in_the_way(&mut self, reason: Reason) -> Result<(), Refusal> {
-        match self.around.as_ref().and_then(|around| running::in_the_way(around, reason)) {
+        match self.around.as_ref().and_then(|around| around.in_the_way(reason)) {
             Some((url, history)) if !self.volume.record.yielded_to.contains_key(&url) => {
                 self.note(|record| _ = record.yielded_to.insert(url, history)).await
             }

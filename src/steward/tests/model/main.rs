@@ -1,154 +1,278 @@
-//! Checks `decide` in every state that three members, an archive and a second cluster can reach with up to three mishaps.
+//! Checks `look` and `decide` in every state that three members, an archive and a second cluster can reach with a few mishaps.
 //!
-//! `world` has the state and Raft's part, `process` a member's steps, and `mishaps` what goes wrong. A member looks and acts
-//! in one step, and no member is a learner: races and learners are left to the simulator's volumes runs.
+//! `world` has the state and Raft's part, and `mishaps` what goes wrong. `process` shows a member only what it could see, `view`
+//! turns that into real settings, records, lineages and responses, and the product's own functions do the rest.
+//!
+//! - **In every state:** no member has replaced the last copy of a write, bootstrapped an empty cluster in the place of one with
+//!   data, or joined another cluster. If two sides serve and reach each other, then one look of each serving member ends that.
+//!   No member can do better, because a partition may have healed just now.
+//! - **Once the members have nothing left to do:** the cluster serves, or the advice in the log output brings it back.
+//!
+//! A member looks and acts in one step, and knows its whole lineage. Races, converted directories and the comparison of promises
+//! are left to the simulator's volumes runs.
 //!
 //! The search is a plain depth-first one. `stateright` would turn on serde's feature `rc` in every build of the workspace.
 
 mod mishaps;
 mod process;
+mod tables;
+mod view;
 mod world;
 
-use std::collections::BTreeSet;
-use std::hash::{DefaultHasher, Hash as _, Hasher as _};
-
-use mishaps::Event;
-use process::Decider;
-use quorate_steward::decide::{Action, Activity, Answer, Disk, Facts, Fault, Phase, Reason, Survivor, WayOut, decide};
-use world::{Mode, Process, World};
+use mishaps::{Event, obey};
+use quorate_runtime::bug;
+use quorate_steward::decide::{Action, Activity, Answer, Disk, Facts, Fault, Peer, Phase, Reason, Survivor, Told, WayOut, decide};
+use tables::{Table, key};
+use view::{Decider, Product};
+use world::{Host, Mode, OWN_FLAGS, Process, Roles, Volume, World, each};
 
 /// No recovery takes as many rounds, in each of which every host and Raft make a step.
 const ROUNDS_MAX: usize = 20;
 
-const SETTINGS: [(Mode, bool); 4] =
-    [(Mode::Plain, true), (Mode::AutoJoin, false), (Mode::AutoJoin, true), (Mode::Desired, true)];
+/// The mode, whether there is an archive, and the roles.
+type Setting = (Mode, bool, Roles);
 
-struct Search {
-    decider: Decider,
+const VOTERS: &[Setting] = &[
+    (Mode::Plain, true, Roles::Voters),
+    (Mode::AutoJoin, false, Roles::Voters),
+    (Mode::AutoJoin, true, Roles::Voters),
+    (Mode::Desired, true, Roles::Voters),
+];
+
+/// etcd would bootstrap beside any archive.
+const LEARNERS_AND_ETCD: &[Setting] = &[
+    (Mode::AutoJoin, false, Roles::Learners),
+    (Mode::Desired, true, Roles::Learners),
+    (Mode::Plain, true, Roles::Standby),
+    (Mode::Desired, true, Roles::Standby),
+    (Mode::Plain, false, Roles::Etcd(0b100)),
+    (Mode::Plain, false, Roles::Etcd(0b110)),
+];
+
+#[derive(Clone, Copy, Debug)]
+struct Scope {
     mishaps_max: u8,
     /// Mishaps begin and end at any moment, and not only when the members have nothing left to do.
     interrupts: bool,
-    seen: BTreeSet<u64>,
+    /// Also a crash in a forced start, a removed flag, a lost record, and a member that is replaced by hand.
+    with_rare: bool,
+}
+
+const DEEP: Scope = Scope { mishaps_max: 3, interrupts: false, with_rare: false };
+const WIDE: Scope = Scope { mishaps_max: 2, interrupts: true, with_rare: true };
+
+struct Search {
+    product: Product,
+    scope: Scope,
+    /// True for the states on `path`.
+    seen: Table<bool>,
+    played: Table<()>,
     path: Vec<Event>,
+    all: Option<std::collections::BTreeMap<String, (usize, usize, String)>>, // TMP
 }
 
 impl Search {
     /// The number of states, or the first broken promise with the way to it.
-    fn run(decider: Decider, mishaps_max: u8, interrupts: bool) -> Result<usize, String> {
-        let mut search = Self { decider, mishaps_max, interrupts, seen: BTreeSet::new(), path: Vec::new() };
-        for (mode, has_archive) in SETTINGS {
-            let visited = search.visit(&World::new(mode, has_archive));
-            visited.map_err(|why| format!("{why}\n{mode:?}, archive: {has_archive}, after {:?}", search.path))?;
+    fn run(decider: Decider, settings: &[Setting], scope: Scope) -> Result<usize, String> {
+        let (seen, played, path) = Default::default();
+        let mut search = Self { product: Product::new(decider), scope, seen, played, path,
+            all: std::env::var("ALL").ok().map(|_| Default::default()), // TMP
+        };
+        for &(mode, has_archive, roles) in settings {
+            let visited = search.visit(&World::new(mode, has_archive, roles));
+            visited.map_err(|why| format!("{why}\n{mode:?}, {roles:?}, archive: {has_archive}, after {:?}", search.path))?;
+            for (k, (n, _, text)) in search.all.as_mut().map(std::mem::take).unwrap_or_default() { println!("FAIL {mode:?} {roles:?} {has_archive} {k} x{n}\n   {text}"); } // TMP
         }
         Ok(search.seen.len())
     }
 
     fn visit(&mut self, world: &World) -> Result<(), String> {
-        let mut hasher = DefaultHasher::new();
-        world.hash(&mut hasher);
-        if !self.seen.insert(hasher.finish()) {
-            return Ok(());
-        }
+        let key = key(world);
+        match self.seen.get(&key) {
+            Some(true) => return Err(format!("the members never come to rest: {world:?}")),
+            Some(false) => return Ok(()),
+            None => self.seen.insert(key, true),
+        };
+        let result = (|| { // TMP
         let is_settled = !self.follow(world, Event::steps())?;
-        if is_settled {
-            self.judge(world)?;
+        self.has_one_lineage(world, is_settled)?;
+        if is_settled && world.serving() == 0 {
+            self.has_a_way_out(world)?;
         }
-        if is_settled || self.interrupts {
+        if is_settled || self.scope.interrupts {
             self.follow(world, Event::ends_of_mishaps(world))?;
-            if world.mishaps < self.mishaps_max {
-                self.follow(world, Event::mishaps(world))?;
+            if world.mishaps < self.scope.mishaps_max {
+                self.follow(world, Event::mishaps(world, self.scope.with_rare))?;
             }
         }
+        Ok::<(), String>(()) })(); // TMP
+        self.seen.insert(key, false);
+        result?; // TMP
         Ok(())
     }
 
     /// Visits the states after `events`. False if none of them changes anything.
     fn follow(&mut self, world: &World, events: impl IntoIterator<Item = Event>) -> Result<bool, String> {
-        let mut has_changed = false;
+        let (mut has_changed, mut next) = (false, *world);
         for event in events {
             self.path.push(event);
-            let next = event.after(world, self.decider)?;
+            let result = (|| { // TMP
+            event.happen(&mut next, &self.product)?;
             if next != *world {
                 has_changed = true;
                 self.visit(&next)?;
+                next = *world;
             }
+            Ok::<(), String>(()) })(); // TMP
+            if let Err(why) = result { let Some(all) = &mut self.all else { return Err(why) }; (has_changed, next) = (true, *world); let k = format!("{} {:?}", why.split(':').next().unwrap(), Vec::from_iter(self.path.iter().filter_map(|e| if let Event::Mishap(m) = e { Some(format!("{m:?}").split(['(', ' ']).next().unwrap().to_owned()) } else { None }))); let e = all.entry(k).or_insert((0, usize::MAX, String::new())); e.0 += 1; if self.path.len() < e.1 { (e.1, e.2) = (self.path.len(), format!("{:?}\n   {why}\n   BEFORE {world:?}", self.path)); } } // TMP
             self.path.pop();
         }
         Ok(has_changed)
     }
 
-    /// What must hold once the members have nothing left to do.
-    fn judge(&self, world: &World) -> Result<(), String> {
-        world.has_one_history()?;
-        let alive = Vec::from_iter(world.own_hosts().filter(|host| world.hosts[*host].process != Process::Down));
-        if alive.is_empty() || world.is_served() {
+    fn has_one_lineage(&self, world: &World, is_settled: bool) -> Result<(), String> {
+        if !world.is_split(is_settled) {
             return Ok(());
         }
-        for &host in &alive {
-            let mut obeyed = *world;
-            match process::way_out_of(world, host) {
-                // That is the advice only where nothing is left to go on from.
-                WayOut::Restore if alive.iter().all(|host| process::way_out_of(world, *host) == WayOut::Restore) => {
-                    return Ok(());
-                }
-                WayOut::Restore => continue,
-                WayOut::ContinueFrom => obeyed.name_survivor(host),
-                WayOut::Force => obeyed.force_only(host),
+        let mut after = *world;
+        each(world.serving()).try_for_each(|host| process::step(&mut after, host, &self.product))?;
+        if after.is_split(is_settled) { Err(format!("two lineages serve, and reach each other: {world:?}")) } else { Ok(()) }
+    }
+
+    /// Each member's advice must help if the others are lost for good, as it says. If they are not, one member's advice must.
+    fn has_a_way_out(&mut self, world: &World) -> Result<(), String> {
+        let advises = |host: &usize| world.hosts[*host].process != Process::Down && !world.hosts[*host].is_etcd;
+        let advice = each(world.own_hosts()).filter(advises).map(|host| (host, process::way_out_of(world, host, &self.product)));
+        let advice = Vec::from_iter(advice);
+        for &(host, way) in &advice {
+            let mut left = World { late: Default::default(), given_up: 0, ..*world };
+            for other in each(world.own_hosts() & !(1 << host)) {
+                left.hosts[other] = Host::new(Volume::default(), Process::Down, OWN_FLAGS);
             }
-            let settled = self.settle(obeyed)?;
-            settled.has_one_history()?;
-            if settled.is_served() {
-                return Ok(());
+            if self.played.insert(key(&left), ()).is_none() && self.play(left, host, way)?.0.serving() == 0 {
+                return Err(format!("the advice does not help the last member: {way:?} in {left:?}"));
             }
         }
-        Err(format!("the cluster does not serve, and no command in its log helps: {world:?}"))
+        // A restore is the last resort, and begins with the end of all other members.
+        let mut is_restore_advised = true;
+        for &(host, way) in advice.iter().filter(|(_, way)| *way != WayOut::Restore) {
+            match self.play(*world, host, way)? {
+                (_, WayOut::Restore) => {}
+                (after, _) if after.serving() != 0 => return Ok(()),
+                _ => is_restore_advised = false,
+            }
+        }
+        match is_restore_advised || world.has_misled_etcd() {
+            true => Ok(()),
+            false => Err(format!("the advice does not help the cluster: {world:?}")),
+        }
+    }
+
+    /// Obeys `host`, and does so again if its advice changes, as it may when the files are opened. Also returns the last advice.
+    fn play(&self, world: World, host: usize, way: WayOut) -> Result<(World, WayOut), String> {
+        let after = self.settle(obey(world, host, way))?;
+        let next = process::way_out_of(&after, host, &self.product);
+        let has_given_way = |world: &World| !world.hosts[host].volume.record.yielded_to.is_empty();
+        match after.serving() == 0 && (next != way || (has_given_way(&after) && !has_given_way(&world))) {
+            true => Ok((self.settle(obey(after, host, next))?, next)),
+            false => Ok((after, way)),
+        }
     }
 
     fn settle(&self, mut world: World) -> Result<World, String> {
         for _ in 0..ROUNDS_MAX {
             let before = world;
             for event in Event::steps() {
-                world = event.after(&world, self.decider)?;
+                event.happen(&mut world, &self.product)?;
             }
+            self.has_one_lineage(&world, world == before)?;
             if world == before {
                 return Ok(world);
             }
         }
-        Err("the members never come to rest".to_owned())
+        Err(format!("the members never come to rest after the advice: {world:?}"))
     }
 }
 
-fn check(mishaps_max: u8, interrupts: bool) {
-    let states = Search::run(decide, mishaps_max, interrupts).unwrap_or_else(|why| panic!("{why}"));
+fn check(settings: &[Setting], scope: Scope) {
+    let states = Search::run(decide, settings, scope).unwrap_or_else(|why| panic!("{why}"));
     // Past the test harness, which keeps the output of a test that passes.
-    let line = format!("the model check of `decide` has visited {states} states with up to {mishaps_max} mishaps\n");
+    let line = format!("the model check has visited {states} states in {scope:?}\n");
     std::io::Write::write_all(&mut std::io::stdout(), line.as_bytes()).unwrap();
 }
 
+#[test] #[ignore] fn explore() { let v = |n: &str| std::env::var(n).unwrap(); for i in v("SET").chars() { let t = std::time::Instant::now(); let s = [VOTERS, LEARNERS_AND_ETCD].concat()[i.to_digit(10).unwrap() as usize]; check(&[s], Scope { mishaps_max: v("N").parse().unwrap(), interrupts: v("INT") == "1", with_rare: v("RARE") == "1" }); println!("TIME {s:?} {:?}", t.elapsed()); } } // TMP
+
 #[test]
-fn every_state_keeps_the_last_copy_has_one_history_and_has_a_way_out() {
-    check(3, false);
+fn every_state_keeps_the_last_copy_has_one_lineage_and_has_a_way_out() {
+    check(VOTERS, DEEP);
 }
 
 #[test]
 fn so_does_every_state_after_mishaps_in_the_middle_of_a_recovery() {
-    check(2, true);
+    check(VOTERS, Scope { with_rare: false, ..WIDE });
+}
+
+#[test]
+fn so_does_every_state_with_learners_etcd_or_rare_mishaps() {
+    check(&[VOTERS, LEARNERS_AND_ETCD].concat(), Scope { interrupts: false, ..WIDE });
+}
+
+#[test]
+#[ignore = "takes minutes"]
+fn so_does_every_state_after_three_mishaps_of_any_kind() {
+    for setting in VOTERS.iter().chain(LEARNERS_AND_ETCD) {
+        check(&[*setting], WIDE);
+        check(&[*setting], Scope { with_rare: true, ..DEEP });
+    }
+}
+
+/// Expects the promise `broken` to break, and tries few mishaps first.
+fn assert_fails(decider: Decider, mode: Mode, broken: &str) {
+    let settings = Vec::from_iter(VOTERS.iter().copied().filter(|setting| setting.0 == mode));
+    let why = (1..=3).find_map(|mishaps_max| Search::run(decider, &settings, Scope { mishaps_max, ..DEEP }).err());
+    println!("CAUGHT {broken}: {:?}", why.as_ref().map(|why| (why.split(':').next().unwrap().lines().next(), why.lines().last()))); // TMP
+    assert!(why.as_ref().is_some_and(|why| why.contains(broken)), "expected {broken:?}: {why:?}");
+}
+
+/// The seeded bug makes `look` say that any peer contains this member's data.
+#[test]
+fn a_wrong_fact_in_look_fails() {
+    if bug::ARE_BUILT_IN {
+        bug::switch_to(Some("replaced-without-a-proof"));
+        assert_fails(decide, Mode::AutoJoin, "the second cluster");
+        bug::switch_to(None);
+    }
+}
+
+#[test]
+fn other_wrong_facts_about_peers_fail() {
+    fn wrongly(facts: &Facts<'_>, change: fn(&mut Told)) -> Action {
+        let Some(mut peers) = facts.peers.map(<[_]>::to_vec) else { return decide(facts) };
+        for peer in &mut peers {
+            if let Answer::Member(told) = &mut peer.answer {
+                change(told);
+            }
+        }
+        decide(&Facts { peers: Some(&peers), ..*facts })
+    }
+    assert_fails(|facts| wrongly(facts, |told| told.conflicts = false), Mode::Plain, "two lineages serve");
+    assert_fails(|facts| wrongly(facts, |told| told.is_meant = true), Mode::AutoJoin, "the second cluster");
 }
 
 /// Each decision in which release 0.4.0 differed, put back alone.
 #[test]
 fn the_decisions_of_release_0_4_fail() {
-    let old: [(Decider, &str); 6] = [
-        (forces_whatever_answers, "two histories serve"),
-        (continues_beside_a_waiting_quorum, "the last copy"),
-        (serves_from_a_clone_of_a_silent_member, "the second cluster"),
-        (joins_any_caller, "the second cluster"),
-        (bootstraps_after_it_has_served, "an empty cluster"),
-        (keeps_its_verdict_to_rejoin, "no command in its log helps"),
+    let old: [(Decider, Mode, &str); 6] = [
+        (forces_whatever_answers, Mode::Plain, "two lineages serve"),
+        (continues_beside_a_waiting_quorum, Mode::Desired, "the last copy"),
+        (serves_from_a_clone_of_a_silent_member, Mode::Plain, "the second cluster"),
+        (joins_any_caller, Mode::AutoJoin, "the second cluster"),
+        (bootstraps_after_it_has_served, Mode::AutoJoin, "an empty cluster"),
+        (keeps_its_verdict_to_rejoin, Mode::Desired, "the advice does not help"),
     ];
-    for (decider, broken) in old {
-        let why = Search::run(decider, 3, false).expect_err(broken);
-        assert!(why.contains(broken), "expected {broken:?}: {why}");
+    for (decider, mode, broken) in old {
+        assert_fails(decider, mode, broken);
     }
 }
 
@@ -192,7 +316,7 @@ fn bootstraps_after_it_has_served(facts: &Facts<'_>) -> Action {
     }
 }
 
-fn is_empty(peer: &quorate_steward::decide::Peer) -> bool {
+fn is_empty(peer: &Peer) -> bool {
     !peer.is_in_flags || matches!(peer.answer, Answer::Empty { .. })
 }
 

@@ -1,10 +1,30 @@
 //! The state of the model, and what Raft does with it.
 
-use quorate_steward::decide::{Fault, Reason};
+use quorate_member::inner::Finding;
+use quorate_steward::decide::Reason;
+use quorate_steward::record::Record;
+use quorate_types::history::History;
+
+use crate::tables::Noted;
 
 /// Three hosts of the cluster, and one of the second cluster. A host's number is its address.
 pub const HOSTS: usize = 4;
 pub const SECOND: usize = 3;
+pub const OWN_FLAGS: u8 = 0b111;
+
+/// The hosts that have a bit in `hosts`.
+pub fn each(hosts: u8) -> impl Iterator<Item = usize> {
+    (0..HOSTS).filter(move |host| hosts & 1 << host != 0)
+}
+
+pub fn set_of(is_in: impl Fn(usize) -> bool) -> u8 {
+    (0..HOSTS).fold(0, |hosts, host| hosts | u8::from(is_in(host)) << host)
+}
+
+/// The ID that a bootstrap with these `flags` gives to `address`.
+pub fn first_id(flags: u8, address: usize) -> u8 {
+    address as u8 + 1 + (flags & !OWN_FLAGS)
+}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Mode {
@@ -14,88 +34,132 @@ pub enum Mode {
     Desired,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Roles {
+    /// A member that joins is a voter at once.
+    Voters,
+    /// A member that joins is a learner until it has the data.
+    Learners,
+    /// The third host is a learner that is never promoted.
+    Standby,
+    /// These hosts run etcd.
+    Etcd(u8),
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
     Write = 1,
     Begin,
     Force,
     Join,
+    /// New members tell their names, and learners are promoted.
+    Arrive,
 }
 
-/// The committed entries, a byte for each, the first one lowest.
+/// The committed entries, a byte for each.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct Log(u128);
+pub struct Log {
+    bytes: [u8; 24],
+    len: u8,
+}
 
 impl Log {
-    fn entries(self) -> impl DoubleEndedIterator<Item = u8> {
-        self.0.to_le_bytes().into_iter().take(self.len() as usize)
+    pub fn entries(&self) -> &[u8] {
+        &self.bytes[..self.len.into()]
     }
 
-    fn len(self) -> u32 {
-        16 - self.0.leading_zeros() / 8
+    pub fn then(mut self, entry: u8) -> Self {
+        self.bytes[usize::from(self.len)] = entry;
+        Self { len: self.len + 1, ..self }
     }
 
-    pub fn then(self, entry: u8) -> Self {
-        Self(self.0 | u128::from(entry) << (8 * self.len()))
+    pub fn contains(&self, other: &Self) -> bool {
+        self.entries().starts_with(other.entries())
     }
 
-    pub fn contains(self, other: Self) -> bool {
-        self.0 & ((1 << (8 * other.len())) - 1) == other.0
-    }
-
-    pub fn conflicts(self, other: Self) -> bool {
+    pub fn conflicts(&self, other: &Self) -> bool {
         !self.contains(other) && !other.contains(self)
     }
 
-    pub fn is_related(self, other: Self) -> bool {
-        self.0 as u8 == other.0 as u8 || self.0 == 0 || other.0 == 0
+    pub fn is_related(&self, other: &Self) -> bool {
+        self.bytes[0] == other.bytes[0] || self.len == 0 || other.len == 0
     }
 
-    /// The history's ID for 0, and its parent's for 1.
-    pub fn ancestor(self, steps: usize) -> Option<u8> {
-        self.entries().rev().filter(|entry| entry >> 5 == Entry::Force as u8).chain(self.entries().take(1)).nth(steps)
+    /// What a member knows that has applied this log. Each entry is a request in a term of its own.
+    pub fn lineage(&self) -> History {
+        let mut lineage = History::begin(1, 1, 0).with_content(0);
+        for (index, entry) in (2..).zip(self.entries()) {
+            if entry >> 5 == Entry::Force as u8 {
+                lineage.branch(index - 1);
+            }
+            lineage.note(index, index, (*entry).into());
+        }
+        lineage
     }
 }
 
-/// The files of a member.
+/// The log and the database of a member. A `u8` in the plural has a bit for each address.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Data {
     pub log: Log,
     /// A bit for each acknowledged write.
     pub writes: u32,
     pub id: u8,
-    /// The ID of the voter at each address, or 0.
+    /// The ID of the member at each address, or 0.
     pub members: [u8; HOSTS],
-    pub fault: Option<Fault>,
-    /// A bit for each token of `continueFrom` that was used, and for those that have forced this cluster.
-    pub used: u8,
-    pub forced: u8,
-    pub has_used_flag: bool,
-    /// The address to which the member has given way, and the log there.
-    pub yielded_to: Option<(usize, Log)>,
+    pub learners: u8,
+    /// The members that `member add` has made, and that have not run.
+    pub unstarted: u8,
+    /// The `--initial-cluster` from which the members have their names.
+    pub flags: u8,
+    pub is_damaged: bool,
+    /// The marker of a forced start is there.
+    pub is_half_forced: bool,
 }
 
 impl Data {
-    pub fn voters(&self) -> usize {
-        self.members.iter().filter(|id| **id != 0).count()
+    /// The files with which `host` begins a cluster of the addresses `listed`.
+    pub fn first(log: Log, host: usize, listed: u8, flags: u8) -> Self {
+        let members = std::array::from_fn(|at| if listed & 1 << at == 0 { 0 } else { first_id(flags, at) });
+        Self { log, id: members[host], members, flags, ..Self::default() }
+    }
+
+    pub fn voters(&self) -> u8 {
+        set_of(|at| self.members[at] != 0) & !self.learners
+    }
+
+    pub fn is_learner(&self) -> bool {
+        each(self.learners).any(|at| self.members[at] == self.id)
+    }
+
+    pub fn removed(&self) -> impl Iterator<Item = u8> {
+        let joined = self.log.entries().iter().copied().filter(|entry| entry >> 5 == Entry::Join as u8);
+        each(self.flags).map(|at| first_id(self.flags, at)).chain(joined).filter(|id| !self.members.contains(id))
     }
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Volume {
-    /// `invited` is the log of a cluster that was bootstrapped with this volume.
-    Empty {
-        has_vanished: bool,
-        invited: Option<Log>,
-    },
-    Member(Data),
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Volume {
+    pub data: Option<Data>,
+    pub record: Noted,
 }
 
 impl Volume {
-    pub const EMPTY: Self = Self::Empty { has_vanished: false, invited: None };
+    pub fn of(data: Data) -> Self {
+        Self { data: Some(data), record: Noted::default() }
+    }
 
-    pub fn data(&self) -> Option<&Data> {
-        if let Self::Member(data) = self { Some(data) } else { None }
+    pub fn note(&mut self, change: impl FnOnce(&mut Record)) {
+        self.record = self.record.with(change);
+    }
+
+    /// The finding stays even if the settings allow no cure: each start would find it again.
+    pub fn find(&mut self, finding: Finding) {
+        self.note(|record| record.finding = Some((finding, String::new())));
+    }
+
+    pub fn is_whole(&self) -> bool {
+        self.data.is_some_and(|data| !data.is_damaged) && self.record.finding.is_none()
     }
 }
 
@@ -108,56 +172,75 @@ pub enum Process {
     Waiting(Reason),
     Running {
         is_ready: bool,
+        has_forced: bool,
     },
+}
+
+/// Where the power fails in a forced start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Crash {
+    BeforeTheEntries,
+    BeforeTheRecord,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Host {
     pub volume: Volume,
-    /// The real volume, while it is not mounted.
-    pub late: Option<Data>,
     pub process: Process,
-    pub has_force_flag: bool,
     /// A bit for each address in `--initial-cluster`.
     pub flags: u8,
+    pub has_force_flag: bool,
+    /// `--initial-cluster-state=existing`.
+    pub is_added: bool,
+    pub is_etcd: bool,
+}
+
+impl Host {
+    pub fn new(volume: Volume, process: Process, flags: u8) -> Self {
+        Self { volume, process, flags, has_force_flag: false, is_added: false, is_etcd: false }
+    }
+
+    pub fn restart(&mut self) {
+        if self.process != Process::Down {
+            self.process = Process::Starting;
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct World {
     pub mode: Mode,
+    pub roles: Roles,
     pub hosts: [Host; HOSTS],
+    /// The real volumes, while they are not mounted.
+    pub late: [Option<Volume>; SECOND],
     /// The log of the archive's owner, and the writes in the archive.
     pub archive: Option<(Log, u32)>,
     /// The host that is cut off.
     pub cut: Option<usize>,
     /// The host that `continueFrom` names, and its token.
     pub survivor: Option<(usize, u8)>,
+    /// What happens in the next forced start.
+    pub crash: Option<Crash>,
     /// The writes that an operator has given up.
     pub given_up: u32,
     pub mishaps: u8,
 }
 
-pub const OWN_FLAGS: u8 = 0b111;
-
 impl World {
-    pub fn new(mode: Mode, has_archive: bool) -> Self {
-        let host = |number| Host {
-            volume: if number == SECOND { Volume::EMPTY } else { Volume::Member(Self::first_image(number)) },
-            late: None,
-            process: if number == SECOND { Process::Down } else { Process::Running { is_ready: true } },
-            has_force_flag: false,
-            flags: if number == SECOND { 1 << SECOND } else { OWN_FLAGS },
+    pub fn new(mode: Mode, has_archive: bool, roles: Roles) -> Self {
+        let host = |number: usize| match number {
+            SECOND => Host::new(Volume::default(), Process::Down, 1 << SECOND),
+            _ => Host {
+                is_etcd: matches!(roles, Roles::Etcd(hosts) if hosts & 1 << number != 0),
+                ..Host::new(Volume::of(first_image(number, roles)), Process::Running { is_ready: true, has_forced: false }, OWN_FLAGS)
+            },
         };
-        let (hosts, archive) = (std::array::from_fn(host), has_archive.then_some((Self::first_image(0).log, 0)));
-        let mut world = Self { mode, hosts, archive, cut: None, survivor: None, given_up: 0, mishaps: 0 };
+        let (hosts, archive) = (std::array::from_fn(host), has_archive.then_some((first_image(0, roles).log, 0)));
+        let (late, cut, survivor, crash) = Default::default();
+        let mut world = Self { mode, roles, hosts, late, archive, cut, survivor, crash, given_up: 0, mishaps: 0 };
         world.raft(0);
         world
-    }
-
-    /// The files of `host` before the first write.
-    pub fn first_image(host: usize) -> Data {
-        let log = Log::default().then((Entry::Begin as u8) << 5);
-        Data { log, id: host as u8 + 1, members: [1, 2, 3, 0], ..Data::default() }
     }
 
     /// An entry that `host` writes now. No other one is equal to it.
@@ -165,8 +248,12 @@ impl World {
         (kind as u8) << 5 | self.mishaps << 2 | host as u8
     }
 
-    pub fn own_hosts(&self) -> impl Iterator<Item = usize> {
-        (0..HOSTS).filter(|host| self.hosts[*host].flags == OWN_FLAGS)
+    pub fn own_hosts(&self) -> u8 {
+        set_of(|host| self.hosts[host].flags == OWN_FLAGS)
+    }
+
+    pub fn wish_of(&self, host: usize) -> Option<(usize, u8)> {
+        self.survivor.filter(|_| self.hosts[host].flags == OWN_FLAGS)
     }
 
     pub fn reaches(&self, one: usize, other: usize) -> bool {
@@ -174,124 +261,160 @@ impl World {
     }
 
     pub fn running(&self, host: usize) -> Option<&Data> {
-        self.hosts[host].volume.data().filter(|_| matches!(self.hosts[host].process, Process::Running { .. }))
+        self.hosts[host].volume.data.as_ref().filter(|_| matches!(self.hosts[host].process, Process::Running { .. }))
     }
 
-    pub fn data_mut(&mut self, host: usize) -> &mut Data {
-        let Volume::Member(data) = &mut self.hosts[host].volume else { panic!("host {host} is empty") };
-        data
+    /// The ID by which `caller` calls `host`.
+    pub fn calls(&self, caller: usize, host: usize) -> Option<u8> {
+        let its = self.running(caller).filter(|_| caller != host && self.reaches(caller, host))?;
+        Some(its.members[host]).filter(|id| ![0, its.id].contains(id))
     }
 
-    /// A bit for each host that follows `leader`; 0 if they are no quorum, or one of them has more.
+    /// A bit for each host that follows `leader`; 0 if they are no quorum, or a voter among them has more.
     fn quorum_of(&self, leader: usize) -> u8 {
-        let Some(own) = self.running(leader).filter(|own| own.members.contains(&own.id)) else { return 0 };
-        let mut followers = 0_u8;
+        let Some(own) = self.running(leader).filter(|own| own.members.contains(&own.id) && !own.is_learner()) else { return 0 };
+        let (mut followers, voters) = (0_u8, own.voters());
         for host in (0..HOSTS).filter(|host| self.reaches(leader, *host)) {
             match self.running(host).filter(|its| host == leader || (its.id == own.members[host] && its.id != own.id)) {
-                Some(its) if own.log.contains(its.log) => followers |= 1 << host,
-                Some(its) if its.log.contains(own.log) && its.members.contains(&own.id) => return 0,
+                Some(its) if host == leader || own.log.contains(&its.log) => followers |= 1 << host,
+                Some(its) if voters & 1 << host != 0 && its.log.contains(&own.log) && its.members.contains(&own.id) => return 0,
                 _ => {}
             }
         }
-        if 2 * followers.count_ones() as usize > own.voters() { followers } else { 0 }
+        if 2 * (followers & !own.learners).count_ones() > voters.count_ones() { followers } else { 0 }
     }
 
-    /// The hosts with which `host` serves; 0 if it does not.
-    pub fn serves_with(&self, host: usize) -> u8 {
-        match self.hosts[host].process {
-            Process::Running { is_ready: true } => {
-                (0..HOSTS).map(|leader| self.quorum_of(leader)).find(|hosts| hosts & 1 << host != 0).unwrap_or(0)
-            }
-            _ => 0,
+    /// For each host, the hosts with which it serves; 0 if it does not.
+    pub fn sides(&self) -> [u8; HOSTS] {
+        let ready = set_of(|host| matches!(self.hosts[host].process, Process::Running { is_ready: true, .. }));
+        let (mut sides, mut left) = ([0; HOSTS], ready);
+        for leader in 0..HOSTS {
+            let quorum = if left == 0 { 0 } else { self.quorum_of(leader) };
+            each(quorum & left).for_each(|host| sides[host] = quorum);
+            left &= !quorum;
         }
+        sides
     }
 
-    pub fn is_served(&self) -> bool {
-        self.own_hosts().any(|host| self.serves_with(host) != 0)
+    /// The hosts of the first cluster that serve.
+    pub fn serving(&self) -> u8 {
+        let sides = self.sides();
+        set_of(|host| sides[host] != 0) & self.own_hosts()
+    }
+
+    /// True if two members of the first cluster serve apart, and reach each other. Until Raft `has_settled`, a host may fit two
+    /// leaders, but it will follow only one of them.
+    pub fn is_split(&self, has_settled: bool) -> bool {
+        let sides = self.sides();
+        let serving = set_of(|host| sides[host] != 0) & self.own_hosts();
+        let are_apart = |one: usize, other: usize| has_settled || sides[one] & sides[other] == 0;
+        each(serving).any(|one| each(serving & !sides[one]).any(|other| are_apart(one, other) && self.reaches(one, other)))
     }
 
     /// `host` leads if it can, and commits one write after each mishap. Otherwise it may hear of its removal.
     pub fn raft(&mut self, host: usize) {
-        let (quorum, Some(&(mut own))) = (self.quorum_of(host), self.running(host)) else { return };
+        let Some(&(mut own)) = self.running(host) else { return };
+        let quorum = self.quorum_of(host);
         if quorum == 0 {
-            return self.hear_of_removal(host, &own);
+            if self.is_told_of_removal(host) && self.sides()[host] == 0 {
+                self.remove(host);
+            }
+            return;
         }
         // Which of several equal members leads makes no difference.
         let first = quorum.trailing_zeros() as usize;
-        if !own.log.entries().any(|entry| entry >> 2 == self.entry(Entry::Write, 0) >> 2) {
+        let standbys = if self.roles == Roles::Standby { 0b100 } else { 0 };
+        if quorum & (own.unstarted | own.learners & !standbys) != 0 {
+            own.log = own.log.then(self.entry(Entry::Arrive, first));
+            (own.unstarted, own.learners) = (own.unstarted & !quorum, own.learners & (standbys | !quorum));
+        }
+        if !own.log.entries().iter().any(|entry| entry >> 2 == self.entry(Entry::Write, 0) >> 2) {
             own.log = own.log.then(self.entry(Entry::Write, first));
             own.writes |= 1 << (4 * usize::from(self.mishaps) + first);
         }
-        if let Some((_, token)) = self.survivor.filter(|_| self.hosts[host].flags == OWN_FLAGS) {
-            own.used |= token;
-        }
-        self.replicate(quorum, &own);
-        if self.hosts[host].flags == OWN_FLAGS && self.archive.is_some_and(|(owner, _)| own.log.contains(owner)) {
+        self.replicate(host, quorum, &own);
+        if self.hosts[host].flags == OWN_FLAGS && self.archive.is_some_and(|(owner, _)| own.log.contains(&owner)) {
             self.archive = Some((own.log, own.writes));
         }
     }
 
-    pub fn replicate(&mut self, hosts: u8, from: &Data) {
-        for host in (0..HOSTS).filter(|host| hosts & 1 << host != 0) {
-            let has_used_flag = self.hosts[host].has_force_flag;
-            self.hosts[host].process = Process::Running { is_ready: true };
-            let data = self.data_mut(host);
-            let (log, writes, members, used) = (from.log, from.writes, from.members, from.used | data.used);
-            *data = Data { log, writes, members, used, has_used_flag, ..*data };
+    /// The `hosts` get the state of their `leader`. Having a quorum uses up their instructions to force a new cluster.
+    pub fn replicate(&mut self, leader: usize, hosts: u8, state: &Data) {
+        let (known, wish) = (self.hosts[leader].volume.record, self.wish_of(leader).map(|(_, token)| token.to_string()));
+        let tokens = known.continued.tokens.iter().chain(&wish);
+        for host in each(hosts) {
+            let Host { volume, process, has_force_flag, .. } = &mut self.hosts[host];
+            let Process::Running { is_ready, .. } = process else { panic!("a follower runs") };
+            (*is_ready, volume.data) = (true, volume.data.map(|data| Data { id: data.id, ..*state }));
+            let record = volume.record;
+            if record.has_used_flag != *has_force_flag || tokens.clone().any(|it| !record.continued.tokens.contains(it)) {
+                volume.note(|record| {
+                    record.has_used_flag = *has_force_flag;
+                    record.continued.tokens.extend(tokens.clone().cloned());
+                });
+            }
         }
     }
 
-    fn hear_of_removal(&mut self, host: usize, own: &Data) {
-        let tells = |peer: usize| {
-            let has_removed = |its: &Data| {
-                its.log.is_related(own.log) && !own.log.contains(its.log) && !its.members.contains(&own.id)
-            };
-            own.members[peer] != 0 && self.reaches(host, peer) && self.running(peer).is_some_and(has_removed)
+    /// The cluster with which `peer` serves puts a new ID in the place of the member at `host`. Returns its state.
+    pub fn add_member(&mut self, peer: usize, host: usize, has_started: bool) -> Data {
+        let (quorum, id) = (self.sides()[peer], self.entry(Entry::Join, host));
+        let states = each(quorum).filter_map(|other| self.running(other));
+        let mut state = *states.max_by_key(|state| state.log.len).expect("a quorum");
+        let is_learner = self.roles == Roles::Learners || (self.roles == Roles::Standby && host == 2);
+        (state.log, state.members[host]) = (state.log.then(id), id);
+        state.learners = state.learners & !(1 << host) | u8::from(is_learner) << host;
+        state.unstarted = state.unstarted & !(1 << host) | u8::from(!has_started) << host;
+        self.replicate(peer, quorum, &state);
+        Data { id, ..state }
+    }
+
+    /// True if a peer that `host` calls has removed it. If `host` shows no lineage, its ID is enough.
+    pub fn is_told_of_removal(&self, host: usize) -> bool {
+        let own = self.running(host).expect("it runs");
+        let has_removed = |its: &Data| match self.hosts[host].is_etcd || own.log.len == 0 {
+            true => its.removed().any(|id| id == own.id),
+            false => !its.members.contains(&own.id) && its.log.is_related(&own.log) && !own.log.contains(&its.log),
         };
-        if self.serves_with(host) == 0 && (0..HOSTS).any(tells) {
-            (self.data_mut(host).fault, self.hosts[host].process) = (Some(Fault::Removed), Process::Starting);
-        }
+        (0..HOSTS).any(|peer| own.members[peer] != 0 && self.reaches(host, peer) && self.running(peer).is_some_and(has_removed))
+    }
+
+    /// True if an etcd and a member of another lineage take each other for peers. Neither can notice that, which is a known limit.
+    pub fn has_misled_etcd(&self) -> bool {
+        each(set_of(|host| self.hosts[host].is_etcd)).any(|etcd| {
+            let is_misled = |own: &Data, host| self.calls(etcd, host) == Some(own.id) && self.running(etcd).is_some_and(|its| its.log.conflicts(&own.log));
+            (0..HOSTS).any(|host| self.hosts[host].volume.data.is_some_and(|own| is_misled(&own, host)))
+        })
+    }
+
+    pub fn remove(&mut self, host: usize) {
+        self.hosts[host].volume.find(Finding::Removal);
+        self.hosts[host].restart();
     }
 
     /// The writes of which a copy exists.
     pub fn copies(&self) -> u32 {
-        let volumes = self.hosts.iter().flat_map(|host| [host.volume.data(), host.late.as_ref()]).flatten();
-        volumes.fold(self.archive.map_or(0, |(_, writes)| writes), |all, data| all | data.writes)
-    }
-
-    pub fn has_one_history(&self) -> Result<(), String> {
-        let serves = |host: &usize| self.serves_with(*host) != 0;
-        for one in self.own_hosts().filter(serves) {
-            let is_apart = |other: &usize| self.reaches(one, *other) && self.serves_with(one) & 1 << other == 0;
-            if self.own_hosts().filter(serves).any(|other| is_apart(&other)) {
-                return Err(format!("two histories serve, and reach each other: {self:?}"));
-            }
-        }
-        Ok(())
+        let volumes = self.hosts.iter().map(|host| &host.volume).chain(self.late.iter().flatten());
+        let archived = self.archive.map_or(0, |(_, writes)| writes);
+        volumes.filter_map(|volume| volume.data.as_ref()).fold(archived, |all, data| all | data.writes)
     }
 
     /// Sets `continueFrom`, with a new token.
     pub fn name_survivor(&mut self, host: usize) {
-        self.mishaps += 1;
-        self.survivor = Some((host, 1 << self.mishaps));
+        self.survivor = Some((host, self.mishaps));
     }
+}
 
-    /// Starts `host` with a new `--force-new-cluster`, and the others without.
-    pub fn force_only(&mut self, host: usize) {
-        self.mishaps += 1;
-        for (number, of) in self.hosts.iter_mut().enumerate().filter(|(_, of)| of.process != Process::Down) {
-            if number == host || of.has_force_flag {
-                (of.has_force_flag, of.process) = (number == host, Process::Starting);
-            }
-        }
-        self.data_mut(host).has_used_flag = false;
-    }
+/// The files of `host` before the first write.
+pub fn first_image(host: usize, roles: Roles) -> Data {
+    let first = Data::first(Log::default().then((Entry::Begin as u8) << 5), host, OWN_FLAGS, OWN_FLAGS);
+    Data { learners: if roles == Roles::Standby { 0b100 } else { 0 }, ..first }
 }
 
 impl std::fmt::Debug for Log {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let kinds = ["", "write", "begin", "force", "join"];
-        self.entries()
-            .try_for_each(|entry| write!(f, "{}-{}-{} ", kinds[usize::from(entry >> 5)], entry >> 2 & 7, entry & 3))
+        let kinds = ["", "write", "begin", "force", "join", "arrive"];
+        let mut entries = self.entries().iter();
+        entries.try_for_each(|entry| write!(f, "{}-{}-{} ", kinds[usize::from(entry >> 5)], entry >> 2 & 7, entry & 3))
     }
 }
