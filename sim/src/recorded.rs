@@ -23,7 +23,7 @@ use quorate_proto::etcdserverpb as pb;
 use serde_json::Value;
 
 use crate::checkers::{Evidence, MemberHash};
-use crate::history::{KvAnswer, KvRequest, Operation, Outcome, RevisionDiff};
+use crate::history::{KvRequest, KvResponse, Operation, Outcome, RevisionDiff};
 use crate::world::clock::SimTime;
 
 /// Reads a history. The error names the line.
@@ -75,8 +75,8 @@ fn add(evidence: &mut Evidence, record: &Value) -> Result<(), String> {
 
 fn operation(record: &Value) -> Result<Operation, String> {
     let call = text(record, "call")?;
-    let outcome = if let Some(answer) = record["answer"].as_str() {
-        Outcome::Answered(decode_answer(call, unhex(answer)?)?)
+    let outcome = if let Some(response) = record["answer"].as_str() {
+        Outcome::Served(decode_response(call, unhex(response)?)?)
     } else if record["unknown"].as_bool() == Some(true) {
         Outcome::Unknown
     } else {
@@ -104,13 +104,13 @@ fn decode_request(call: &str, encoded: Bytes) -> Result<KvRequest, String> {
     })
 }
 
-fn decode_answer(call: &str, encoded: Bytes) -> Result<KvAnswer, String> {
+fn decode_response(call: &str, encoded: Bytes) -> Result<KvResponse, String> {
     Ok(match call {
-        "range" => KvAnswer::Range(decode(encoded)?),
-        "put" => KvAnswer::Put(decode::<pb::PutResponse>(encoded)?),
-        "delete" => KvAnswer::Delete(decode(encoded)?),
-        "txn" => KvAnswer::Txn(decode(encoded)?),
-        "compact" => KvAnswer::Compact(decode(encoded)?),
+        "range" => KvResponse::Range(decode(encoded)?),
+        "put" => KvResponse::Put(decode::<pb::PutResponse>(encoded)?),
+        "delete" => KvResponse::Delete(decode(encoded)?),
+        "txn" => KvResponse::Txn(decode(encoded)?),
+        "compact" => KvResponse::Compact(decode(encoded)?),
         other => return Err(format!("unknown call {other:?}")),
     })
 }
@@ -166,7 +166,7 @@ mod tests {
                 "start_ns": operation.start.as_nanos(), "end_ns": operation.end.as_nanos(),
             });
             match &operation.outcome {
-                Outcome::Answered(answer) => record["answer"] = hex(&answer.encoded()).into(),
+                Outcome::Served(response) => record["answer"] = hex(&response.encoded()).into(),
                 Outcome::Refused { code, message } => {
                     record["refused"] = serde_json::json!({ "code": code, "message": message });
                 }
@@ -211,8 +211,8 @@ mod tests {
     #[test]
     fn violations_are_found_in_a_history_that_was_read_from_text() {
         let mut history = history();
-        history.doctor_last(|answer| {
-            if let KvAnswer::Range(range) = answer {
+        history.doctor_last(|response| {
+            if let KvResponse::Range(range) = response {
                 range.kvs.remove(0);
                 range.count -= 1;
             }

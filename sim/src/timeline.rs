@@ -182,7 +182,7 @@ pub enum ProgramDeed {
     /// Revokes the leases that it was granted.
     RevokeLeases,
     /// Closes a connection after a write has taken effect, and before its answer has arrived.
-    LoseAnswer,
+    LoseResponse,
     /// Cuts the member at which it watches, or which it has called last, off from the other members.
     IsolateMember,
     /// Raises the alarm of a full quota, so that writes are refused.
@@ -201,7 +201,7 @@ impl ProgramDeed {
         (Self::Disconnect, "disconnect the program"),
         (Self::Reconnect, "reconnect the program"),
         (Self::RevokeLeases, "revoke the leases of the program"),
-        (Self::LoseAnswer, "lose an answer to the program"),
+        (Self::LoseResponse, "lose an answer to the program"),
         (Self::IsolateMember, "isolate the member of the program"),
         (Self::RaiseAlarm, "raise the alarm NOSPACE"),
         (Self::SaveCluster, "save the cluster"),

@@ -24,9 +24,10 @@ async fn new_token(rt: &Rt, size: usize) -> String {
     loop {
         if let Ok(mut stream) = rt.connect(quorate_runtime::net::Address::Tcp(address)).await {
             let request = format!("GET /new?size={size} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
-            let mut answer = String::new();
-            if stream.write_all(request.as_bytes()).await.is_ok() && stream.read_to_string(&mut answer).await.is_ok() {
-                return answer.rsplit("\r\n\r\n").next().unwrap().to_owned();
+            let mut response = String::new();
+            if stream.write_all(request.as_bytes()).await.is_ok() && stream.read_to_string(&mut response).await.is_ok()
+            {
+                return response.rsplit("\r\n\r\n").next().unwrap().to_owned();
             }
         }
         clock::sleep(Duration::from_millis(100)).await;

@@ -67,7 +67,7 @@ fn proxy(rt: Rt, machine: MachineId, endpoints: Vec<Endpoint>) -> BoxFuture<'sta
             host_name: String::new(),
             registry: None,
             request_bytes_max: 1 << 20,
-            answer_bytes_max: 1 << 20,
+            response_bytes_max: 1 << 20,
             keeps_order: false,
             sync_interval: None,
         };
@@ -209,7 +209,7 @@ async fn play(world: Arc<World>) {
 }
 
 #[test]
-fn answers_of_proxies_that_own_keys_are_linearizable() {
+fn responses_of_proxies_that_own_keys_are_linearizable() {
     for seed in 1..=crate::share_of(SEEDS) {
         in_world(seed, play);
     }

@@ -52,8 +52,8 @@ fn writes_that_wait_for_a_stalled_disk_time_out() {
             }
             stalled.disk.tune(|knobs| knobs.slowness_percent = 100_000_000);
         };
-        let (answers, ()) = join(join_all((1..50).map(put)), stall).await;
-        let refused: Vec<_> = answers.into_iter().filter_map(Result::err).collect();
+        let (responses, ()) = join(join_all((1..50).map(put)), stall).await;
+        let refused: Vec<_> = responses.into_iter().filter_map(Result::err).collect();
         assert!(refused.len() > 20, "{} writes had to wait", refused.len());
         for refused in refused {
             assert_eq!(refused.message(), "etcdserver: request timed out");

@@ -41,7 +41,7 @@ fn a_full_tenant_is_refused_at_once_until_the_history_of_the_others_is_old() {
             let mut kv = KvClient::with_origin(connection.clone(), connection.origin());
             let mut put = async |key: &'static str| {
                 let request = PutRequest { key: key.into(), value: vec![1; 9_000].into(), ..PutRequest::default() };
-                kv.put(request).await.map(|answer| answer.into_inner().header.unwrap().revision)
+                kv.put(request).await.map(|response| response.into_inner().header.unwrap().revision)
             };
             let (began_at, of_neighbour) = (now(), put("/t/quiet/k").await.unwrap());
             for _ in 0..11 {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use quorate_member::{SimpleTokens, TokenChange, simple_token};
 use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_raft::wal::test_disk::TestDisk;
-use quorate_store::{AuthAnswer, Command, Response};
+use quorate_store::{AuthOutcome, Command, Response};
 use quorate_types::Error;
 
 use self::bench::StoreBench;
@@ -90,17 +90,17 @@ impl Run {
 
     /// Does what [`SimpleTokens::follow`] does, more slowly.
     fn follow(&mut self, change: TokenChange, result: &Result<Response, Error>) {
-        let Ok(Response::Auth { answer, .. }) = result else { return };
+        let Ok(Response::Auth { response, .. }) = result else { return };
         let mut end = |ended: &dyn Fn(&str) -> bool| {
             self.granted.iter_mut().for_each(|(_, user)| *user = user.take().filter(|user| !ended(user)));
         };
-        match (change, answer) {
-            (TokenChange::Granted(prefix), AuthAnswer::Authenticated { username, index, .. }) => {
+        match (change, response) {
+            (TokenChange::Granted(prefix), AuthOutcome::Authenticated { username, index, .. }) => {
                 self.granted.push((simple_token(&prefix, *index), Some(username.clone())));
             }
             (TokenChange::UserDeleted(name) | TokenChange::PasswordChanged(name), _) => end(&|user| user == name),
             (TokenChange::AllRevoked, _) => end(&|_| true),
-            (change, answer) => panic!("{answer:?} for {change:?}"),
+            (change, response) => panic!("{response:?} for {change:?}"),
         }
     }
 }

@@ -53,17 +53,17 @@ impl Checker for AlarmsChecker {
         changes.retain(|_, changes| !changes.raised.is_empty());
         add_members_own(case.evidence, &mut changes);
         for call in &case.evidence.alarms {
-            let (Some(answer), AlarmAction::Get) = (call.answer(), call.request.action()) else { continue };
+            let (Some(response), AlarmAction::Get) = (call.response(), call.request.action()) else { continue };
             let is_asked_for = |name: &AlarmKey| [AlarmType::None as i32, name.1].contains(&call.request.alarm);
             for (name, changes) in changes.iter().filter(|(name, _)| is_asked_for(name)) {
-                let stands = answer.alarms.iter().any(|alarm| (alarm.member_id, alarm.alarm) == *name);
+                let stands = response.alarms.iter().any(|alarm| (alarm.member_id, alarm.alarm) == *name);
                 changes
                     .judge(stands, call.start, call.end)
                     .map_err(|what| format!("{what}; yet {}", call.describe()))?;
             }
         }
         let of_space = || changes.iter().filter(|(name, _)| name.1 == AlarmType::Nospace as i32);
-        for put in case.evidence.operations.iter().filter(|operation| is_answered_put(operation)) {
+        for put in case.evidence.operations.iter().filter(|operation| is_served_put(operation)) {
             for (_, changes) in of_space() {
                 changes.judge(false, put.start, put.end).map_err(|what| format!("{what}; yet {}", put.describe()))?;
             }
@@ -77,7 +77,7 @@ fn add_members_own<'a>(evidence: &'a Evidence, changes: &mut BTreeMap<AlarmKey, 
     let calls = &evidence.alarms;
     let mut own: BTreeMap<AlarmKey, AlarmCalls> = BTreeMap::new();
     for call in calls.iter().filter(|call| call.request.action() == AlarmAction::Get) {
-        for alarm in call.answer().into_iter().flat_map(|answer| &answer.alarms) {
+        for alarm in call.response().into_iter().flat_map(|response| &response.alarms) {
             let name = (alarm.member_id, alarm.alarm);
             if !changes.contains_key(&name) {
                 let known = own.entry(name).or_insert_with(|| AlarmCalls::of_members_own(evidence, name));
@@ -99,8 +99,8 @@ fn add_members_own<'a>(evidence: &'a Evidence, changes: &mut BTreeMap<AlarmKey, 
     changes.extend(own);
 }
 
-fn is_answered_put(operation: &Operation) -> bool {
-    matches!((&operation.request, &operation.outcome), (KvRequest::Put(_), Outcome::Answered(_)))
+fn is_served_put(operation: &Operation) -> bool {
+    matches!((&operation.request, &operation.outcome), (KvRequest::Put(_), Outcome::Served(_)))
 }
 
 /// The calls that raised one alarm or took it back. Refused calls are left out.
@@ -125,7 +125,7 @@ impl<'a> AlarmCalls<'a> {
                 && call.start > limited.end
                 && call.start.since(limited.end) > RAISED_WITHIN
                 && call
-                    .answer()
+                    .response()
                     .is_some_and(|all| all.alarms.iter().all(|alarm| (alarm.member_id, alarm.alarm) != name))
         };
         let gone = evidence.alarms.iter().find(sees_it_gone);
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_put_that_is_answered_while_an_alarm_stands_is_reported() {
+    fn a_put_that_succeeds_while_an_alarm_stands_is_reported() {
         let mut history = DoctoredHistory::default();
         history.raise(ONE).raise(OTHER).take_back(ONE).put("k", "1");
         let said = judged(&history).unwrap_err();

@@ -13,8 +13,8 @@ use serde_json::Value;
 
 use super::replay::{FIRST_WRITE, RevisionMaker};
 use super::{Case, Checker, judges};
-use crate::history::auth::AuthAnswer;
-use crate::history::operator::OperatorAnswer;
+use crate::history::auth::AuthResponse;
+use crate::history::operator::OperatorResponse;
 use crate::history::{KvOp, KvRequest, Operation};
 use crate::workloads::auth::PASSWORD;
 
@@ -68,7 +68,7 @@ impl Checker for AuditLogChecker {
             check_call(call, &text, &successes, &audit.read_prefix)
                 .map_err(|what| format!("{what}: {}", call.describe()))?;
         }
-        let logins = case.evidence.auth.iter().filter(|call| matches!(call.answer(), Some(AuthAnswer::Token(_))));
+        let logins = case.evidence.auth.iter().filter(|call| matches!(call.response(), Some(AuthResponse::Token(_))));
         let is_login =
             |line: &&Value| line["operation"] == "Authenticate" && line["result"] == "OK" && line["user"] != "";
         let (logins, recorded) = (logins.count(), lines.iter().filter(is_login).count());
@@ -86,8 +86,10 @@ fn check_members(case: &Case, lines: &[Value]) -> Result<(), String> {
     if !case.evidence.losses.is_empty() {
         return Ok(());
     }
-    let lists = case.evidence.operators.iter().filter_map(|call| match call.answer()? {
-        OperatorAnswer::Members(members) => Some(BTreeSet::from_iter(members.iter().map(|it| (it.id, it.is_learner)))),
+    let lists = case.evidence.operators.iter().filter_map(|call| match call.response()? {
+        OperatorResponse::Members(members) => {
+            Some(BTreeSet::from_iter(members.iter().map(|it| (it.id, it.is_learner))))
+        }
         _ => None,
     });
     let lists = BTreeSet::from_iter(lists);
@@ -117,7 +119,7 @@ fn check_call(call: &Operation, text: &str, successes: &BTreeSet<Told>, read_pre
             return Err("the audit log has a value of this call".to_owned());
         }
     }
-    let Some(answer) = call.answer() else { return Ok(()) };
+    let Some(response) = call.response() else { return Ok(()) };
     let (what, key) = match &call.request {
         KvRequest::Put(put) => ("put", &put.key),
         KvRequest::Delete(delete) => ("delete", &delete.key),
@@ -127,7 +129,7 @@ fn check_call(call: &Operation, text: &str, successes: &BTreeSet<Told>, read_pre
     judges!("audit_log: calls", true);
     // A streamed range is recorded before its revision is known.
     let is_told = |what: &str, revision| successes.contains(&(what.to_owned(), escaped_key(key), revision));
-    if is_told(what, answer.revision()) || what == "get" && is_told("rangestream", 0) {
+    if is_told(what, response.revision()) || what == "get" && is_told("rangestream", 0) {
         return Ok(());
     }
     Err("the audit log lacks this call".to_owned())
@@ -140,7 +142,7 @@ fn check_puts(case: &Case, successes: &BTreeSet<Told>) -> Result<(), String> {
     for (revision, made) in truth.replay.from(FIRST_WRITE) {
         for (key, _) in made.changes.iter().filter(|(_, row)| row.is_some()) {
             let put = ("put".to_owned(), escaped_key(key), revision);
-            if matches!(made.by, RevisionMaker::Answered(_)) && !successes.contains(&put) {
+            if matches!(made.by, RevisionMaker::Served(_)) && !successes.contains(&put) {
                 return Err(format!("the audit log lacks the acknowledged {put:?}"));
             }
             puts.insert(put);

@@ -13,11 +13,11 @@ use quorate_types::Error;
 use super::Evidence;
 use crate::history::access::{Access, Caller, Verdict};
 use crate::history::alarm::AlarmCall;
-use crate::history::auth::{AuthAnswer, AuthCall, AuthRequest};
-use crate::history::election::{ElectionAnswer, ElectionCall, ElectionRequest, Observation};
-use crate::history::lease::{LeaseAnswer, LeaseCall, LeaseRequest};
-use crate::history::lock::{LockAnswer, LockCall, LockRequest};
-use crate::history::{KvAnswer, KvRequest, Operation, Outcome, RevisionDiff, queue};
+use crate::history::auth::{AuthCall, AuthRequest, AuthResponse};
+use crate::history::election::{ElectionCall, ElectionRequest, ElectionResponse, Observation};
+use crate::history::lease::{LeaseCall, LeaseRequest, LeaseResponse};
+use crate::history::lock::{LockCall, LockCallResponse, LockRequest};
+use crate::history::{KvRequest, KvResponse, Operation, Outcome, RevisionDiff, queue};
 use crate::model::Model;
 use crate::world::clock::SimTime;
 
@@ -82,10 +82,10 @@ impl DoctoredHistory {
     /// Makes the call `request`, and gives it the true answer.
     pub fn call(&mut self, request: KvRequest) -> &mut Self {
         let outcome = match self.model.execute(&request) {
-            Ok(mut answer) => {
-                let header = answer.header_mut().get_or_insert_default();
+            Ok(mut response) => {
+                let header = response.header_mut().get_or_insert_default();
                 (header.cluster_id, header.member_id, header.raft_term) = (1, 2, 3);
-                Outcome::Answered(answer)
+                Outcome::Served(response)
             }
             Err(error) => Outcome::Refused { code: error.code() as i32, message: error.message().to_owned() },
         };
@@ -128,50 +128,50 @@ impl DoctoredHistory {
         Some(pb::ResponseHeader { cluster_id: 1, member_id: 2, raft_term: 3, revision: self.model.revision() })
     }
 
-    fn call_of<Q, A>(&mut self, request: Q, answer: A) -> Operation<Q, A> {
+    fn call_of<Q, A>(&mut self, request: Q, response: A) -> Operation<Q, A> {
         let (start, end) = (at_ms(self.now_ms), at_ms(self.now_ms + 1));
         self.now_ms += 2;
-        Operation { client: CLIENT, start, end, request, outcome: Outcome::Answered(answer) }
+        Operation { client: CLIENT, start, end, request, outcome: Outcome::Served(response) }
     }
 
     pub fn grant(&mut self, id: i64, ttl: i64) -> &mut Self {
-        let answer = pb::LeaseGrantResponse { header: self.header(), id, ttl, ..Default::default() };
+        let response = pb::LeaseGrantResponse { header: self.header(), id, ttl, ..Default::default() };
         let request = LeaseRequest::Grant(pb::LeaseGrantRequest { ttl, id });
-        let call = self.call_of(request, LeaseAnswer::Grant(answer));
+        let call = self.call_of(request, LeaseResponse::Grant(response));
         self.leases.push(call);
         self
     }
 
     pub(crate) fn keep_alive(&mut self, id: i64, ttl: i64) -> &mut Self {
-        let answer = pb::LeaseKeepAliveResponse { header: self.header(), id, ttl };
+        let response = pb::LeaseKeepAliveResponse { header: self.header(), id, ttl };
         let request = LeaseRequest::KeepAlive(pb::LeaseKeepAliveRequest { id });
-        let call = self.call_of(request, LeaseAnswer::KeepAlive(answer));
+        let call = self.call_of(request, LeaseResponse::KeepAlive(response));
         self.leases.push(call);
         self
     }
 
     pub(crate) fn time_to_live(&mut self, id: i64, ttl: i64, granted_ttl: i64, keys: &[&'static str]) -> &mut Self {
         let keys = keys.iter().map(|&key| key.into()).collect();
-        let answer = pb::LeaseTimeToLiveResponse { header: self.header(), id, ttl, granted_ttl, keys };
+        let response = pb::LeaseTimeToLiveResponse { header: self.header(), id, ttl, granted_ttl, keys };
         let request = LeaseRequest::TimeToLive(pb::LeaseTimeToLiveRequest { id, keys: true });
-        let call = self.call_of(request, LeaseAnswer::TimeToLive(answer));
+        let call = self.call_of(request, LeaseResponse::TimeToLive(response));
         self.leases.push(call);
         self
     }
 
     pub(crate) fn list_leases(&mut self, ids: &[i64]) -> &mut Self {
         let leases = ids.iter().map(|&id| pb::LeaseStatus { id }).collect();
-        let answer = pb::LeaseLeasesResponse { header: self.header(), leases };
-        let call = self.call_of(LeaseRequest::Leases(pb::LeaseLeasesRequest {}), LeaseAnswer::Leases(answer));
+        let response = pb::LeaseLeasesResponse { header: self.header(), leases };
+        let call = self.call_of(LeaseRequest::Leases(pb::LeaseLeasesRequest {}), LeaseResponse::Leases(response));
         self.leases.push(call);
         self
     }
 
     pub fn revoke(&mut self, id: i64) -> &mut Self {
         self.end_lease(id);
-        let answer = pb::LeaseRevokeResponse { header: self.header() };
+        let response = pb::LeaseRevokeResponse { header: self.header() };
         let request = LeaseRequest::Revoke(pb::LeaseRevokeRequest { id });
-        let call = self.call_of(request, LeaseAnswer::Revoke(answer));
+        let call = self.call_of(request, LeaseResponse::Revoke(response));
         self.leases.push(call);
         self
     }
@@ -198,7 +198,7 @@ impl DoctoredHistory {
     /// Asks for a lock. Its key is put, and the answer says that the caller owns the lock.
     pub fn lock(&mut self, name: &str, lease: i64) -> &mut Self {
         let request = LockRequest::Lock(v3lockpb::LockRequest { name: name.to_owned().into(), lease });
-        let mut call = self.call_of(request, LockAnswer::Unlock(v3lockpb::UnlockResponse::default()));
+        let mut call = self.call_of(request, LockCallResponse::Unlock(v3lockpb::UnlockResponse::default()));
         let (key, revision) = (call.key(), self.model.revision() + 1);
         let row = KeyValue {
             key: key.clone(),
@@ -209,7 +209,7 @@ impl DoctoredHistory {
             ..Default::default()
         };
         self.happens(RevisionDiff::from([(key.clone(), Some(row.encode_to_vec().into()))]));
-        call.outcome = Outcome::Answered(LockAnswer::Lock(v3lockpb::LockResponse { header: self.header(), key }));
+        call.outcome = Outcome::Served(LockCallResponse::Lock(v3lockpb::LockResponse { header: self.header(), key }));
         self.locks.push(call);
         self
     }
@@ -217,8 +217,8 @@ impl DoctoredHistory {
     pub(crate) fn unlock(&mut self, name: &str, lease: i64) -> &mut Self {
         let key: Bytes = format!("{name}/{lease:x}").into();
         self.happens(RevisionDiff::from([(key.clone(), None)]));
-        let answer = LockAnswer::Unlock(v3lockpb::UnlockResponse { header: self.header() });
-        let call = self.call_of(LockRequest::Unlock(v3lockpb::UnlockRequest { key }), answer);
+        let response = LockCallResponse::Unlock(v3lockpb::UnlockResponse { header: self.header() });
+        let call = self.call_of(LockRequest::Unlock(v3lockpb::UnlockRequest { key }), response);
         self.locks.push(call);
         self
     }
@@ -236,17 +236,19 @@ impl DoctoredHistory {
         let key = queue::key(&name, lease);
         self.write(&queue::enter(&key, &value, lease));
         let leader = v3electionpb::LeaderKey { name: name.clone(), key, rev: self.model.revision(), lease };
-        let answer = v3electionpb::CampaignResponse { header: self.header(), leader: Some(leader) };
+        let response = v3electionpb::CampaignResponse { header: self.header(), leader: Some(leader) };
         let request = ElectionRequest::Campaign(v3electionpb::CampaignRequest { name, lease, value });
-        let call = self.call_of(request, ElectionAnswer::Campaign(answer));
+        let call = self.call_of(request, ElectionResponse::Campaign(response));
         self.elections.push(call);
         self
     }
 
     /// The key with which the newest campaign for this lease was won.
     fn leader_key(&self, lease: i64) -> v3electionpb::LeaderKey {
-        let leader = |call: &ElectionCall| match call.answer() {
-            Some(ElectionAnswer::Campaign(answer)) => answer.leader.clone().filter(|leader| leader.lease == lease),
+        let leader = |call: &ElectionCall| match call.response() {
+            Some(ElectionResponse::Campaign(response)) => {
+                response.leader.clone().filter(|leader| leader.lease == lease)
+            }
             _ => None,
         };
         self.elections.iter().rev().find_map(leader).expect("it has campaigned")
@@ -255,9 +257,9 @@ impl DoctoredHistory {
     pub(crate) fn proclaim(&mut self, lease: i64, value: &str) -> &mut Self {
         let (leader, value) = (self.leader_key(lease), Bytes::from(value.to_owned()));
         self.write(&queue::replace(&leader.key, Some(leader.rev), &value, lease));
-        let answer = v3electionpb::ProclaimResponse { header: self.header() };
+        let response = v3electionpb::ProclaimResponse { header: self.header() };
         let request = ElectionRequest::Proclaim(v3electionpb::ProclaimRequest { leader: Some(leader), value });
-        let call = self.call_of(request, ElectionAnswer::Proclaim(answer));
+        let call = self.call_of(request, ElectionResponse::Proclaim(response));
         self.elections.push(call);
         self
     }
@@ -265,9 +267,9 @@ impl DoctoredHistory {
     pub(crate) fn resign(&mut self, lease: i64) -> &mut Self {
         let leader = self.leader_key(lease);
         self.write(&queue::leave(&leader.key));
-        let answer = v3electionpb::ResignResponse { header: self.header() };
+        let response = v3electionpb::ResignResponse { header: self.header() };
         let request = ElectionRequest::Resign(v3electionpb::ResignRequest { leader: Some(leader) });
-        let call = self.call_of(request, ElectionAnswer::Resign(answer));
+        let call = self.call_of(request, ElectionResponse::Resign(response));
         self.elections.push(call);
         self
     }
@@ -282,9 +284,9 @@ impl DoctoredHistory {
     /// Asks for the leader. Without a leader the request is refused.
     pub fn leader(&mut self, name: &str) -> &mut Self {
         let request = ElectionRequest::Leader(v3electionpb::LeaderRequest { name: name.to_owned().into() });
-        let answer = self.leader_now(name);
-        let mut call = self.call_of(request, ElectionAnswer::Leader(answer.clone().unwrap_or_default()));
-        if answer.is_none() {
+        let response = self.leader_now(name);
+        let mut call = self.call_of(request, ElectionResponse::Leader(response.clone().unwrap_or_default()));
+        if response.is_none() {
             let message = crate::history::election::NO_LEADER.to_owned();
             call.outcome = Outcome::Refused { code: tonic::Code::Unknown as i32, message };
         }
@@ -308,15 +310,15 @@ impl DoctoredHistory {
     }
 
     /// Calls the Auth service, and gets this answer.
-    pub fn auth(&mut self, request: AuthRequest, answer: AuthAnswer) -> &mut Self {
-        let call = self.call_of(request, answer);
+    pub fn auth(&mut self, request: AuthRequest, response: AuthResponse) -> &mut Self {
+        let call = self.call_of(request, response);
         self.auth.push(call);
         self
     }
 
     /// Changes users, roles or permissions.
     pub fn change(&mut self, request: AuthRequest) -> &mut Self {
-        self.auth(request, AuthAnswer::Changed)
+        self.auth(request, AuthResponse::Changed)
     }
 
     /// Makes the call `request` as `user`, who has just logged in, and gives it the true answer.
@@ -326,7 +328,7 @@ impl DoctoredHistory {
         let is_local = request.is_serializable();
         self.wait_ms(1).call(request);
         let call = self.last();
-        let verdict = call.answer().map_or(Verdict::Unknown, |answer| Verdict::Admitted(answer.revision()));
+        let verdict = call.response().map_or(Verdict::Unknown, |response| Verdict::Admitted(response.revision()));
         let (start, end) = (call.start, call.end);
         let caller = Some(Caller { user: user.into(), since });
         self.accesses.push(Access { client: CLIENT, caller, needs, is_local, start, end, verdict });
@@ -354,14 +356,14 @@ impl DoctoredHistory {
         self.operations.last_mut().expect("something was called")
     }
 
-    pub(crate) fn last_answer(&mut self) -> KvAnswer {
-        self.last().answer().expect("it was answered").clone()
+    pub(crate) fn last_response(&mut self) -> KvResponse {
+        self.last().response().expect("it was answered").clone()
     }
 
     /// Changes the last answer.
-    pub(crate) fn doctor_last(&mut self, falsify: impl FnOnce(&mut KvAnswer)) {
-        let Outcome::Answered(answer) = &mut self.last().outcome else { panic!("the last call was not answered") };
-        falsify(answer);
+    pub(crate) fn doctor_last(&mut self, falsify: impl FnOnce(&mut KvResponse)) {
+        let Outcome::Served(response) = &mut self.last().outcome else { panic!("the last call was not answered") };
+        falsify(response);
     }
 
     /// Makes the outcome of the last call unknown. Its changes are known from the store.
@@ -383,8 +385,8 @@ impl DoctoredHistory {
     fn alarm(&mut self, action: AlarmAction, member_id: u64, listed: &[u64]) -> &mut Self {
         let alarm = AlarmType::Nospace.into();
         let alarms = listed.iter().map(|&member_id| pb::AlarmMember { member_id, alarm }).collect();
-        let answer = pb::AlarmResponse { header: self.header(), alarms };
-        let call = self.call_of(pb::AlarmRequest { action: action.into(), member_id, alarm }, answer);
+        let response = pb::AlarmResponse { header: self.header(), alarms };
+        let call = self.call_of(pb::AlarmRequest { action: action.into(), member_id, alarm }, response);
         self.alarms.push(call);
         self
     }

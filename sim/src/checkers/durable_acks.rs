@@ -10,7 +10,7 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 
 use super::{Case, Checker, Evidence, decode_row, judges};
-use crate::history::{KvAnswer, KvOp, KvRequest, Operation, contains};
+use crate::history::{KvOp, KvRequest, KvResponse, Operation, contains};
 use crate::model::shows_all;
 use crate::world::clock::SimTime;
 
@@ -28,14 +28,14 @@ impl Checker for DurableAcksChecker {
         let acked = acked_puts(operations);
         let enders: Vec<&Operation> = operations.iter().filter(|operation| may_end_keys(&operation.request)).collect();
         for read in operations {
-            let (KvRequest::Range(range), Some(KvAnswer::Range(answer))) = (&read.request, read.answer()) else {
+            let (KvRequest::Range(range), Some(KvResponse::Range(response))) = (&read.request, read.response()) else {
                 continue;
             };
             if range.revision != 0 || range.serializable || range.count_only || !shows_all(range) {
                 continue;
             }
             let mut shown = BTreeMap::new();
-            for row in &answer.kvs {
+            for row in &response.kvs {
                 let row = decode_row(row).map_err(|error| format!("{error}: {}", read.describe()))?;
                 shown.insert(row.key.clone(), row.mod_revision);
             }
@@ -74,7 +74,7 @@ struct AckedPut<'a> {
 fn acked_puts(operations: &[Operation]) -> BTreeMap<&Bytes, Vec<AckedPut<'_>>> {
     let mut acked: BTreeMap<&Bytes, Vec<AckedPut>> = BTreeMap::new();
     for operation in operations {
-        if let (KvRequest::Put(put), Some(KvAnswer::Put(_))) = (&operation.request, operation.answer()) {
+        if let (KvRequest::Put(put), Some(KvResponse::Put(_))) = (&operation.request, operation.response()) {
             acked.entry(&put.key).or_default().push(AckedPut { by: operation.end, newest: operation });
         }
     }
@@ -90,7 +90,7 @@ fn acked_puts(operations: &[Operation]) -> BTreeMap<&Bytes, Vec<AckedPut<'_>>> {
 }
 
 fn revision(operation: &Operation) -> i64 {
-    operation.answer().map_or(0, KvAnswer::revision)
+    operation.response().map_or(0, KvResponse::revision)
 }
 
 fn crashes_between(evidence: &Evidence, from: SimTime, to: SimTime) -> impl Iterator<Item = &SimTime> {
@@ -136,8 +136,8 @@ mod tests {
         history.crash();
         history.read_all();
         assert_eq!(DurableAcksChecker.check(&Case::of(&history.evidence())), Ok(()));
-        history.doctor_last(|answer| {
-            if let KvAnswer::Range(range) = answer {
+        history.doctor_last(|response| {
+            if let KvResponse::Range(range) = response {
                 range.kvs.pop();
                 range.count -= 1;
             }
@@ -149,10 +149,10 @@ mod tests {
     fn a_put_that_falls_back_to_its_predecessor_is_reported() {
         let mut history = DoctoredHistory::default();
         history.put("a", "1").read_all();
-        let before = history.last_answer();
+        let before = history.last_response();
         history.put("a", "2").read_all();
         assert_eq!(DurableAcksChecker.check(&Case::of(&history.evidence())), Ok(()));
-        history.doctor_last(|answer| *answer = before);
+        history.doctor_last(|response| *response = before);
         let said = DurableAcksChecker.check(&Case::of(&history.evidence())).unwrap_err();
         assert!(said.contains("an acknowledged put is gone"), "{said}");
     }

@@ -14,7 +14,7 @@ use quorate_proto::v3electionpb::{CampaignRequest, CampaignResponse, LeaderKey};
 
 use super::case::Truth;
 use super::{Case, Checker, Evidence, decode_row};
-use crate::history::election::{ElectionAnswer, ElectionCall, ElectionRequest, NO_LEADER, NOT_LEADER, Observation};
+use crate::history::election::{ElectionCall, ElectionRequest, ElectionResponse, NO_LEADER, NOT_LEADER, Observation};
 use crate::history::{Outcome, queue, revision_of};
 use crate::world::clock::SimTime;
 
@@ -51,20 +51,20 @@ struct ElectionJudge<'a> {
 impl ElectionJudge<'_> {
     fn call(&self, call: &ElectionCall) -> Result<(), String> {
         match &call.outcome {
-            Outcome::Answered(answer) => {
-                self.truth.check_told(answer.revision(), call.start, call.end)?;
-                self.answered(call, &call.request, answer)
+            Outcome::Served(response) => {
+                self.truth.check_told(response.revision(), call.start, call.end)?;
+                self.judge(call, &call.request, response)
             }
             Outcome::Refused { message, .. } => self.refused(call, message),
             Outcome::Unknown => Ok(()),
         }
     }
 
-    fn answered(&self, call: &ElectionCall, asked: &ElectionRequest, answer: &ElectionAnswer) -> Result<(), String> {
-        let at = answer.revision();
-        match (asked, answer) {
-            (ElectionRequest::Campaign(asked), ElectionAnswer::Campaign(answer)) => self.won(call, asked, answer, at),
-            (ElectionRequest::Proclaim(asked), ElectionAnswer::Proclaim(_)) => {
+    fn judge(&self, call: &ElectionCall, asked: &ElectionRequest, told: &ElectionResponse) -> Result<(), String> {
+        let at = told.revision();
+        match (asked, told) {
+            (ElectionRequest::Campaign(asked), ElectionResponse::Campaign(told)) => self.won(call, asked, told, at),
+            (ElectionRequest::Proclaim(asked), ElectionResponse::Proclaim(_)) => {
                 let leader = asked.leader.as_ref().ok_or("it was answered although it names no leader's key")?;
                 let is_proclaimed = |row: &KeyValue| {
                     row.mod_revision == at && row.value == asked.value && row.create_revision == leader.rev
@@ -74,14 +74,14 @@ impl ElectionJudge<'_> {
                     None => Err(format!("the value was not put at revision {at}")),
                 }
             }
-            (ElectionRequest::Leader(asked), ElectionAnswer::Leader(answer)) => {
-                let told = decode_row(&answer.kv)?;
+            (ElectionRequest::Leader(asked), ElectionResponse::Leader(told)) => {
+                let told = decode_row(&told.kv)?;
                 match self.first_of(&asked.name, at) {
                     Some(first) if first == told => Ok(()),
                     other => Err(format!("at revision {at} the leader is {other:?}")),
                 }
             }
-            (ElectionRequest::Resign(asked), ElectionAnswer::Resign(_)) => {
+            (ElectionRequest::Resign(asked), ElectionResponse::Resign(_)) => {
                 let leader = asked.leader.as_ref().ok_or("it was answered although it names no leader's key")?;
                 if self.holds(leader, at) { Err(format!("the key is there at revision {at}")) } else { Ok(()) }
             }
@@ -94,10 +94,10 @@ impl ElectionJudge<'_> {
         &self,
         call: &ElectionCall,
         asked: &CampaignRequest,
-        answer: &CampaignResponse,
+        response: &CampaignResponse,
         at: i64,
     ) -> Result<(), String> {
-        let leader = answer.leader.as_ref().ok_or("the answer names no leader")?;
+        let leader = response.leader.as_ref().ok_or("the answer names no leader")?;
         let key = queue::key(&asked.name, asked.lease);
         if (&leader.name, &leader.key, leader.lease) != (&asked.name, &key, asked.lease) {
             return Err("another client leads".to_owned());
@@ -232,21 +232,21 @@ mod tests {
         assert!(said.contains(what), "{said}");
     }
 
-    fn header_of(answer: &mut ElectionAnswer) -> &mut quorate_proto::etcdserverpb::ResponseHeader {
-        let header = match answer {
-            ElectionAnswer::Campaign(answer) => &mut answer.header,
-            ElectionAnswer::Proclaim(answer) => &mut answer.header,
-            ElectionAnswer::Leader(answer) => &mut answer.header,
-            ElectionAnswer::Resign(answer) => &mut answer.header,
+    fn header_of(response: &mut ElectionResponse) -> &mut quorate_proto::etcdserverpb::ResponseHeader {
+        let header = match response {
+            ElectionResponse::Campaign(response) => &mut response.header,
+            ElectionResponse::Proclaim(response) => &mut response.header,
+            ElectionResponse::Leader(response) => &mut response.header,
+            ElectionResponse::Resign(response) => &mut response.header,
         };
         header.as_mut().expect("answers have headers")
     }
 
-    fn answer_of(history: &mut DoctoredHistory, number: usize) -> &mut ElectionAnswer {
-        let Outcome::Answered(answer) = &mut history.elections[number].outcome else {
+    fn response_of(history: &mut DoctoredHistory, number: usize) -> &mut ElectionResponse {
+        let Outcome::Served(response) = &mut history.elections[number].outcome else {
             panic!("call {number} was refused")
         };
-        answer
+        response
     }
 
     /// The positions of the calls in `history()`.
@@ -279,37 +279,37 @@ mod tests {
     #[test]
     fn a_campaign_that_is_won_with_a_wrong_key_is_reported() {
         must_say("another client leads", |history| {
-            let ElectionAnswer::Campaign(answer) = answer_of(history, CAMPAIGN) else { panic!("not a campaign") };
-            answer.leader.as_mut().unwrap().lease = OTHER;
+            let ElectionResponse::Campaign(response) = response_of(history, CAMPAIGN) else { panic!("not a campaign") };
+            response.leader.as_mut().unwrap().lease = OTHER;
         });
         must_say("its key is not there at revision 2", |history| {
-            let ElectionAnswer::Campaign(answer) = answer_of(history, CAMPAIGN) else { panic!("not a campaign") };
-            answer.leader.as_mut().unwrap().rev += 1;
+            let ElectionResponse::Campaign(response) = response_of(history, CAMPAIGN) else { panic!("not a campaign") };
+            response.leader.as_mut().unwrap().rev += 1;
         });
     }
 
     #[test]
     fn proclamations_and_resignations_that_were_not_made_are_reported() {
         must_say("the value was not put at revision 3", |history| {
-            header_of(answer_of(history, PROCLAIM)).revision -= 1;
+            header_of(response_of(history, PROCLAIM)).revision -= 1;
             history.elections[PROCLAIM].start = SimTime::default();
         });
         must_say("the key is there at revision 5", |history| {
-            header_of(answer_of(history, RESIGN)).revision -= 1;
+            header_of(response_of(history, RESIGN)).revision -= 1;
         });
     }
 
     #[test]
     fn wrong_and_stale_leaders_are_reported() {
         must_say("at revision 4 the leader is", |history| {
-            let before = answer_of(history, LEADER).clone();
-            let ElectionAnswer::Leader(before) = before else { panic!("not a leader") };
-            let ElectionAnswer::Leader(later) = answer_of(history, LEADER + 2) else { panic!("not a leader") };
+            let before = response_of(history, LEADER).clone();
+            let ElectionResponse::Leader(before) = before else { panic!("not a leader") };
+            let ElectionResponse::Leader(later) = response_of(history, LEADER + 2) else { panic!("not a leader") };
             later.kv = before.kv;
         });
         must_say("a stale answer", |history| {
-            let before = answer_of(history, LEADER).clone();
-            *answer_of(history, LEADER + 2) = before;
+            let before = response_of(history, LEADER).clone();
+            *response_of(history, LEADER + 2) = before;
         });
         must_say("the reason was false during the whole call", |history| {
             history.elections[LEADER].outcome = history.elections[NOBODY].outcome.clone();

@@ -21,11 +21,11 @@ use std::collections::BTreeSet;
 use quorate_types::Error;
 
 use super::case::Truth;
-use super::replay::{FIRST_WRITE, bare, wrong_answer};
+use super::replay::{FIRST_WRITE, bare, wrong_response};
 use super::{Case, Checker};
 use crate::history::access::is_about_rights;
 use crate::history::lease::{attached_to, granted};
-use crate::history::{KvAnswer, KvOp, KvRequest, Operation, Outcome, is_filled};
+use crate::history::{KvOp, KvRequest, KvResponse, Operation, Outcome, is_filled};
 use crate::world::clock::SimTime;
 use crate::world::loss::DeclaredLoss;
 
@@ -46,10 +46,10 @@ impl Checker for LinearizableChecker {
         judge.writes_agree_with_time()?;
         for operation in &evidence.operations {
             match &operation.outcome {
-                Outcome::Answered(answer) => {
-                    check_header(operation, answer)?;
+                Outcome::Served(response) => {
+                    check_header(operation, response)?;
                     if operation.written_revision().is_none() {
-                        judge.check_read(operation, answer)?;
+                        judge.check_read(operation, response)?;
                     }
                 }
                 Outcome::Refused { message, .. } => judge.check_refusal(operation, message)?,
@@ -60,8 +60,8 @@ impl Checker for LinearizableChecker {
     }
 }
 
-fn check_header(operation: &Operation, answer: &KvAnswer) -> Result<(), String> {
-    if answer.header().is_some_and(|header| is_filled(header) && header.revision > 0) {
+fn check_header(operation: &Operation, response: &KvResponse) -> Result<(), String> {
+    if response.header().is_some_and(|header| is_filled(header) && header.revision > 0) {
         Ok(())
     } else {
         Err(format!("an answer's header is not filled: {}", operation.describe()))
@@ -89,15 +89,15 @@ impl KvJudge<'_> {
         Ok(())
     }
 
-    fn check_read(&self, read: &Operation, answer: &KvAnswer) -> Result<(), String> {
-        let revision = answer.revision();
+    fn check_read(&self, read: &Operation, response: &KvResponse) -> Result<(), String> {
+        let revision = response.revision();
         let since = if read.request.is_serializable() { SimTime::default() } else { read.start };
         let told = self.truth.check_told(revision, since, read.end);
         told.map_err(|what| format!("{what}: {}", read.describe()))?;
         let (expected, changes) = self.truth.replay.model.try_at(&read.request, revision);
         match expected {
-            Ok(expected) if changes.is_empty() && expected == bare(answer) => {}
-            Ok(expected) => return Err(wrong_answer(read, &expected)),
+            Ok(expected) if changes.is_empty() && expected == bare(response) => {}
+            Ok(expected) => return Err(wrong_response(read, &expected)),
             Err(error) => return Err(format!("answered, but the model refuses with {error}: {}", read.describe())),
         }
         self.check_not_compacted(read, revision)
@@ -111,7 +111,7 @@ impl KvJudge<'_> {
             KvRequest::Compact(compact) => compact.revision - 1,
             _ => return Ok(()),
         };
-        let is_before = |asked: &&Operation| asked.answer().is_some() && asked.end < operation.start;
+        let is_before = |asked: &&Operation| asked.response().is_some() && asked.end < operation.start;
         let hiding = self.truth.compactions.iter().filter(|compaction| compaction.revision > limit);
         match hiding.filter_map(|compaction| compaction.asked).find(is_before) {
             Some(compaction) => Err(format!(
@@ -205,23 +205,25 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_wrong_answer_is_reported() {
-        type Falsify = fn(&mut KvAnswer);
+    fn every_kind_of_wrong_response_is_reported() {
+        type Falsify = fn(&mut KvResponse);
         let falsify: [(&str, Falsify); 5] = [
-            ("told of revision 6, but the newest is 5", |answer| answer.header_mut().as_mut().unwrap().revision += 1),
-            ("an answer's header is not filled", |answer| answer.header_mut().as_mut().unwrap().member_id = 0),
-            ("a wrong answer", |answer| {
-                if let KvAnswer::Range(range) = answer {
+            ("told of revision 6, but the newest is 5", |response| {
+                response.header_mut().as_mut().unwrap().revision += 1
+            }),
+            ("an answer's header is not filled", |response| response.header_mut().as_mut().unwrap().member_id = 0),
+            ("a wrong answer", |response| {
+                if let KvResponse::Range(range) = response {
                     range.count += 1;
                 }
             }),
-            ("a wrong answer", |answer| {
-                if let KvAnswer::Range(range) = answer {
+            ("a wrong answer", |response| {
+                if let KvResponse::Range(range) = response {
                     range.kvs.reverse();
                 }
             }),
-            ("a wrong answer", |answer| {
-                if let KvAnswer::Range(range) = answer {
+            ("a wrong answer", |response| {
+                if let KvResponse::Range(range) = response {
                     let mut row = range.kvs[0].to_vec();
                     *row.last_mut().unwrap() ^= 1;
                     range.kvs[0] = row.into();
@@ -242,9 +244,9 @@ mod tests {
             let mut history = DoctoredHistory::default();
             let read = KvRequest::Range(pb::RangeRequest { serializable, ..everything() });
             history.put("a", "1").call(read.clone());
-            let old = history.last_answer();
+            let old = history.last_response();
             history.put("a", "2").call(read);
-            history.doctor_last(|answer| *answer = old);
+            history.doctor_last(|response| *response = old);
             match serializable {
                 true => assert_eq!(verdict(&history), Ok(())),
                 false => assert!(verdict(&history).unwrap_err().contains("a stale answer")),
@@ -265,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unanswered_write_gets_the_revision_with_its_effect_or_none() {
+    fn a_write_without_a_response_gets_the_revision_with_its_effect_or_none() {
         let mut history = DoctoredHistory::default();
         history.put("a", "1").forget_last().delete("a").forget_last().read_all();
         assert_eq!(verdict(&history), Ok(()));

@@ -31,7 +31,7 @@ impl Checker for LivenessChecker {
         let by = evidence.healed_at.plus_nanos(evidence.recovery_limit_ns);
         for &client in &evidence.clients {
             let mut after = evidence.operations.iter().filter(|operation| {
-                operation.client == client && operation.start >= evidence.healed_at && operation.answer().is_some()
+                operation.client == client && operation.start >= evidence.healed_at && operation.response().is_some()
             });
             let (mut wrote, mut read) = (false, false);
             for operation in after.by_ref().filter(|operation| operation.end <= by) {

@@ -12,7 +12,7 @@
 
 use super::case::Truth;
 use super::{Case, Checker};
-use crate::history::lock::{LockAnswer, LockCall, LockRequest};
+use crate::history::lock::{LockCall, LockCallResponse, LockRequest};
 use crate::history::queue;
 
 /// Checks that a lock has one owner at a time.
@@ -37,14 +37,14 @@ impl Checker for LocksChecker {
 }
 
 fn check(call: &LockCall, truth: &Truth) -> Result<(), String> {
-    let Some(answer) = call.answer() else { return Ok(()) };
-    let revision = answer.revision();
+    let Some(response) = call.response() else { return Ok(()) };
+    let revision = response.revision();
     truth.check_told(revision, call.start, call.end)?;
     let key = call.key();
     let mine = truth.replay.model.at(&key, revision);
-    match (&call.request, answer) {
-        (LockRequest::Lock(asked), LockAnswer::Lock(answer)) => {
-            if answer.key != key {
+    match (&call.request, response) {
+        (LockRequest::Lock(asked), LockCallResponse::Lock(response)) => {
+            if response.key != key {
                 return Err(format!("it owns another key than {key:?}"));
             }
             let Some(mine) = mine.filter(|row| row.lease == asked.lease) else {
@@ -56,7 +56,7 @@ fn check(call: &LockCall, truth: &Truth) -> Result<(), String> {
                 None => Ok(()),
             }
         }
-        (LockRequest::Unlock(_), LockAnswer::Unlock(_)) => match mine {
+        (LockRequest::Unlock(_), LockCallResponse::Unlock(_)) => match mine {
             Some(row) => Err(format!("unlocked, and the key is there at revision {revision}, {row:?}")),
             None => Ok(()),
         },
@@ -98,9 +98,9 @@ mod tests {
         assert!(said.contains(what), "{said}");
     }
 
-    fn answer_lock(call: &mut LockCall, change: impl FnOnce(&mut quorate_proto::v3lockpb::LockResponse)) {
-        let Outcome::Answered(LockAnswer::Lock(answer)) = &mut call.outcome else { panic!("not a lock") };
-        change(answer);
+    fn change_response(call: &mut LockCall, change: impl FnOnce(&mut quorate_proto::v3lockpb::LockResponse)) {
+        let Outcome::Served(LockCallResponse::Lock(response)) = &mut call.outcome else { panic!("not a lock") };
+        change(response);
     }
 
     #[test]
@@ -118,7 +118,7 @@ mod tests {
         // The second client waits, and gets its answer after the first has released the lock.
         history.unlock("door", ONE);
         let header = history.header();
-        answer_lock(&mut history.locks[2], |answer| answer.header = header);
+        change_response(&mut history.locks[2], |response| response.header = header);
         history.locks[2].end = history.locks[3].end;
         assert_eq!(verdict(&history), Ok(()));
     }
@@ -126,21 +126,21 @@ mod tests {
     #[test]
     fn an_owner_whose_key_is_gone_is_reported() {
         must_say("its key is not there", |locks| {
-            answer_lock(&mut locks[2], |answer| answer.header.as_mut().unwrap().revision += 1);
+            change_response(&mut locks[2], |response| response.header.as_mut().unwrap().revision += 1);
             locks[2].end = SimTime::NEVER;
         });
         must_say("it owns another key", |locks| {
-            answer_lock(&mut locks[0], |answer| answer.key = Bytes::from("door/1"))
+            change_response(&mut locks[0], |response| response.key = Bytes::from("door/1"))
         });
     }
 
     #[test]
-    fn stale_and_early_answers_are_reported() {
+    fn stale_and_early_responses_are_reported() {
         must_say("told of revision 99", |locks| {
-            answer_lock(&mut locks[0], |answer| answer.header.as_mut().unwrap().revision = 99);
+            change_response(&mut locks[0], |response| response.header.as_mut().unwrap().revision = 99);
         });
         must_say("told of the future", |locks| {
-            answer_lock(&mut locks[0], |answer| answer.header.as_mut().unwrap().revision = 3);
+            change_response(&mut locks[0], |response| response.header.as_mut().unwrap().revision = 3);
             locks[0].end = locks[0].start;
         });
         // An owner that asks again is answered at once, but not with an old revision.
@@ -153,8 +153,10 @@ mod tests {
     #[test]
     fn an_unlock_that_leaves_the_key_is_reported() {
         must_say("unlocked, and the key is there", |locks| {
-            let Outcome::Answered(LockAnswer::Unlock(answer)) = &mut locks[1].outcome else { panic!("not an unlock") };
-            answer.header.as_mut().unwrap().revision -= 1;
+            let Outcome::Served(LockCallResponse::Unlock(response)) = &mut locks[1].outcome else {
+                panic!("not an unlock")
+            };
+            response.header.as_mut().unwrap().revision -= 1;
         });
     }
 

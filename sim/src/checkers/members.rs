@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::{Case, Checker, judges};
 use crate::history::Outcome;
-use crate::history::operator::{OperatorAnswer, OperatorCall, OperatorRequest};
+use crate::history::operator::{OperatorCall, OperatorRequest, OperatorResponse};
 use crate::world::clock::SimTime;
 use crate::world::mishap::LogLoss;
 
@@ -71,7 +71,7 @@ impl Checker for MembersChecker {
             }
         }
         for call in calls {
-            if !matches!(call.answer(), Some(OperatorAnswer::Members(_))) {
+            if !matches!(call.response(), Some(OperatorResponse::Members(_))) {
                 continue;
             }
             for (id, changes) in &changes {
@@ -86,8 +86,8 @@ impl Checker for MembersChecker {
 }
 
 fn listed(call: &OperatorCall) -> &[pb::Member] {
-    match call.answer() {
-        Some(OperatorAnswer::Members(members)) => members,
+    match call.response() {
+        Some(OperatorResponse::Members(members)) => members,
         _ => &[],
     }
 }
@@ -151,7 +151,7 @@ mod tests {
             start: at(2 * number),
             end: at(2 * number + 1),
             request: AddressedRequest { machine: 1, request },
-            outcome: members.map_or(Outcome::Unknown, |members| Outcome::Answered(OperatorAnswer::Members(members))),
+            outcome: members.map_or(Outcome::Unknown, |members| Outcome::Served(OperatorResponse::Members(members))),
         };
         let operators = calls.into_iter().enumerate().map(call).collect();
         MembersChecker.check(&Case::of(&Evidence { operators, ..Evidence::default() }))

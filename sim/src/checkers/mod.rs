@@ -299,14 +299,14 @@ impl Evidence {
 
     /// Each revision that a client saw in an answer, an observation or an event, with the time at which it saw it.
     fn sightings(&self) -> impl Iterator<Item = (i64, SimTime)> {
-        let answers = self.operations.iter().filter_map(|call| Some((call.answer()?.revision(), call.end)));
-        let locks = self.locks.iter().filter_map(|call| Some((call.answer()?.revision(), call.end)));
-        let elections = self.elections.iter().filter_map(|call| Some((call.answer()?.revision(), call.end)));
+        let responses = self.operations.iter().filter_map(|call| Some((call.response()?.revision(), call.end)));
+        let locks = self.locks.iter().filter_map(|call| Some((call.response()?.revision(), call.end)));
+        let elections = self.elections.iter().filter_map(|call| Some((call.response()?.revision(), call.end)));
         let observed = self.observations.iter().flat_map(|observation| &observation.told);
         let observed = observed.map(|(at, response)| (revision_of(response.header.as_ref()), *at));
         let events = self.watches.iter().flat_map(WatchHistory::events);
         let watched = events.filter_map(|(at, event)| Some((event_revision(event)?, at)));
-        answers.chain(locks).chain(elections).chain(observed).chain(watched)
+        responses.chain(locks).chain(elections).chain(observed).chain(watched)
     }
 
     /// The times of all calls of all services.
@@ -321,7 +321,7 @@ impl Evidence {
             client: watch.client,
             start: watch.start,
             end: watch.end,
-            is_answered: !watch.responses.is_empty(),
+            is_served: !watch.responses.is_empty(),
         });
         let calls = operations.chain(leases).chain(locks).chain(elections).chain(alarms);
         calls.chain(operators).chain(auth).chain(v2).chain(watches)

@@ -17,8 +17,8 @@ use quorate_types::Error;
 
 use super::monotonic::never_falls;
 use super::{Case, Checker, judges};
-use crate::history::operator::{OperatorAnswer, OperatorCall, OperatorRequest};
-use crate::history::{KvAnswer, Operation, revision_of};
+use crate::history::operator::{OperatorCall, OperatorRequest, OperatorResponse};
+use crate::history::{KvResponse, Operation, revision_of};
 use crate::world::clock::SimTime;
 use crate::world::net::MachineId;
 use crate::world::release::{Installed, Minor};
@@ -56,8 +56,8 @@ impl Checker for OperatorsChecker {
         let mut hashes: BTreeMap<(i64, i64), Vec<(u32, &OperatorCall)>> = BTreeMap::new();
         for call in &evidence.operators {
             let wrong = |what: String| Err(format!("{what}: {}", call.describe()));
-            match call.answer() {
-                Some(OperatorAnswer::Status(status)) => {
+            match call.response() {
+                Some(OperatorResponse::Status(status)) => {
                     // The witness forgets the leaders of lost terms. At a scenario's loss it forgets all but the last.
                     let is_known = evidence.losses.is_empty()
                         || (evidence.kept_until.is_some() && evidence.losses.iter().all(|loss| loss.at < call.start));
@@ -90,27 +90,27 @@ impl Checker for OperatorsChecker {
                         earlier.push(StatusCall { call, status, is_starting });
                     }
                 }
-                Some(OperatorAnswer::HashKv(answer)) => {
-                    let known = hashes.entry((answer.hash_revision, answer.compact_revision)).or_default();
-                    if known.iter().any(|(hash, _)| *hash == answer.hash) {
+                Some(OperatorResponse::HashKv(response)) => {
+                    let known = hashes.entry((response.hash_revision, response.compact_revision)).or_default();
+                    if known.iter().any(|(hash, _)| *hash == response.hash) {
                         continue;
                     }
-                    known.push((answer.hash, call));
-                    if known.len() > 1 && known.len() > hashes_max(case, answer.hash_revision) {
+                    known.push((response.hash, call));
+                    if known.len() > 1 && known.len() > hashes_max(case, response.hash_revision) {
                         return wrong(format!("another hash than in {}", known[0].1.describe()));
                     }
                 }
-                Some(OperatorAnswer::MoveLeader(led)) => {
+                Some(OperatorResponse::MoveLeader(led)) => {
                     if let OperatorRequest::MoveLeader(asked) = &call.request.request
                         && !led.contains(&asked.target_id)
                     {
                         return wrong(format!("{:x} has not led", asked.target_id));
                     }
                 }
-                Some(OperatorAnswer::Downgrade(answer)) => {
+                Some(OperatorResponse::Downgrade(response)) => {
                     if let OperatorRequest::Downgrade(asked) = &call.request.request
                         && asked.action() != DowngradeAction::Cancel
-                        && !is_a_step(&asked.version, &answer.version)
+                        && !is_a_step(&asked.version, &response.version)
                     {
                         return wrong("this is not one version below the one that the cluster speaks".to_owned());
                     }
@@ -158,7 +158,7 @@ impl ToldRevisions {
     fn of<'a>(operations: impl Iterator<Item = &'a Operation>) -> Self {
         let mut told: BTreeMap<u64, Vec<(SimTime, i64)>> = BTreeMap::new();
         for operation in operations {
-            if let Some(header) = operation.answer().and_then(KvAnswer::header) {
+            if let Some(header) = operation.response().and_then(KvResponse::header) {
                 told.entry(header.member_id).or_default().push((operation.end, header.revision));
             }
         }
@@ -239,10 +239,10 @@ mod tests {
     use crate::history::Outcome;
     use crate::history::operator::AddressedRequest;
 
-    fn call(at_ms: u64, request: OperatorRequest, answer: OperatorAnswer) -> OperatorCall {
+    fn call(at_ms: u64, request: OperatorRequest, response: OperatorResponse) -> OperatorCall {
         let at = |ms: u64| SimTime::from_nanos(ms * 1_000_000);
         let request = AddressedRequest { machine: 1, request };
-        OperatorCall { client: 1, start: at(at_ms), end: at(at_ms + 1), request, outcome: Outcome::Answered(answer) }
+        OperatorCall { client: 1, start: at(at_ms), end: at(at_ms + 1), request, outcome: Outcome::Served(response) }
     }
 
     fn status(at_ms: u64, change: impl FnOnce(&mut pb::StatusResponse)) -> OperatorCall {
@@ -258,7 +258,7 @@ mod tests {
             ..Default::default()
         };
         change(&mut status);
-        call(at_ms, OperatorRequest::Status, OperatorAnswer::Status(Box::new(status)))
+        call(at_ms, OperatorRequest::Status, OperatorResponse::Status(Box::new(status)))
     }
 
     fn judged(operators: Vec<OperatorCall>) -> Result<(), String> {
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_behind_its_own_answers_is_reported() {
+    fn a_member_that_is_behind_its_own_responses_is_reported() {
         let mut history = DoctoredHistory::default();
         history.put("a", "1");
         let evidence = |revision| {
@@ -332,8 +332,8 @@ mod tests {
     fn a_downgrade_over_two_versions_is_reported() {
         let allowed = |target: &str, spoken: &str| {
             let request = OperatorRequest::Downgrade(pb::DowngradeRequest { version: target.to_owned(), action: 0 });
-            let answer = pb::DowngradeResponse { version: spoken.to_owned(), ..Default::default() };
-            judged(vec![call(1, request, OperatorAnswer::Downgrade(answer))])
+            let response = pb::DowngradeResponse { version: spoken.to_owned(), ..Default::default() };
+            judged(vec![call(1, request, OperatorResponse::Downgrade(response))])
         };
         assert_eq!(allowed("3.6", "3.7"), Ok(()));
         assert_eq!(allowed("3.6.0", "3.6"), Ok(()), "it has gone down since");
@@ -343,8 +343,8 @@ mod tests {
     #[test]
     fn different_hashes_and_a_leader_that_did_not_change_are_reported() {
         let hash = |at_ms, compact_revision, hash| {
-            let answer = pb::HashKvResponse { header: None, hash, compact_revision, hash_revision: 9 };
-            call(at_ms, OperatorRequest::HashKv(pb::HashKvRequest { revision: 9 }), OperatorAnswer::HashKv(answer))
+            let response = pb::HashKvResponse { header: None, hash, compact_revision, hash_revision: 9 };
+            call(at_ms, OperatorRequest::HashKv(pb::HashKvRequest { revision: 9 }), OperatorResponse::HashKv(response))
         };
         let mut history = DoctoredHistory::default();
         for count in 0..8 {
@@ -366,7 +366,7 @@ mod tests {
         assert!(judged_with(&without_keys, three).unwrap_err().contains("another hash"));
         let moved = |led: &[u64]| {
             let request = OperatorRequest::MoveLeader(pb::MoveLeaderRequest { target_id: 8 });
-            judged(vec![call(1, request, OperatorAnswer::MoveLeader(led.to_vec()))])
+            judged(vec![call(1, request, OperatorResponse::MoveLeader(led.to_vec()))])
         };
         assert_eq!(moved(&[7, 8]), Ok(()));
         assert!(moved(&[7]).unwrap_err().contains("8 has not led"));

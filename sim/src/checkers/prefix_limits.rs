@@ -90,7 +90,7 @@ fn rows_of<'a>(truth: &Truth<'a>, tenant: &str) -> Vec<Row<'a>> {
                 bytes: ROW_BYTES + row.as_ref().unwrap_or(&tombstone).encoded_len() as u64,
                 gone_at: if row.is_some() { i64::MAX } else { revision + 1 },
                 put_by: match made.by {
-                    RevisionMaker::Answered(call) if row.is_some() => Some(call),
+                    RevisionMaker::Served(call) if row.is_some() => Some(call),
                     _ => None,
                 },
             });
@@ -100,7 +100,7 @@ fn rows_of<'a>(truth: &Truth<'a>, tenant: &str) -> Vec<Row<'a>> {
 }
 
 fn member_of(call: &Operation) -> Option<u64> {
-    Some(call.answer()?.header()?.member_id)
+    Some(call.response()?.header()?.member_id)
 }
 
 /// What `call` may add to `prefix`, as a member reckons it. 0 if it puts nothing there.
@@ -141,7 +141,7 @@ fn check_overshoot(truth: &Truth, tenant: &str, rows: &[Row]) -> Result<(), Stri
 
 fn check_rate(evidence: &Evidence) -> Result<(), String> {
     let puts =
-        Vec::from_iter(evidence.operations.iter().filter(|call| call.answer().is_some() && cost(call, PACED) > 0));
+        Vec::from_iter(evidence.operations.iter().filter(|call| call.response().is_some() && cost(call, PACED) > 0));
     for (at, first) in puts.iter().enumerate() {
         let mut end = first.end;
         for (last, count) in puts[at..].iter().filter(|call| member_of(call) == member_of(first)).zip(1..) {
@@ -165,7 +165,7 @@ fn may_be_full(evidence: &Evidence, truth: &Truth, call: &Operation, tenant: &st
         return cost > 0;
     }
     let is_known =
-        |asked: &Operation| asked.answer().is_some() && asked.end.max(evidence.healed_at).plus(CATCH_UP) < call.start;
+        |asked: &Operation| asked.response().is_some() && asked.end.max(evidence.healed_at).plus(CATCH_UP) < call.start;
     let known = truth.compactions.iter().filter(|it| it.asked.is_some_and(is_known));
     let (compacted, newest) = (known.map(|it| it.revision).max().unwrap_or(0), truth.existence.newest(call.end));
     let stored = rows.iter().filter(|row| row.revision <= newest && row.gone_at > compacted).map(|row| row.bytes);

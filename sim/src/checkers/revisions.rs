@@ -37,15 +37,15 @@ impl Checker for RevisionsChecker {
                 ));
             }
         }
-        let answered = || evidence.operations.iter().filter_map(|operation| Some((operation, operation.answer()?)));
+        let served = || evidence.operations.iter().filter_map(|operation| Some((operation, operation.response()?)));
         let mut terms: BTreeMap<u64, Vec<(&Operation, u64)>> = BTreeMap::new();
-        for (operation, answer) in answered() {
-            let (member, term) = answer.header().map_or((0, 0), |header| (header.member_id, header.raft_term));
+        for (operation, response) in served() {
+            let (member, term) = response.header().map_or((0, 0), |header| (header.member_id, header.raft_term));
             terms.entry(member).or_default().push((operation, term));
         }
         terms.into_values().try_for_each(|terms| never_falls("raft_term", terms.into_iter()))?;
-        let linearizable = answered().filter(|(operation, _)| !operation.request.is_serializable());
-        never_falls("revision", linearizable.map(|(operation, answer)| (operation, answer.revision())))
+        let linearizable = served().filter(|(operation, _)| !operation.request.is_serializable());
+        never_falls("revision", linearizable.map(|(operation, response)| (operation, response.revision())))
     }
 }
 
@@ -59,7 +59,7 @@ mod tests {
         let mut history = DoctoredHistory::default();
         history.put("a", "1").put("a", "2").read_all();
         assert_eq!(RevisionsChecker.check(&Case::of(&history.evidence())), Ok(()));
-        history.doctor_last(|answer| answer.header_mut().as_mut().unwrap().revision -= 1);
+        history.doctor_last(|response| response.header_mut().as_mut().unwrap().revision -= 1);
         assert!(RevisionsChecker.check(&Case::of(&history.evidence())).unwrap_err().contains("revision went back"));
     }
 
@@ -78,7 +78,7 @@ mod tests {
     fn a_term_that_goes_back_is_reported() {
         let mut history = DoctoredHistory::default();
         history.put("a", "1").put("a", "2");
-        history.doctor_last(|answer| answer.header_mut().as_mut().unwrap().raft_term = 1);
+        history.doctor_last(|response| response.header_mut().as_mut().unwrap().raft_term = 1);
         assert!(RevisionsChecker.check(&Case::of(&history.evidence())).unwrap_err().contains("raft_term went back"));
     }
 
@@ -86,7 +86,7 @@ mod tests {
     fn a_revision_given_out_twice_is_reported() {
         let mut history = DoctoredHistory::default();
         history.put("a", "1").put("b", "2");
-        history.doctor_last(|answer| answer.header_mut().as_mut().unwrap().revision = 2);
+        history.doctor_last(|response| response.header_mut().as_mut().unwrap().revision = 2);
         assert!(RevisionsChecker.check(&Case::of(&history.evidence())).unwrap_err().contains("given out twice"));
     }
 }

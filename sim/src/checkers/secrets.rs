@@ -7,7 +7,7 @@
 use std::collections::BTreeSet;
 
 use super::{Case, Checker, judges};
-use crate::history::auth::AuthAnswer;
+use crate::history::auth::AuthResponse;
 
 /// The length of the random part of a token.
 const TOKEN_LETTERS: usize = 16;
@@ -28,14 +28,14 @@ impl Checker for SecretsChecker {
         if let Some(machine) = case.evidence.machines_with_passwords.first() {
             return Err(format!("a file of m{machine} contains a password"));
         }
-        let token = |answer: &AuthAnswer| match answer {
+        let token = |response: &AuthResponse| match response {
             // A JSON Web Token has three parts, and is signed.
-            AuthAnswer::Token(token) if token.split('.').count() < 3 => {
+            AuthResponse::Token(token) if token.split('.').count() < 3 => {
                 token.split_once('.').map(|(random, _)| random.to_owned())
             }
             _ => None,
         };
-        let tokens: Vec<String> = case.evidence.auth.iter().filter_map(|call| token(call.answer()?)).collect();
+        let tokens: Vec<String> = case.evidence.auth.iter().filter_map(|call| token(call.response()?)).collect();
         let objects = case.evidence.archived_objects.iter().filter(|_| !tokens.is_empty());
         // Other bytes of the entry may look like letters too, so a token can be a part of a word.
         let words = objects.flat_map(|object| object.split(|byte| !byte.is_ascii_alphabetic()));
@@ -66,7 +66,7 @@ mod tests {
             let mut history = DoctoredHistory::default();
             for token in tokens {
                 let login = quorate_proto::etcdserverpb::AuthenticateRequest::default();
-                history.auth(AuthRequest::Authenticate(login), AuthAnswer::Token(token.to_owned()));
+                history.auth(AuthRequest::Authenticate(login), AuthResponse::Token(token.to_owned()));
             }
             history.evidence()
         };

@@ -88,7 +88,7 @@ mod tests {
     use quorate_proto::etcdserverpb as pb;
 
     use super::*;
-    use crate::history::operator::{AddressedRequest, OperatorAnswer, OperatorCall};
+    use crate::history::operator::{AddressedRequest, OperatorCall, OperatorResponse};
     use crate::world::net::MachineId;
 
     fn at(ms: u64) -> SimTime {
@@ -158,7 +158,7 @@ mod tests {
             let request = AddressedRequest { machine: 1, request };
             judged(lower, vec![OperatorCall { client: 1, start: at(20), end: at(24), request, outcome }])
         };
-        assert_eq!(asked(Outcome::Answered(OperatorAnswer::Downgrade(Default::default()))), Ok(()));
+        assert_eq!(asked(Outcome::Served(OperatorResponse::Downgrade(Default::default()))), Ok(()));
         assert_eq!(asked(Outcome::Unknown), Ok(()));
         let refused = asked(Outcome::Refused { code: 9, message: String::new() });
         assert!(refused.unwrap_err().contains("no operator requested"));

@@ -14,7 +14,7 @@ use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::mvccpb::KeyValue;
 
 use super::{Case, Checker, OTHER_WRITER, decode_row, judges};
-use crate::history::{KvAnswer, KvOp, KvRequest, Outcome, RevisionDiff, contains};
+use crate::history::{KvOp, KvRequest, KvResponse, Outcome, RevisionDiff, contains};
 use crate::model::shows_all;
 
 /// Checks that no transaction is seen in part.
@@ -46,19 +46,19 @@ impl Checker for WholeTxnsChecker {
         let mut again = BTreeSet::new();
         for operation in evidence.operations.iter().filter(|call| !matches!(call.outcome, Outcome::Refused { .. })) {
             again.extend(operation.request.ops().filter_map(|op| match op {
-                KvOp::Put(put) if put.ignore_value => Some((&put.key, operation.answer().map(KvAnswer::revision))),
+                KvOp::Put(put) if put.ignore_value => Some((&put.key, operation.response().map(KvResponse::revision))),
                 _ => None,
             }));
         }
         let is_new = |key: &Bytes, revision| !again.contains(&(key, Some(revision))) && !again.contains(&(key, None));
         for read in &evidence.operations {
-            let (KvRequest::Range(range), Some(KvAnswer::Range(answer))) = (&read.request, read.answer()) else {
+            let (KvRequest::Range(range), Some(KvResponse::Range(response))) = (&read.request, read.response()) else {
                 continue;
             };
             if range.count_only || range.keys_only || !shows_all(range) {
                 continue;
             }
-            let rows: Vec<KeyValue> = answer.kvs.iter().map(decode_row).collect::<Result<_, _>>()?;
+            let rows: Vec<KeyValue> = response.kvs.iter().map(decode_row).collect::<Result<_, _>>()?;
             // Built only if it is needed, because few reads show such a value.
             let at: LazyCell<BTreeMap<&Bytes, &KeyValue>, _> =
                 LazyCell::new(|| rows.iter().map(|row| (&row.key, row)).collect());
@@ -133,11 +133,11 @@ mod tests {
     fn half_a_transaction_in_a_read_is_reported() {
         let mut history = DoctoredHistory::default();
         history.put("a", "0").put("b", "0").read_all();
-        let before = history.last_answer();
+        let before = history.last_response();
         history.put_both("a", "b", "x1").read_all();
         assert_eq!(WholeTxnsChecker.check(&Case::of(&history.evidence())), Ok(()));
-        history.doctor_last(|answer| {
-            if let (KvAnswer::Range(range), KvAnswer::Range(before)) = (answer, before) {
+        history.doctor_last(|response| {
+            if let (KvResponse::Range(range), KvResponse::Range(before)) = (response, before) {
                 range.kvs[1] = before.kvs[1].clone();
             }
         });

@@ -71,7 +71,7 @@ pub async fn sit(bench: Bench) -> Verdict {
     for _ in 0..REQUESTS {
         let ((method, request), examiner) = (draw_request(&mut dice), dice.pick(&examiners));
         let mut call = examiner.begin_with(method, request.encode_to_vec().into()).await?;
-        let answer = match method {
+        let response = match method {
             Method::Lock | Method::Campaign | Method::Observe | Method::Watch
                 if !request.has_field_by_name("create_request") =>
             {
@@ -79,13 +79,13 @@ pub async fn sit(bench: Bench) -> Verdict {
             }
             _ => patiently(call.next()).await?,
         };
-        match (method, answer) {
+        match (method, response) {
             (_, Err(Refusal(code @ (Code::Internal | Code::DataLoss | Code::Aborted | Code::Unavailable), what))) => {
                 return Err(format!("{} {request} fails with {code:?}: {what}", method.name()));
             }
             // The checkers must be told of each use of an id.
-            (Method::LeaseGrant, Ok(Some(answer))) => {
-                let pb::LeaseGrantResponse { id, ttl, .. } = decoded(answer)?;
+            (Method::LeaseGrant, Ok(Some(response))) => {
+                let pb::LeaseGrantResponse { id, ttl, .. } = decoded(response)?;
                 bench.recorder.begin(CLIENT, LeaseRequest::Grant(pb::LeaseGrantRequest { id, ttl }));
                 bench.recorder.begin(CLIENT, LeaseRequest::Revoke(pb::LeaseRevokeRequest { id }));
             }
@@ -96,7 +96,7 @@ pub async fn sit(bench: Bench) -> Verdict {
                 let raised: pb::AlarmResponse = examiner.call(Method::Alarm, &json!({})).await?;
                 for pb::AlarmMember { member_id, alarm } in raised.alarms {
                     let disarm = pb::AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
-                    examiner.answer(Method::Alarm, encoded(&disarm)).await?;
+                    examiner.response(Method::Alarm, encoded(&disarm)).await?;
                 }
             }
             _ => {}

@@ -73,7 +73,7 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     bench.start(ODD).await?;
     let (examiner, id) = (bench.examiner(0), bench.id(ODD).await?);
     let alarms =
-        async || examiner.call::<pb::AlarmResponse>(Method::Alarm, &json!({})).await.map(|answer| answer.alarms);
+        async || examiner.call::<pb::AlarmResponse>(Method::Alarm, &json!({})).await.map(|response| response.alarms);
     // A member that starts cannot compare itself with others that have compacted meanwhile.
     if check != Check::AtStart {
         examiner.ask(Method::Compact, &json!({"revision": 2, "physical": true})).await?;

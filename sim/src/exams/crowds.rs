@@ -53,7 +53,7 @@ async fn fill(bench: &mut Bench, keys: usize, value_bytes: usize) -> Verdict<Vec
         let mut value = vec![0; value_bytes];
         bench.dice.fill(&mut value);
         let put = pb::PutRequest { key: format!("k{number:03}").into(), value: value.into(), ..Default::default() };
-        examiner.answer(Method::Put, encoded(&put)).await?;
+        examiner.response(Method::Put, encoded(&put)).await?;
     }
     let rows = examiner.call::<pb::RangeResponse>(Method::Range, &all_keys()).await?.kvs;
     wait(6000).await;
@@ -101,8 +101,8 @@ async fn churn(bench: &mut Bench, volume_bytes: u64) -> Verdict {
         for _ in 0..5 {
             bench.dice.fill(&mut value);
             let put = pb::PutRequest { key: "z".into(), value: value.clone().into(), ..Default::default() };
-            let answer: pb::PutResponse = decoded(examiner.answer(Method::Put, encoded(&put)).await?)?;
-            revision = answer.header.unwrap_or_default().revision;
+            let response: pb::PutResponse = decoded(examiner.response(Method::Put, encoded(&put)).await?)?;
+            revision = response.header.unwrap_or_default().revision;
         }
         examiner.ask(Method::Compact, &json!({"revision": revision, "physical": true})).await?;
     }
@@ -178,14 +178,14 @@ async fn put_together(bench: &mut Bench) -> Verdict {
     let (examiner, value) = (bench.examiner(0), Bytes::from(vec![7; 500 << 10]));
     examiner.ask(Method::Status, &json!({})).await?;
     let put = encoded(&pb::PutRequest { key: "k".into(), value, ..Default::default() });
-    let answered = Cell::new(0);
+    let served = Cell::new(0);
     let flood = (0..40)
-        .map(|_| async { examiner.answer(Method::Put, put.clone()).await.map(|_| answered.update(|it| it + 1)) });
+        .map(|_| async { examiner.response(Method::Put, put.clone()).await.map(|_| served.update(|it| it + 1)) });
     let passing = async {
-        while answered.get() == 0 {
+        while served.get() == 0 {
             wait(1).await;
         }
-        bench.examiner(0).answer(Method::Put, put.clone()).await.map(|_| answered.get())
+        bench.examiner(0).response(Method::Put, put.clone()).await.map(|_| served.get())
     };
     let (_, before) = quorate_runtime::try_join!(try_join_all(flood), passing)?;
     demand(before < 36, &format!("another client's put has waited for {before} of 40 puts"))
@@ -214,18 +214,18 @@ async fn lock_in_a_burst(bench: &Bench) -> Verdict {
 async fn write_in_a_burst(bench: &mut Bench) -> Verdict {
     fill(bench, 130, 2 << 10).await?;
     slow_down_reads(bench);
-    let (examiner, answered) = (bench.examiner(0), Cell::new(0));
+    let (examiner, served) = (bench.examiner(0), Cell::new(0));
     let slow = async |number: usize| {
         let [key, end] = [0, 10].map(|more| base64(format!("k{:03}", number % 13 * 10 + more)));
         let compare =
             json!({"key": key, "range_end": end, "target": "VALUE", "result": "NOT_EQUAL", "value": base64("v")});
         let txn = json!({"compare": [compare], "success": [{"request_put": {"key": base64("slow")}}]});
         _ = examiner.ask(Method::Txn, &txn).await;
-        answered.update(|it| it + 1);
+        served.update(|it| it + 1);
     };
     let passing = async {
         wait(100).await;
-        bench.examiner(0).ask(Method::Put, &json!({"key": base64("a")})).await.map(|()| answered.get())
+        bench.examiner(0).ask(Method::Put, &json!({"key": base64("a")})).await.map(|()| served.get())
     };
     let before = quorate_runtime::join!(join_all((0..300).map(slow)), passing).1?;
     demand(before < 150, &format!("a put has waited for {before} of 300 transactions"))
@@ -259,7 +259,7 @@ async fn list_together(bench: &mut Bench) -> Verdict {
 
     // Clients give up after four rounds, and try again at once. Together they want three times the capacity.
     const ROUNDS: u32 = 20;
-    let (answered, from) = (Cell::new(0), clock::now().plus(8 * round));
+    let (served, from) = (Cell::new(0), clock::now().plus(8 * round));
     let (until, states_deadlines) = (from.plus(ROUNDS * round), bench.dice.percent(50));
     let retry = async |number: u32| {
         clock::sleep(round * number / (3 * AT_ONCE) + Duration::from_millis(1)).await;
@@ -268,13 +268,13 @@ async fn list_together(bench: &mut Bench) -> Verdict {
             impatient = impatient.with("grpc-timeout", &format!("{}m", 4 * round_ms));
         }
         while clock::now() < until {
-            let is_answered = matches!(by(clock::now().plus(4 * round), list(impatient.clone())).await, Some(Ok(_)));
-            answered.update(|count| count + u32::from(is_answered && (from..until).contains(&clock::now())));
+            let is_served = matches!(by(clock::now().plus(4 * round), list(impatient.clone())).await, Some(Ok(_)));
+            served.update(|count| count + u32::from(is_served && (from..until).contains(&clock::now())));
         }
     };
     join_all((0..12 * AT_ONCE).map(retry)).await;
-    let (answered, capacity) = (answered.get(), ROUNDS * AT_ONCE);
-    demand(2 * answered >= capacity, &format!("{answered} lists are answered in the time of {capacity}"))
+    let (served, capacity) = (served.get(), ROUNDS * AT_ONCE);
+    demand(2 * served >= capacity, &format!("{served} lists are answered in the time of {capacity}"))
 }
 
 /// A directory of the v2 API is sent in pieces, from one state. A read with `quorum` is still built whole.

@@ -214,7 +214,7 @@ impl Session {
         let mut put = pb::PutRequest { value: value.into(), ..Default::default() };
         for number in 0.. {
             put.key = format!("filler/{client}/{number}").into();
-            match self.examiner.answer(Method::Put, encoded(&put)).await {
+            match self.examiner.response(Method::Put, encoded(&put)).await {
                 Err(refusal) if refusal == Error::NoSpace.into() => refusals += 1,
                 // Entries wait to be applied, because rows wait for the database.
                 Err(refusal) if refusal == Error::TooManyRequests.into() => {

@@ -43,20 +43,20 @@ async fn take_all_descriptors(mut bench: Bench) -> Verdict {
     bench.found().await?;
     let ranked = bench.by_rank().await?;
     let (examiner, mut crowd) = (bench.examiner(ranked[0]), Vec::new());
-    examiner.answer(Method::Put, put("a", 1)).await?;
+    examiner.response(Method::Put, put("a", 1)).await?;
     for _ in 0..limit + 10 {
         crowd.push(examiner.dial().await?);
     }
     bench.end(ranked[2], Death::Kill);
     for _ in 0..5 {
-        examiner.answer(Method::Put, put("a", 20 << 10)).await?;
+        examiner.response(Method::Put, put("a", 20 << 10)).await?;
     }
     examiner.ask(Method::Defragment, &json!({})).await?;
     for port in [PEER_PORT, METRICS_PORT] {
         same("the status", examiner.at_port(port).get("/health").await?.status, 200)?;
     }
     bench.start(ranked[2]).await?;
-    bench.examiner(ranked[2]).answer(Method::Put, put("a", 1)).await?;
+    bench.examiner(ranked[2]).response(Method::Put, put("a", 1)).await?;
     let mut waiting = examiner.send(&Ask::new("GET /livez")).await?;
     drop(crowd);
     waiting.page().await?.is(200, "ok\n")
@@ -66,11 +66,11 @@ async fn take_all_descriptors(mut bench: Bench) -> Verdict {
 async fn fall_behind(mut bench: Bench) -> Verdict {
     const KEYS: usize = 5;
     // Current events reach a stream in answers of any size. Here old ones do.
-    bench.configure(|host| host.member.watch_limits.answer_bytes_max = 16 << 20);
+    bench.configure(|host| host.member.watch_limits.response_bytes_max = 16 << 20);
     bench.found().await?;
     let examiner = bench.examiner(0);
     for key in 0..KEYS {
-        examiner.answer(Method::Put, put(&format!("k{key}"), 840_000)).await?;
+        examiner.response(Method::Put, put(&format!("k{key}"), 840_000)).await?;
     }
     let (mut keys, mut rows) = (json!({"key": base64("k"), "range_end": base64("l")}), 0);
     let mut range = examiner.begin(Method::RangeStream, &keys).await?;
@@ -93,7 +93,7 @@ async fn outlast_anonymous_access(examiner: &Examiner) -> Verdict {
     examiner.ask(Method::UserGrantRole, &json!({"user": "root", "role": "root"})).await?;
     // The member reads one piece ahead, so there must be three.
     for key in 5..10 {
-        examiner.answer(Method::Put, put(&format!("k{key}"), 840_000)).await?;
+        examiner.response(Method::Put, put(&format!("k{key}"), 840_000)).await?;
     }
     let keys = json!({"key": base64("k"), "range_end": base64("l")});
     let mut range = examiner.with_window(64 << 10).begin(Method::RangeStream, &keys).await?;
@@ -121,7 +121,7 @@ async fn stop_in_streams(bench: &mut Bench) -> Verdict {
         let mut value = vec![0; LARGE_BYTES];
         dice.fill(&mut value);
         let put = pb::PutRequest { key: format!("t{number}").into(), value: value.into(), ..Default::default() };
-        examiner.answer(Method::Put, encoded(&put)).await?;
+        examiner.response(Method::Put, encoded(&put)).await?;
     }
     let mut keys = json!({"key": base64("t"), "range_end": base64("u")});
     let began = clock::now();
@@ -140,7 +140,8 @@ async fn stop_in_streams(bench: &mut Bench) -> Verdict {
         wait(100).await;
         Ok(watch)
     };
-    let events_of = async |mut watch: Call| watch.read::<pb::WatchResponse>().await.map(|answer| answer.events.len());
+    let events_of =
+        async |mut watch: Call| watch.read::<pb::WatchResponse>().await.map(|response| response.events.len());
     let alone = stopped_watch().await?;
     wait(12_000).await;
     same("the events of a watch within the budget", events_of(alone).await?, EVENTS)?;

@@ -21,7 +21,7 @@ use tonic::Status;
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
 use crate::history::access::ROOT;
-use crate::history::operator::{AddressedRequest, OperatorAnswer, OperatorRequest};
+use crate::history::operator::{AddressedRequest, OperatorRequest, OperatorResponse};
 use crate::history::{Outcome, Service};
 use crate::timeline::{Deed, MachineSelector, TimelineCall, WantedResult};
 use crate::workloads::connection::{Connection, SharedToken};
@@ -337,7 +337,7 @@ impl Operator {
         self.note(TimelineCall::Add(MachineSelector::Machine(machine.machine), is_learner));
         let request = pb::MemberAddRequest { peer_ur_ls: vec![machine.peer_url.clone()], is_learner };
         // If the answer is lost, the next look at the list shows if the member was added.
-        let Some(OperatorAnswer::Members(members)) = self.ask(OperatorRequest::Add(request)).await else { return };
+        let Some(OperatorResponse::Members(members)) = self.ask(OperatorRequest::Add(request)).await else { return };
         let members: Vec<_> = members.into_iter().map(|member| member.peer_ur_ls).collect();
         if machine.is_among(&members) {
             self.stage.strike("member_added");
@@ -404,7 +404,7 @@ impl Operator {
     /// Returns the list of members by a linearizable read.
     async fn list(&mut self) -> Option<Vec<pb::Member>> {
         match self.ask(OperatorRequest::List(pb::MemberListRequest { linearizable: true })).await? {
-            OperatorAnswer::Members(members) => Some(members),
+            OperatorResponse::Members(members) => Some(members),
             _ => None,
         }
     }
@@ -437,17 +437,17 @@ impl Operator {
 
     /// Sends `request` to a random member, and records the outcome. `None` if the member refused or did not answer in
     /// time.
-    pub(super) async fn ask(&mut self, request: OperatorRequest) -> Option<OperatorAnswer> {
+    pub(super) async fn ask(&mut self, request: OperatorRequest) -> Option<OperatorResponse> {
         let (members, machine) = (self.stage.cluster.members(), self.pick_endpoint());
         let is_change = !matches!(request, OperatorRequest::List(_));
-        let answer = self.ask_at(&machine, request).await?;
+        let response = self.ask_at(&machine, request).await?;
         if is_change && self.dice.percent(self.crashes) {
             let mut struck = Vec::from_iter(members.iter().map(|of| of.machine));
             struck.retain(|machine| self.dice.percent(60) && self.stage.act(&Action::Crash(*machine)));
             self.stage.pause(Duration::from_millis(self.dice.magnitude(1, 3000))).await;
             struck.iter().for_each(|machine| _ = self.stage.act(&Action::Start(*machine)));
         }
-        Some(answer)
+        Some(response)
     }
 
     /// Sends `request` to the member on `machine`, and records the outcome. `None` if the member refused or did not
@@ -456,7 +456,7 @@ impl Operator {
         &mut self,
         machine: &Arc<MemberMachine>,
         request: OperatorRequest,
-    ) -> Option<OperatorAnswer> {
+    ) -> Option<OperatorResponse> {
         let recorder = self.stage.recorder.clone();
         let ticket =
             recorder.begin(self.number, AddressedRequest { machine: machine.machine, request: request.clone() });
@@ -467,7 +467,7 @@ impl Operator {
         recorder.end(
             ticket,
             match &result {
-                Ok(answer) => Outcome::Answered(answer.clone()),
+                Ok(response) => Outcome::Served(response.clone()),
                 Err(status) if self.was_refused => {
                     Outcome::Refused { code: status.code() as i32, message: status.message().to_owned() }
                 }
@@ -497,19 +497,19 @@ impl Operator {
             let token = SharedToken::default();
             let connection = Connection::new(connection, token.clone());
             if self.login.must_renew() {
-                let answer = users::call(&connection, self.login.request()).await;
-                self.login.answered(answer.as_ref().map_err(Status::message));
+                let response = users::call(&connection, self.login.request()).await;
+                self.login.on_response(response.as_ref().map_err(Status::message));
             }
             token.set(self.login.token());
-            let answer = ask(connection).await;
-            if let Err(status) = &answer {
+            let response = ask(connection).await;
+            if let Err(status) = &response {
                 self.login.heard(status.message());
             }
-            answer
+            response
         };
         quorate_runtime::select! {
             biased;
-            answered = asking => answered,
+            served = asking => served,
             () = clock::sleep(PATIENCE) => Err(Status::deadline_exceeded("no answer")),
         }
     }
@@ -517,7 +517,7 @@ impl Operator {
     /// Returns the answer in `result`. If the call failed, writes the reason to the story and waits for a moment.
     async fn heard<T>(&mut self, result: Result<T, Status>) -> Option<T> {
         match result {
-            Ok(answer) => Some(answer),
+            Ok(response) => Some(response),
             Err(status) => {
                 let why = status.message().to_owned();
                 if why != self.last_refusal {

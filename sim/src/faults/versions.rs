@@ -28,7 +28,7 @@ use quorate_runtime::BoxFuture;
 use super::membership::Operator;
 use super::{Fault, Stage, draw_mean_secs, interval};
 use crate::actions::Action;
-use crate::history::operator::{OperatorAnswer, OperatorRequest};
+use crate::history::operator::{OperatorRequest, OperatorResponse};
 use crate::timeline::{Deed, MachineSelector, TimelineCall, WantedResult};
 use crate::workloads::operate::downgrade;
 use crate::world::clock;
@@ -156,7 +156,7 @@ impl ReleaseOperator<'_> {
     /// does not answer.
     async fn ask(&mut self, machine: &Arc<MemberMachine>) -> Option<ReportedVersions> {
         self.operator.ask_at(machine, OperatorRequest::List(MemberListRequest { linearizable: true })).await?;
-        let OperatorAnswer::Status(status) = self.operator.ask_at(machine, OperatorRequest::Status).await? else {
+        let OperatorResponse::Status(status) = self.operator.ask_at(machine, OperatorRequest::Status).await? else {
             return None;
         };
         let down_to =

@@ -23,7 +23,7 @@ pub struct MemberDisarm {
 }
 
 impl Service for pb::AlarmRequest {
-    type Answer = pb::AlarmResponse;
+    type Response = pb::AlarmResponse;
     const NUMBER: u64 = 6;
     const REFUSALS: &'static [Error] = access::REFUSALS;
 
@@ -31,7 +31,7 @@ impl Service for pb::AlarmRequest {
         &mut recorded.alarms
     }
 
-    fn encoded(answer: &pb::AlarmResponse) -> Vec<u8> {
-        answer.encode_to_vec()
+    fn encoded(response: &pb::AlarmResponse) -> Vec<u8> {
+        response.encode_to_vec()
     }
 }

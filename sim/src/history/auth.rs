@@ -48,7 +48,7 @@ pub enum AuthRequest {
 
 /// An answer of the Auth service, without its header.
 #[derive(Clone, Debug, PartialEq)]
-pub enum AuthAnswer {
+pub enum AuthResponse {
     /// The change was made.
     Changed,
     /// The answer to an AuthStatus.
@@ -67,10 +67,10 @@ pub enum AuthAnswer {
 }
 
 /// A call of the Auth service with its outcome.
-pub type AuthCall = Operation<AuthRequest, AuthAnswer>;
+pub type AuthCall = Operation<AuthRequest, AuthResponse>;
 
 impl Service for AuthRequest {
-    type Answer = AuthAnswer;
+    type Response = AuthResponse;
     const NUMBER: u64 = 8;
     const REFUSALS: &'static [Error] = REFUSALS;
 
@@ -78,15 +78,15 @@ impl Service for AuthRequest {
         &mut recorded.auth
     }
 
-    fn encoded(answer: &AuthAnswer) -> Vec<u8> {
-        match answer {
-            AuthAnswer::Changed => Vec::new(),
-            AuthAnswer::Status { is_enabled, revision } => {
+    fn encoded(response: &AuthResponse) -> Vec<u8> {
+        match response {
+            AuthResponse::Changed => Vec::new(),
+            AuthResponse::Status { is_enabled, revision } => {
                 [&[u8::from(*is_enabled)][..], &revision.to_le_bytes()].concat()
             }
-            AuthAnswer::Token(token) => token.clone().into_bytes(),
-            AuthAnswer::Names(names) => names.join("\n").into_bytes(),
-            AuthAnswer::Permissions(permissions) => permissions.iter().flat_map(Message::encode_to_vec).collect(),
+            AuthResponse::Token(token) => token.clone().into_bytes(),
+            AuthResponse::Names(names) => names.join("\n").into_bytes(),
+            AuthResponse::Permissions(permissions) => permissions.iter().flat_map(Message::encode_to_vec).collect(),
         }
     }
 }

@@ -22,7 +22,7 @@ pub enum ElectionRequest {
 
 /// An answer of the election service.
 #[derive(Clone, Debug, PartialEq)]
-pub enum ElectionAnswer {
+pub enum ElectionResponse {
     /// The answer to a Campaign.
     Campaign(pb::CampaignResponse),
     /// The answer to a Proclaim.
@@ -39,7 +39,7 @@ pub(crate) const NO_LEADER: &str = "election: no leader";
 pub(crate) const NOT_LEADER: &str = "election: not leader";
 
 /// A call of the election service with its outcome.
-pub type ElectionCall = Operation<ElectionRequest, ElectionAnswer>;
+pub type ElectionCall = Operation<ElectionRequest, ElectionResponse>;
 
 impl ElectionCall {
     /// The writes that the service may have made for this call, each at most once.
@@ -54,7 +54,7 @@ impl ElectionCall {
                     queue::enter(&key, &asked.value, asked.lease),
                     queue::replace(&key, None, &asked.value, asked.lease),
                 ];
-                if self.answer().is_none() {
+                if self.response().is_none() {
                     writes.push(queue::leave(&key));
                 }
                 writes
@@ -70,33 +70,33 @@ impl ElectionCall {
     }
 }
 
-impl ElectionAnswer {
+impl ElectionResponse {
     /// The store's revision in the header, or 0 without a header.
     pub fn revision(&self) -> i64 {
         let header = match self {
-            ElectionAnswer::Campaign(answer) => &answer.header,
-            ElectionAnswer::Proclaim(answer) => &answer.header,
-            ElectionAnswer::Leader(answer) => &answer.header,
-            ElectionAnswer::Resign(answer) => &answer.header,
+            ElectionResponse::Campaign(response) => &response.header,
+            ElectionResponse::Proclaim(response) => &response.header,
+            ElectionResponse::Leader(response) => &response.header,
+            ElectionResponse::Resign(response) => &response.header,
         };
         revision_of(header.as_ref())
     }
 }
 
 impl Service for ElectionRequest {
-    type Answer = ElectionAnswer;
+    type Response = ElectionResponse;
     const NUMBER: u64 = 4;
 
     fn calls(recorded: &mut RecordedHistory) -> &mut Vec<ElectionCall> {
         &mut recorded.elections
     }
 
-    fn encoded(answer: &ElectionAnswer) -> Vec<u8> {
-        match answer {
-            ElectionAnswer::Campaign(answer) => answer.encode_to_vec(),
-            ElectionAnswer::Proclaim(answer) => answer.encode_to_vec(),
-            ElectionAnswer::Leader(answer) => answer.encode_to_vec(),
-            ElectionAnswer::Resign(answer) => answer.encode_to_vec(),
+    fn encoded(response: &ElectionResponse) -> Vec<u8> {
+        match response {
+            ElectionResponse::Campaign(response) => response.encode_to_vec(),
+            ElectionResponse::Proclaim(response) => response.encode_to_vec(),
+            ElectionResponse::Leader(response) => response.encode_to_vec(),
+            ElectionResponse::Resign(response) => response.encode_to_vec(),
         }
     }
 }

@@ -26,7 +26,7 @@ pub enum LeaseRequest {
 
 /// An answer of the lease service.
 #[derive(Clone, Debug, PartialEq)]
-pub enum LeaseAnswer {
+pub enum LeaseResponse {
     /// The answer to a LeaseGrant.
     Grant(pb::LeaseGrantResponse),
     /// The answer to a message of LeaseKeepAlive. A TTL of 0 says that the lease does not exist.
@@ -39,11 +39,11 @@ pub enum LeaseAnswer {
     Leases(pb::LeaseLeasesResponse),
 }
 
-impl LeaseAnswer {
+impl LeaseResponse {
     /// The names of keys in the answer. A member shows them only to users who may read the keys.
     pub(crate) fn shown_keys(&self) -> impl Iterator<Item = &Bytes> {
         let keys = match self {
-            LeaseAnswer::TimeToLive(answer) => answer.keys.as_slice(),
+            LeaseResponse::TimeToLive(response) => response.keys.as_slice(),
             _ => &[],
         };
         keys.iter()
@@ -51,13 +51,13 @@ impl LeaseAnswer {
 }
 
 /// A call of the lease service with its outcome.
-pub type LeaseCall = Operation<LeaseRequest, LeaseAnswer>;
+pub type LeaseCall = Operation<LeaseRequest, LeaseResponse>;
 
 impl LeaseCall {
     /// The lease that the call is about. If the server chose the id of a grant, it is known from the answer.
     pub fn lease(&self) -> Option<i64> {
-        match (&self.request, self.answer()) {
-            (LeaseRequest::Grant(_), Some(LeaseAnswer::Grant(answer))) => Some(answer.id),
+        match (&self.request, self.response()) {
+            (LeaseRequest::Grant(_), Some(LeaseResponse::Grant(response))) => Some(response.id),
             (LeaseRequest::Grant(grant), _) => Some(grant.id).filter(|&id| id != 0),
             (LeaseRequest::KeepAlive(call), _) => Some(call.id),
             (LeaseRequest::Revoke(call), _) => Some(call.id),
@@ -75,7 +75,7 @@ impl LeaseCall {
             LeaseRequest::Revoke(_) => {}
             LeaseRequest::KeepAlive(_) | LeaseRequest::TimeToLive(_) | LeaseRequest::Leases(_) => return self,
         }
-        if self.answer().is_some() {
+        if self.response().is_some() {
             self.outcome = Outcome::Unknown;
         }
         self
@@ -107,7 +107,7 @@ pub(crate) fn attached_to(request: &KvRequest) -> BTreeSet<i64> {
 }
 
 impl Service for LeaseRequest {
-    type Answer = LeaseAnswer;
+    type Response = LeaseResponse;
     const NUMBER: u64 = 1;
     const REFUSALS: &'static [Error] = access::REFUSALS;
 
@@ -115,13 +115,13 @@ impl Service for LeaseRequest {
         &mut recorded.leases
     }
 
-    fn encoded(answer: &LeaseAnswer) -> Vec<u8> {
-        match answer {
-            LeaseAnswer::Grant(answer) => answer.encode_to_vec(),
-            LeaseAnswer::KeepAlive(answer) => answer.encode_to_vec(),
-            LeaseAnswer::Revoke(answer) => answer.encode_to_vec(),
-            LeaseAnswer::TimeToLive(answer) => answer.encode_to_vec(),
-            LeaseAnswer::Leases(answer) => answer.encode_to_vec(),
+    fn encoded(response: &LeaseResponse) -> Vec<u8> {
+        match response {
+            LeaseResponse::Grant(response) => response.encode_to_vec(),
+            LeaseResponse::KeepAlive(response) => response.encode_to_vec(),
+            LeaseResponse::Revoke(response) => response.encode_to_vec(),
+            LeaseResponse::TimeToLive(response) => response.encode_to_vec(),
+            LeaseResponse::Leases(response) => response.encode_to_vec(),
         }
     }
 }

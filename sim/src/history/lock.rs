@@ -18,7 +18,7 @@ pub enum LockRequest {
 
 /// An answer of the lock service.
 #[derive(Clone, Debug, PartialEq)]
-pub enum LockAnswer {
+pub enum LockCallResponse {
     /// The answer to a Lock.
     Lock(pb::LockResponse),
     /// The answer to an Unlock.
@@ -26,7 +26,7 @@ pub enum LockAnswer {
 }
 
 /// A call of the lock service with its outcome.
-pub type LockCall = Operation<LockRequest, LockAnswer>;
+pub type LockCall = Operation<LockRequest, LockCallResponse>;
 
 impl LockCall {
     /// The caller's key in the queue of the lock: the lock's name, a slash, and the lease in hexadecimal. An Unlock
@@ -44,36 +44,36 @@ impl LockCall {
         let key = self.key();
         match &self.request {
             _ if matches!(self.outcome, Outcome::Refused { .. }) => Vec::new(),
-            LockRequest::Lock(lock) if self.answer().is_some() => vec![queue::enter(&key, &Bytes::new(), lock.lease)],
+            LockRequest::Lock(lock) if self.response().is_some() => vec![queue::enter(&key, &Bytes::new(), lock.lease)],
             LockRequest::Lock(lock) => vec![queue::enter(&key, &Bytes::new(), lock.lease), queue::leave(&key)],
             LockRequest::Unlock(_) => vec![queue::leave(&key)],
         }
     }
 }
 
-impl LockAnswer {
+impl LockCallResponse {
     /// The store's revision in the header, or 0 without a header.
     pub fn revision(&self) -> i64 {
         let header = match self {
-            LockAnswer::Lock(answer) => answer.header.as_ref(),
-            LockAnswer::Unlock(answer) => answer.header.as_ref(),
+            LockCallResponse::Lock(response) => response.header.as_ref(),
+            LockCallResponse::Unlock(response) => response.header.as_ref(),
         };
         revision_of(header)
     }
 }
 
 impl Service for LockRequest {
-    type Answer = LockAnswer;
+    type Response = LockCallResponse;
     const NUMBER: u64 = 2;
 
     fn calls(recorded: &mut RecordedHistory) -> &mut Vec<LockCall> {
         &mut recorded.locks
     }
 
-    fn encoded(answer: &LockAnswer) -> Vec<u8> {
-        match answer {
-            LockAnswer::Lock(answer) => answer.encode_to_vec(),
-            LockAnswer::Unlock(answer) => answer.encode_to_vec(),
+    fn encoded(response: &LockCallResponse) -> Vec<u8> {
+        match response {
+            LockCallResponse::Lock(response) => response.encode_to_vec(),
+            LockCallResponse::Unlock(response) => response.encode_to_vec(),
         }
     }
 }

@@ -57,7 +57,7 @@ pub enum KvRequest {
 
 /// An answer of the KV service.
 #[derive(Clone, Debug, PartialEq)]
-pub enum KvAnswer {
+pub enum KvResponse {
     /// The answer to a Range.
     Range(pb::RangeResponse),
     /// The answer to a Put.
@@ -70,26 +70,26 @@ pub enum KvAnswer {
     Compact(pb::CompactionResponse),
 }
 
-impl KvAnswer {
+impl KvResponse {
     /// The header. Every answer of etcd has one.
     pub fn header(&self) -> Option<&pb::ResponseHeader> {
         match self {
-            KvAnswer::Range(answer) => answer.header.as_ref(),
-            KvAnswer::Put(answer) => answer.header.as_ref(),
-            KvAnswer::Delete(answer) => answer.header.as_ref(),
-            KvAnswer::Txn(answer) => answer.header.as_ref(),
-            KvAnswer::Compact(answer) => answer.header.as_ref(),
+            KvResponse::Range(response) => response.header.as_ref(),
+            KvResponse::Put(response) => response.header.as_ref(),
+            KvResponse::Delete(response) => response.header.as_ref(),
+            KvResponse::Txn(response) => response.header.as_ref(),
+            KvResponse::Compact(response) => response.header.as_ref(),
         }
     }
 
     /// Mutable access to the header. Tests falsify answers with it.
     pub(crate) fn header_mut(&mut self) -> &mut Option<pb::ResponseHeader> {
         match self {
-            KvAnswer::Range(answer) => &mut answer.header,
-            KvAnswer::Put(answer) => &mut answer.header,
-            KvAnswer::Delete(answer) => &mut answer.header,
-            KvAnswer::Txn(answer) => &mut answer.header,
-            KvAnswer::Compact(answer) => &mut answer.header,
+            KvResponse::Range(response) => &mut response.header,
+            KvResponse::Put(response) => &mut response.header,
+            KvResponse::Delete(response) => &mut response.header,
+            KvResponse::Txn(response) => &mut response.header,
+            KvResponse::Compact(response) => &mut response.header,
         }
     }
 
@@ -101,11 +101,11 @@ impl KvAnswer {
     /// The encoded message, as it came over the wire.
     pub(crate) fn encoded(&self) -> Vec<u8> {
         match self {
-            KvAnswer::Range(answer) => answer.encode_to_vec(),
-            KvAnswer::Put(answer) => answer.encode_to_vec(),
-            KvAnswer::Delete(answer) => answer.encode_to_vec(),
-            KvAnswer::Txn(answer) => answer.encode_to_vec(),
-            KvAnswer::Compact(answer) => answer.encode_to_vec(),
+            KvResponse::Range(response) => response.encode_to_vec(),
+            KvResponse::Put(response) => response.encode_to_vec(),
+            KvResponse::Delete(response) => response.encode_to_vec(),
+            KvResponse::Txn(response) => response.encode_to_vec(),
+            KvResponse::Compact(response) => response.encode_to_vec(),
         }
     }
 }
@@ -122,9 +122,9 @@ pub(crate) fn is_filled(header: &pb::ResponseHeader) -> bool {
 
 /// How a call ended, as far as its client knows.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Outcome<A = KvAnswer> {
+pub enum Outcome<A = KvResponse> {
     /// The call was answered.
-    Answered(A),
+    Served(A),
     /// The call failed with an error that promises that nothing was changed.
     Refused {
         /// The gRPC status code.
@@ -139,7 +139,7 @@ pub enum Outcome<A = KvAnswer> {
 
 /// One call of one client.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Operation<Q = KvRequest, A = KvAnswer> {
+pub struct Operation<Q = KvRequest, A = KvResponse> {
     /// The number of the client.
     pub client: u64,
     /// When the client made the call.
@@ -154,9 +154,9 @@ pub struct Operation<Q = KvRequest, A = KvAnswer> {
 
 impl<Q: Debug, A: Debug> Operation<Q, A> {
     /// The answer, if there was one.
-    pub fn answer(&self) -> Option<&A> {
+    pub fn response(&self) -> Option<&A> {
         match &self.outcome {
-            Outcome::Answered(answer) => Some(answer),
+            Outcome::Served(response) => Some(response),
             _ => None,
         }
     }
@@ -169,7 +169,7 @@ impl<Q: Debug, A: Debug> Operation<Q, A> {
     /// One line for a report: the client, the times, the request and the outcome.
     pub fn describe(&self) -> String {
         let outcome = match &self.outcome {
-            Outcome::Answered(answer) => format!("answered {answer:?}"),
+            Outcome::Served(response) => format!("answered {response:?}"),
             Outcome::Refused { code, message } => format!("refused with {code} {message:?}"),
             Outcome::Unknown => "outcome unknown".to_owned(),
         };
@@ -191,13 +191,13 @@ pub struct CallSpan {
     /// When the client knew the outcome.
     pub end: SimTime,
     /// The call was answered.
-    pub is_answered: bool,
+    pub is_served: bool,
 }
 
 impl<Q, A> From<&Operation<Q, A>> for CallSpan {
     fn from(operation: &Operation<Q, A>) -> Self {
-        let is_answered = matches!(operation.outcome, Outcome::Answered(_));
-        Self { client: operation.client, start: operation.start, end: operation.end, is_answered }
+        let is_served = matches!(operation.outcome, Outcome::Served(_));
+        Self { client: operation.client, start: operation.start, end: operation.end, is_served }
     }
 }
 
@@ -234,7 +234,7 @@ pub struct RecordedHistory {
     applied: BTreeMap<u64, SimTime>,
     /// Calls that ended before this time rest only on entries that the survivor of a loss has on its disk.
     kept_until: Option<SimTime>,
-    answered: u64,
+    served: u64,
     newest_revision: i64,
     taps: BTreeMap<i64, RevisionDiff>,
     untapped_until: i64,
@@ -244,7 +244,7 @@ pub struct RecordedHistory {
 impl RecordedHistory {
     /// True if the answer tells of a revision that the survivor of a loss did not hold.
     fn is_lost(&self, operation: &Operation) -> bool {
-        let revision = operation.answer().map_or(0, KvAnswer::revision);
+        let revision = operation.response().map_or(0, KvResponse::revision);
         // A refusal names no revision, and may rest on any entry before it. Left out, it still must have had no effect.
         let is_refusal = self.kept_until.is_some() && matches!(operation.outcome, Outcome::Refused { .. });
         let tells_of_lost = |loss: &DeclaredLoss| is_refusal || loss.may_have_lost(operation.end, revision);
@@ -259,7 +259,7 @@ impl RecordedHistory {
     /// True if the survivor of a loss may lack the revision in the answer. An answer that arrived after the declaration
     /// may have been sent before it.
     fn may_be_lost(&self, operation: &Operation) -> bool {
-        let revision = operation.answer().map_or(0, KvAnswer::revision);
+        let revision = operation.response().map_or(0, KvResponse::revision);
         // A compaction makes no revision. So the survivor is known to have the compaction only if it has a later
         // revision.
         let makes_none = matches!(operation.request, KvRequest::Compact(_));
@@ -280,21 +280,21 @@ impl RecordedHistory {
 /// A service whose calls are recorded. The service's request type implements this trait.
 pub trait Service: Sized {
     /// The type of its answers.
-    type Answer;
+    type Response;
     /// The service's number in the trace, different for each service.
     const NUMBER: u64;
     /// The errors of this service that promise that nothing was changed, beyond the common list in `workloads::client`.
     const REFUSALS: &'static [Error] = &[];
 
     /// The recorded calls of this service.
-    fn calls(recorded: &mut RecordedHistory) -> &mut Vec<Operation<Self, Self::Answer>>;
+    fn calls(recorded: &mut RecordedHistory) -> &mut Vec<Operation<Self, Self::Response>>;
 
     /// The encoded answer, as it came over the wire.
-    fn encoded(answer: &Self::Answer) -> Vec<u8>;
+    fn encoded(response: &Self::Response) -> Vec<u8>;
 }
 
 impl Service for KvRequest {
-    type Answer = KvAnswer;
+    type Response = KvResponse;
     const NUMBER: u64 = 0;
     const REFUSALS: &'static [Error] = access::REFUSALS;
 
@@ -302,8 +302,8 @@ impl Service for KvRequest {
         &mut recorded.operations
     }
 
-    fn encoded(answer: &KvAnswer) -> Vec<u8> {
-        answer.encoded()
+    fn encoded(response: &KvResponse) -> Vec<u8> {
+        response.encoded()
     }
 }
 
@@ -339,16 +339,16 @@ impl Recorder {
     }
 
     /// Records the outcome of a call.
-    pub fn end<Q: Service>(&self, ticket: Ticket<Q>, outcome: Outcome<Q::Answer>) {
+    pub fn end<Q: Service>(&self, ticket: Ticket<Q>, outcome: Outcome<Q::Response>) {
         let (kind, bytes) = match &outcome {
-            Outcome::Answered(answer) => (0, Q::encoded(answer)),
+            Outcome::Served(response) => (0, Q::encoded(response)),
             Outcome::Refused { code, message } => (1 + *code as u64, message.clone().into_bytes()),
             Outcome::Unknown => (u64::MAX, Vec::new()),
         };
         let number = (Q::NUMBER << SERVICE_SHIFT) | ticket.0 as u64;
-        self.trace.note(TraceEvent::Answer, &[number, kind], &bytes);
+        self.trace.note(TraceEvent::Response, &[number, kind], &bytes);
         let mut state = lock(&self.state);
-        state.answered += u64::from(matches!(outcome, Outcome::Answered(_)));
+        state.served += u64::from(matches!(outcome, Outcome::Served(_)));
         state.applied.entry(witness::newest_entry()).or_insert(clock::now());
         let operation = &mut Q::calls(&mut state)[ticket.0];
         operation.end = clock::now();
@@ -390,7 +390,7 @@ impl Recorder {
     /// Records a response to a watch.
     pub fn watched(&self, ticket: WatchTicket, response: pb::WatchResponse) {
         let number = (WATCHES << SERVICE_SHIFT) | ticket.0 as u64;
-        self.trace.note(TraceEvent::Answer, &[number, 0], &response.encode_to_vec());
+        self.trace.note(TraceEvent::Response, &[number, 0], &response.encode_to_vec());
         lock(&self.state).watches[ticket.0].responses.push((clock::now(), response));
     }
 
@@ -415,7 +415,7 @@ impl Recorder {
     /// Records a response to an observer.
     pub fn observed(&self, ticket: ObservationTicket, response: LeaderResponse) {
         let number = (OBSERVATIONS << SERVICE_SHIFT) | ticket.0 as u64;
-        self.trace.note(TraceEvent::Answer, &[number, 0], &response.encode_to_vec());
+        self.trace.note(TraceEvent::Response, &[number, 0], &response.encode_to_vec());
         lock(&self.state).observations[ticket.0].told.push((clock::now(), response));
     }
 
@@ -444,7 +444,7 @@ impl Recorder {
         let state = lock(&self.state);
         let told = |loss: &DeclaredLoss| {
             let earlier = state.operations.iter().filter(|operation| operation.end < loss.at);
-            earlier.filter_map(Operation::answer).map(KvAnswer::revision).max().unwrap_or(0)
+            earlier.filter_map(Operation::response).map(KvResponse::revision).max().unwrap_or(0)
         };
         state.losses.iter().map(told).collect()
     }
@@ -466,8 +466,8 @@ impl Recorder {
     }
 
     /// The number of answered calls.
-    pub fn answered(&self) -> u64 {
-        lock(&self.state).answered
+    pub fn served(&self) -> u64 {
+        lock(&self.state).served
     }
 
     /// Records what `revision` has changed, as `workloads::tap` has read it from the store.
@@ -521,7 +521,7 @@ impl Recorder {
         let state = lock(&self.state);
         let judged = |call: &lease::LeaseCall| match state.meets_a_loss(call) {
             // A lease whose grant is kept may come back from its end, or lose a renewal.
-            true if state.kept_until.is_some() && call.answer().is_some() => {
+            true if state.kept_until.is_some() && call.response().is_some() => {
                 Operation { outcome: Outcome::Unknown, ..call.clone().perhaps_lost() }
             }
             true => call.clone().perhaps_lost(),
@@ -611,23 +611,23 @@ impl Recorder {
 impl Operation {
     /// The revision that the operation made, if it was answered and wrote something.
     pub fn written_revision(&self) -> Option<i64> {
-        let answer = self.answer()?;
-        let wrote = match answer {
-            KvAnswer::Put(_) => true,
-            KvAnswer::Delete(answer) => answer.deleted > 0,
-            KvAnswer::Txn(answer) => txn_wrote(answer),
-            KvAnswer::Range(_) | KvAnswer::Compact(_) => false,
+        let response = self.response()?;
+        let wrote = match response {
+            KvResponse::Put(_) => true,
+            KvResponse::Delete(response) => response.deleted > 0,
+            KvResponse::Txn(response) => txn_wrote(response),
+            KvResponse::Range(_) | KvResponse::Compact(_) => false,
         };
-        wrote.then(|| answer.revision())
+        wrote.then(|| response.revision())
     }
 }
 
-fn txn_wrote(answer: &pb::TxnResponse) -> bool {
+fn txn_wrote(response: &pb::TxnResponse) -> bool {
     use pb::response_op::Response;
-    answer.responses.iter().any(|op| match &op.response {
+    response.responses.iter().any(|op| match &op.response {
         Some(Response::ResponsePut(_)) => true,
-        Some(Response::ResponseDeleteRange(answer)) => answer.deleted > 0,
-        Some(Response::ResponseTxn(answer)) => txn_wrote(answer),
+        Some(Response::ResponseDeleteRange(response)) => response.deleted > 0,
+        Some(Response::ResponseTxn(response)) => txn_wrote(response),
         Some(Response::ResponseRange(_)) | None => false,
     })
 }
@@ -646,7 +646,7 @@ mod tests {
                 let ticket = recorder.begin(1, KvRequest::Put(pb::PutRequest::default()));
                 let header = Some(pb::ResponseHeader { revision, ..Default::default() });
                 recorder
-                    .end(ticket, Outcome::Answered(KvAnswer::Put(pb::PutResponse { header, ..Default::default() })));
+                    .end(ticket, Outcome::Served(KvResponse::Put(pb::PutResponse { header, ..Default::default() })));
             };
             recorder.begin_watch(1, 1, pb::WatchCreateRequest::default());
             put_at(2);
@@ -672,17 +672,17 @@ mod tests {
             let recorder = Recorder::new(world.trace.clone());
             let header = |revision| Some(pb::ResponseHeader { revision, ..Default::default() });
             let put = || recorder.begin(1, KvRequest::Put(pb::PutRequest::default()));
-            let made = |revision| KvAnswer::Put(pb::PutResponse { header: header(revision), ..Default::default() });
+            let made = |revision| KvResponse::Put(pb::PutResponse { header: header(revision), ..Default::default() });
             let compact = || recorder.begin(1, KvRequest::Compact(pb::CompactionRequest::default()));
-            let compacted = |revision| KvAnswer::Compact(pb::CompactionResponse { header: header(revision) });
-            recorder.end(compact(), Outcome::Answered(compacted(1)));
-            recorder.end(compact(), Outcome::Answered(compacted(2)));
+            let compacted = |revision| KvResponse::Compact(pb::CompactionResponse { header: header(revision) });
+            recorder.end(compact(), Outcome::Served(compacted(1)));
+            recorder.end(compact(), Outcome::Served(compacted(2)));
             let (kept, on_its_way) = (put(), put());
             clock::sleep(std::time::Duration::from_secs(1)).await;
             recorder.declare_lost(DeclaredLoss::unraised(clock::now(), 2));
-            recorder.end(kept, Outcome::Answered(made(2)));
-            recorder.end(on_its_way, Outcome::Answered(made(3)));
-            let is_certain = |operation: &Operation| operation.answer().is_some();
+            recorder.end(kept, Outcome::Served(made(2)));
+            recorder.end(on_its_way, Outcome::Served(made(3)));
+            let is_certain = |operation: &Operation| operation.response().is_some();
             assert_eq!(recorder.operations().iter().map(is_certain).collect::<Vec<_>>(), [true, false, true, false]);
             assert_eq!(Vec::from_iter(recorder.unexplained(2, 3)), [3], "the survivor makes another");
         });
@@ -696,8 +696,8 @@ mod tests {
                 let ticket = recorder.begin(1, KvRequest::Put(pb::PutRequest::default()));
                 witness::applies(1, revision as u64 + 10, 1, &revision);
                 let header = Some(pb::ResponseHeader { revision, ..Default::default() });
-                let answer = KvAnswer::Put(pb::PutResponse { header, ..Default::default() });
-                recorder.end(ticket, Outcome::Answered(answer));
+                let response = KvResponse::Put(pb::PutResponse { header, ..Default::default() });
+                recorder.end(ticket, Outcome::Served(response));
                 clock::sleep(std::time::Duration::from_secs(1)).await;
             }
             recorder.keep_entries(Some(13));
@@ -712,16 +712,16 @@ mod tests {
             let recorder = Recorder::new(world.trace.clone());
             let granted = recorder.begin(1, lease::LeaseRequest::Grant(pb::LeaseGrantRequest { id: 0, ttl: 5 }));
             let grant = pb::LeaseGrantResponse { id: 77, ttl: 5, ..Default::default() };
-            recorder.end(granted, Outcome::Answered(lease::LeaseAnswer::Grant(grant)));
+            recorder.end(granted, Outcome::Served(lease::LeaseResponse::Grant(grant)));
             let renewed = recorder.begin(1, lease::LeaseRequest::KeepAlive(pb::LeaseKeepAliveRequest { id: 77 }));
             let renewal = pb::LeaseKeepAliveResponse { id: 77, ttl: 5, ..Default::default() };
-            recorder.end(renewed, Outcome::Answered(lease::LeaseAnswer::KeepAlive(renewal)));
-            assert!(recorder.leases().iter().all(|call| call.answer().is_some()));
+            recorder.end(renewed, Outcome::Served(lease::LeaseResponse::KeepAlive(renewal)));
+            assert!(recorder.leases().iter().all(|call| call.response().is_some()));
             clock::sleep(std::time::Duration::from_secs(1)).await;
             recorder.declare_lost(DeclaredLoss::unraised(clock::now(), 1));
             let calls = recorder.leases();
             assert_eq!((calls[0].lease(), &calls[0].outcome), (Some(77), &Outcome::Unknown));
-            assert!(calls[1].answer().is_some());
+            assert!(calls[1].response().is_some());
         });
     }
 
@@ -730,13 +730,13 @@ mod tests {
         in_world(1, |world| async move {
             let recorder = Recorder::new(world.trace.clone());
             let unlock = || lock::LockRequest::Unlock(quorate_proto::v3lockpb::UnlockRequest { key: "door/7".into() });
-            let unlocked = || Outcome::Answered(lock::LockAnswer::Unlock(Default::default()));
+            let unlocked = || Outcome::Served(lock::LockCallResponse::Unlock(Default::default()));
             recorder.end(recorder.begin(1, unlock()), unlocked());
             clock::sleep(std::time::Duration::from_secs(1)).await;
             recorder.declare_lost(DeclaredLoss::unraised(clock::now(), 1));
             recorder.end(recorder.begin(1, unlock()), unlocked());
-            let answered: Vec<bool> = recorder.locks().iter().map(|call| call.answer().is_some()).collect();
-            assert_eq!(answered, [false, true]);
+            let served: Vec<bool> = recorder.locks().iter().map(|call| call.response().is_some()).collect();
+            assert_eq!(served, [false, true]);
         });
     }
 
@@ -750,7 +750,7 @@ mod tests {
             let left = recorder.begin_watch(1, 1, pb::WatchCreateRequest::default());
             recorder.begin_watch(2, 2, pb::WatchCreateRequest::default());
             clock::sleep(std::time::Duration::from_secs(1)).await;
-            recorder.end(ticket, Outcome::Answered(lease::LeaseAnswer::Grant(pb::LeaseGrantResponse::default())));
+            recorder.end(ticket, Outcome::Served(lease::LeaseResponse::Grant(pb::LeaseGrantResponse::default())));
             recorder.end(put, Outcome::Unknown);
             recorder.watched(left, pb::WatchResponse { created: true, ..Default::default() });
             recorder.cancel_watch(left);
@@ -759,8 +759,8 @@ mod tests {
             recorder.end_watch(left);
             let seconds = |at: SimTime| at.as_nanos() / 1_000_000_000;
             let (operations, leases) = (recorder.operations(), recorder.leases());
-            assert_eq!((operations.len(), leases.len(), recorder.locks().len(), recorder.answered()), (1, 1, 0, 1));
-            assert_eq!((seconds(leases[0].end), leases[0].answer().is_some()), (1, true));
+            assert_eq!((operations.len(), leases.len(), recorder.locks().len(), recorder.served()), (1, 1, 0, 1));
+            assert_eq!((seconds(leases[0].end), leases[0].response().is_some()), (1, true));
             let [left, kept] = &recorder.watches()[..] else { panic!("two") };
             assert_eq!((seconds(left.end), seconds(kept.end)), (1, 2));
             assert_eq!((left.responses.len(), left.cancel_asked.map(seconds)), (1, Some(1)));

@@ -41,7 +41,7 @@ pub struct AddressedRequest {
 
 /// An answer of the maintenance service or the cluster service.
 #[derive(Clone, Debug, PartialEq)]
-pub enum OperatorAnswer {
+pub enum OperatorResponse {
     /// The answer to a Status.
     Status(Box<pb::StatusResponse>),
     /// The answer to a HashKV.
@@ -56,10 +56,10 @@ pub enum OperatorAnswer {
 }
 
 /// A call of an operator with its outcome.
-pub type OperatorCall = Operation<AddressedRequest, OperatorAnswer>;
+pub type OperatorCall = Operation<AddressedRequest, OperatorResponse>;
 
 impl Service for AddressedRequest {
-    type Answer = OperatorAnswer;
+    type Response = OperatorResponse;
     const NUMBER: u64 = 7;
     const REFUSALS: &'static [Error] = REFUSALS;
 
@@ -67,13 +67,13 @@ impl Service for AddressedRequest {
         &mut recorded.operators
     }
 
-    fn encoded(answer: &OperatorAnswer) -> Vec<u8> {
-        match answer {
-            OperatorAnswer::Status(answer) => answer.encode_to_vec(),
-            OperatorAnswer::HashKv(answer) => answer.encode_to_vec(),
-            OperatorAnswer::MoveLeader(led) => led.iter().flat_map(|id| id.to_le_bytes()).collect(),
-            OperatorAnswer::Downgrade(answer) => answer.encode_to_vec(),
-            OperatorAnswer::Members(members) => members.iter().flat_map(Message::encode_to_vec).collect(),
+    fn encoded(response: &OperatorResponse) -> Vec<u8> {
+        match response {
+            OperatorResponse::Status(response) => response.encode_to_vec(),
+            OperatorResponse::HashKv(response) => response.encode_to_vec(),
+            OperatorResponse::MoveLeader(led) => led.iter().flat_map(|id| id.to_le_bytes()).collect(),
+            OperatorResponse::Downgrade(response) => response.encode_to_vec(),
+            OperatorResponse::Members(members) => members.iter().flat_map(Message::encode_to_vec).collect(),
         }
     }
 }

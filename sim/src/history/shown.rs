@@ -9,7 +9,7 @@ use prost::Message as _;
 use quorate_proto::mvccpb::KeyValue;
 
 use super::watch::WatchHistory;
-use super::{KvAnswer, KvRequest, Operation, Outcome, Recorder, revision_of};
+use super::{KvRequest, KvResponse, Operation, Outcome, Recorder, revision_of};
 use crate::world::clock::SimTime;
 use crate::world::lock;
 
@@ -48,7 +48,7 @@ trait Worded<A> {
     /// What the client does: `reads k1`.
     fn deed(&self) -> String;
     /// What comes of it: `finds nothing`.
-    fn result(answer: &A) -> String;
+    fn result(response: &A) -> String;
 }
 
 impl Recorder {
@@ -67,7 +67,7 @@ impl Recorder {
 fn shown<Q: Worded<A> + Debug, A: Debug>(calls: &[Operation<Q, A>]) -> impl Iterator<Item = ShownCall> {
     calls.iter().map(|call| {
         let (outcome, result) = match &call.outcome {
-            Outcome::Answered(answer) => (Outcome::Answered(()), Q::result(answer)),
+            Outcome::Served(response) => (Outcome::Served(()), Q::result(response)),
             Outcome::Refused { code, message } => {
                 (Outcome::Refused { code: *code, message: message.clone() }, format!("is refused: {message}"))
             }
@@ -90,7 +90,7 @@ fn shown_watch(watch: &WatchHistory) -> ShownCall {
         Some((at, _)) => {
             let last = watch.responses.iter().map(|(_, response)| revision_of(response.header.as_ref())).max();
             let changes = counted(watch.events().count(), "change");
-            (*at, Outcome::Answered(()), format!("hears of {changes} until revision {}", last.unwrap_or(0)))
+            (*at, Outcome::Served(()), format!("hears of {changes} until revision {}", last.unwrap_or(0)))
         }
     };
     let request = &watch.request;
@@ -139,7 +139,7 @@ fn listed(names: impl Iterator<Item = String>) -> String {
     cut(&names.collect::<Vec<_>>().join(", "), LIST_SHOWN)
 }
 
-impl Worded<KvAnswer> for KvRequest {
+impl Worded<KvResponse> for KvRequest {
     fn role(&self) -> Option<&'static str> {
         Some(match self {
             Self::Range(_) => "reader",
@@ -166,9 +166,9 @@ impl Worded<KvAnswer> for KvRequest {
         }
     }
 
-    fn result(answer: &KvAnswer) -> String {
-        let what = match answer {
-            KvAnswer::Range(range) => match &range.kvs[..] {
+    fn result(response: &KvResponse) -> String {
+        let what = match response {
+            KvResponse::Range(range) => match &range.kvs[..] {
                 [] if range.count == 0 => "finds nothing".to_owned(),
                 [row] if range.count == 1 => match KeyValue::decode(row.clone()) {
                     Ok(row) => format!("finds {} = \"{}\"", text(&row.key), value(&row.value)),
@@ -180,10 +180,10 @@ impl Worded<KvAnswer> for KvRequest {
                 }
                 _ => format!("finds {}", counted(range.count as usize, "key")),
             },
-            KvAnswer::Delete(delete) => format!("removes {}", counted(delete.deleted as usize, "key")),
-            KvAnswer::Txn(txn) if !txn.succeeded => "sees a comparison fail".to_owned(),
-            KvAnswer::Put(_) | KvAnswer::Txn(_) | KvAnswer::Compact(_) => "succeeds".to_owned(),
+            KvResponse::Delete(delete) => format!("removes {}", counted(delete.deleted as usize, "key")),
+            KvResponse::Txn(txn) if !txn.succeeded => "sees a comparison fail".to_owned(),
+            KvResponse::Put(_) | KvResponse::Txn(_) | KvResponse::Compact(_) => "succeeds".to_owned(),
         };
-        format!("{what} at revision {}", answer.revision())
+        format!("{what} at revision {}", response.revision())
     }
 }

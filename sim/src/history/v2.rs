@@ -42,7 +42,7 @@ pub enum V2Request {
 
 /// An answer about v2 keys, and the process that gave it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct V2Answer {
+pub struct V2Response {
     /// The machine of the member and the number of its process.
     pub process: (MachineId, u64),
     /// The content of the answer.
@@ -68,9 +68,9 @@ pub enum V2Told {
 }
 
 /// A call about v2 keys with its outcome.
-pub type V2Call = Operation<V2Request, V2Answer>;
+pub type V2Call = Operation<V2Request, V2Response>;
 
-impl V2Answer {
+impl V2Response {
     /// The index of the store that the client was told, and when. For a watch this is the last event.
     pub fn seen(&self, end: SimTime) -> Option<(u64, SimTime)> {
         match &self.told {
@@ -89,16 +89,16 @@ impl V2Request {
 }
 
 impl Service for V2Request {
-    type Answer = V2Answer;
+    type Response = V2Response;
     const NUMBER: u64 = 9;
 
     fn calls(recorded: &mut RecordedHistory) -> &mut Vec<V2Call> {
         &mut recorded.v2
     }
 
-    fn encoded(answer: &V2Answer) -> Vec<u8> {
+    fn encoded(response: &V2Response) -> Vec<u8> {
         let mut text = String::new();
-        write!(text, "{:?}", answer.told).expect("a string takes any text");
+        write!(text, "{:?}", response.told).expect("a string takes any text");
         text.into_bytes()
     }
 }

@@ -22,7 +22,7 @@ use quorate_proto::etcdserverpb::{request_op, response_op};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_types::Error;
 
-use crate::history::{KvAnswer, KvRequest, RevisionDiff, contains};
+use crate::history::{KvRequest, KvResponse, RevisionDiff, contains};
 
 pub(crate) use range::shows_all;
 pub(crate) use shape::{MAX_TXN_OPS, check_shape};
@@ -71,15 +71,15 @@ impl Model {
     }
 
     /// Executes a request as the next one. The header of the answer contains only the revision.
-    pub fn execute(&mut self, request: &KvRequest) -> Result<KvAnswer, Error> {
+    pub fn execute(&mut self, request: &KvRequest) -> Result<KvResponse, Error> {
         self.execute_and_tell(request).0
     }
 
     /// Executes a request as the next one, and also returns its changes.
-    pub(crate) fn execute_and_tell(&mut self, request: &KvRequest) -> (Result<KvAnswer, Error>, KeyChanges) {
-        let (answer, changes) = self.try_at(request, self.revision);
+    pub(crate) fn execute_and_tell(&mut self, request: &KvRequest) -> (Result<KvResponse, Error>, KeyChanges) {
+        let (response, changes) = self.try_at(request, self.revision);
         self.commit(&changes);
-        (answer, changes)
+        (response, changes)
     }
 
     fn commit(&mut self, changes: &KeyChanges) {
@@ -121,13 +121,13 @@ impl Model {
     }
 
     /// The answer and the changes that a request would have right after `revision`.
-    pub(crate) fn try_at(&self, request: &KvRequest, revision: i64) -> (Result<KvAnswer, Error>, KeyChanges) {
+    pub(crate) fn try_at(&self, request: &KvRequest, revision: i64) -> (Result<KvResponse, Error>, KeyChanges) {
         let mut execution = Execution { model: self, before: revision, changes: Vec::new() };
-        let answer = execution.run(request);
-        if answer.is_err() {
+        let response = execution.run(request);
+        if response.is_err() {
             execution.changes.clear();
         }
-        (answer, execution.changes)
+        (response, execution.changes)
     }
 }
 
@@ -178,28 +178,28 @@ struct Execution<'a> {
 }
 
 impl Execution<'_> {
-    fn run(&mut self, request: &KvRequest) -> Result<KvAnswer, Error> {
+    fn run(&mut self, request: &KvRequest) -> Result<KvResponse, Error> {
         check_shape(request)?;
         match request {
             KvRequest::Range(range) => {
                 self.check_range(range)?;
-                Ok(KvAnswer::Range(self.range(range)))
+                Ok(KvResponse::Range(self.range(range)))
             }
             KvRequest::Put(put) => {
                 self.check_put(put)?;
-                Ok(KvAnswer::Put(self.put(put)))
+                Ok(KvResponse::Put(self.put(put)))
             }
-            KvRequest::Delete(delete) => Ok(KvAnswer::Delete(self.delete(delete))),
+            KvRequest::Delete(delete) => Ok(KvResponse::Delete(self.delete(delete))),
             KvRequest::Txn(txn) => {
                 let path = self.decide(txn);
                 self.check_txn(txn, &path)?;
-                let mut answer = self.txn(txn, &path);
-                answer.header = header(self.revision_now());
-                Ok(KvAnswer::Txn(answer))
+                let mut response = self.txn(txn, &path);
+                response.header = header(self.revision_now());
+                Ok(KvResponse::Txn(response))
             }
             KvRequest::Compact(compact) if compact.revision <= self.model.compacted() => Err(Error::Compacted),
             KvRequest::Compact(compact) if compact.revision > self.before => Err(Error::FutureRev),
-            KvRequest::Compact(_) => Ok(KvAnswer::Compact(pb::CompactionResponse { header: header(self.before) })),
+            KvRequest::Compact(_) => Ok(KvResponse::Compact(pb::CompactionResponse { header: header(self.before) })),
         }
     }
 
@@ -329,9 +329,9 @@ impl Execution<'_> {
                     response_op::Response::ResponseDeleteRange(self.delete(delete))
                 }
                 request_op::Request::RequestTxn(inner) => {
-                    let (answer, inner_used) = self.txn_and_path_used(inner, &path[used..]);
+                    let (response, inner_used) = self.txn_and_path_used(inner, &path[used..]);
                     used += inner_used;
-                    response_op::Response::ResponseTxn(answer)
+                    response_op::Response::ResponseTxn(response)
                 }
             });
             responses.push(pb::ResponseOp { response });

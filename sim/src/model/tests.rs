@@ -10,13 +10,13 @@ fn put(model: &mut Model, key: &str, value: &str) -> i64 {
 
 fn range(model: &mut Model, request: pb::RangeRequest) -> pb::RangeResponse {
     match model.execute(&KvRequest::Range(request)) {
-        Ok(KvAnswer::Range(answer)) => answer,
+        Ok(KvResponse::Range(response)) => response,
         other => panic!("{other:?}"),
     }
 }
 
-fn names(answer: &pb::RangeResponse) -> Vec<String> {
-    let rows = answer.kvs.iter().map(|row| KeyValue::decode(row.clone()).unwrap());
+fn names(response: &pb::RangeResponse) -> Vec<String> {
+    let rows = response.kvs.iter().map(|row| KeyValue::decode(row.clone()).unwrap());
     rows.map(|row| String::from_utf8(row.key.to_vec()).unwrap()).collect()
 }
 
@@ -32,17 +32,17 @@ fn three() -> Model {
 #[test]
 fn versions_and_revisions_count_as_in_etcd() {
     let mut model = three();
-    let answer = range(&mut model, pb::RangeRequest { key: "a".into(), ..Default::default() });
-    let row = KeyValue::decode(answer.kvs[0].clone()).unwrap();
+    let response = range(&mut model, pb::RangeRequest { key: "a".into(), ..Default::default() });
+    let row = KeyValue::decode(response.kvs[0].clone()).unwrap();
     assert_eq!((row.create_revision, row.mod_revision, row.version), (2, 5, 2));
     let delete = pb::DeleteRangeRequest { key: "a".into(), prev_kv: true, ..Default::default() };
-    let Ok(KvAnswer::Delete(deleted)) = model.execute(&KvRequest::Delete(delete.clone())) else { panic!() };
+    let Ok(KvResponse::Delete(deleted)) = model.execute(&KvRequest::Delete(delete.clone())) else { panic!() };
     assert_eq!((deleted.deleted, deleted.prev_kvs.len(), deleted.header.unwrap().revision), (1, 1, 6));
-    let Ok(KvAnswer::Delete(nothing)) = model.execute(&KvRequest::Delete(delete)) else { panic!() };
+    let Ok(KvResponse::Delete(nothing)) = model.execute(&KvRequest::Delete(delete)) else { panic!() };
     assert_eq!((nothing.deleted, nothing.header.unwrap().revision), (0, 6), "deleting nothing makes no revision");
     put(&mut model, "a", "5");
-    let answer = range(&mut model, pb::RangeRequest { key: "a".into(), ..Default::default() });
-    let row = KeyValue::decode(answer.kvs[0].clone()).unwrap();
+    let response = range(&mut model, pb::RangeRequest { key: "a".into(), ..Default::default() });
+    let row = KeyValue::decode(response.kvs[0].clone()).unwrap();
     assert_eq!((row.create_revision, row.version), (7, 1), "a key that was deleted begins anew");
 }
 
@@ -91,11 +91,11 @@ fn an_inner_transaction_sees_the_state_before_and_makes_no_revision_of_its_own()
         ],
         ..Default::default()
     };
-    let (Ok(KvAnswer::Txn(answer)), changes) = model.execute_and_tell(&KvRequest::Txn(outer)) else { panic!() };
-    assert_eq!((answer.header.unwrap().revision, model.revision()), (6, 6));
-    let Some(response_op::Response::ResponseTxn(inner)) = &answer.responses[1].response else { panic!() };
+    let (Ok(KvResponse::Txn(response)), changes) = model.execute_and_tell(&KvRequest::Txn(outer)) else { panic!() };
+    assert_eq!((response.header.unwrap().revision, model.revision()), (6, 6));
+    let Some(response_op::Response::ResponseTxn(inner)) = &response.responses[1].response else { panic!() };
     assert!(inner.succeeded, "`new` did not exist before");
-    let Some(response_op::Response::ResponseRange(seen)) = &answer.responses[2].response else { panic!() };
+    let Some(response_op::Response::ResponseRange(seen)) = &response.responses[2].response else { panic!() };
     assert_eq!(names(seen), ["a", "b", "c", "inner", "new"]);
     assert_eq!(changes.len(), 2);
 }
@@ -116,8 +116,8 @@ fn a_refused_transaction_changes_nothing() {
     let delete = pb::RequestOp { request: Some(request_op::Request::RequestDeleteRange(delete)) };
     let both = pb::TxnRequest { success: vec![put_op("a", "1"), delete], ..Default::default() };
     let mut other = model.clone();
-    let (answer, changes) = other.execute_and_tell(&KvRequest::Txn(both));
-    assert!(answer.is_ok(), "etcd does not see this overlap");
+    let (response, changes) = other.execute_and_tell(&KvRequest::Txn(both));
+    assert!(response.is_ok(), "etcd does not see this overlap");
     assert!(other.effect(5, &changes).values().all(Option::is_none), "and deletes what it has just put");
     let shown = other.effect(5, &vec![("new".into(), None), ("b".into(), None)]);
     assert_eq!(shown.keys().collect::<Vec<_>>(), ["b"], "a key that was not there before is not missed");

@@ -179,10 +179,10 @@ impl Members {
             self.connection.replace(Some(connection.clone()));
             call(connection).await.map(Response::into_inner)
         };
-        let answer = by(clock::now().plus(Duration::from_secs(1)), Box::pin(calling)).await;
+        let response = by(clock::now().plus(Duration::from_secs(1)), Box::pin(calling)).await;
         // Of several calls that fail at one member, only the first moves on to the next.
         let move_on = |_: &Status| _ = (self.turn.get() == turn).then(|| self.reconnect());
-        answer.unwrap_or_else(|| Err(Status::unavailable("no answer"))).inspect_err(move_on)
+        response.unwrap_or_else(|| Err(Status::unavailable("no answer"))).inspect_err(move_on)
     }
 }
 
@@ -197,7 +197,7 @@ impl Server for Members {
             clock::sleep(Duration::from_millis(100)).await;
             match self.once(&call).await {
                 Err(status) if status.code() == Code::Unavailable => {}
-                answer => return answer,
+                response => return response,
             }
         }
     }

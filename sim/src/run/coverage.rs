@@ -27,15 +27,15 @@ pub fn of(
     let clients = workloads.iter().enumerate().filter_map(|(client, workload)| Some((client, (*workload)?)));
     for (client, workload) in clients {
         let Some(calls) = by_client.get(&(client as u64)) else { continue };
-        let last_answered = calls.iter().rposition(|call| call.is_answered);
+        let last_responded = calls.iter().rposition(|call| call.is_served);
         for &(at, fault) in strikes.iter().filter(|(_, fault)| known.contains(fault)) {
             let Some(newest) = calls.partition_point(|call| call.start <= at).checked_sub(1) else {
                 continue;
             };
             // An older call may still be open, too: a watch.
             let is_under_way =
-                calls[newest].end > at || calls[..newest].iter().any(|call| call.is_answered && call.end > at);
-            if is_under_way && last_answered.is_some_and(|last| last > newest) {
+                calls[newest].end > at || calls[..newest].iter().any(|call| call.is_served && call.end > at);
+            if is_under_way && last_responded.is_some_and(|last| last > newest) {
                 pairs.insert((fault, workload));
             }
         }
@@ -66,11 +66,11 @@ pub fn of_plans(seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, Vec<u64>>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{KvAnswer, KvRequest, Operation, Outcome};
+    use crate::history::{KvRequest, KvResponse, Operation, Outcome};
 
-    fn operation(client: u64, start_ms: u64, end_ms: u64, answered: bool) -> Operation {
+    fn operation(client: u64, start_ms: u64, end_ms: u64, served: bool) -> Operation {
         let at = |ms: u64| SimTime::from_nanos(ms * 1_000_000);
-        let outcome = if answered { Outcome::Answered(KvAnswer::Range(Default::default())) } else { Outcome::Unknown };
+        let outcome = if served { Outcome::Served(KvResponse::Range(Default::default())) } else { Outcome::Unknown };
         Operation {
             client,
             start: at(start_ms),
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pair_needs_an_operation_in_flight_and_a_later_answer() {
+    fn a_pair_needs_an_operation_in_flight_and_a_later_response() {
         let operations = [
             operation(0, 0, 10, true),
             operation(1, 5, 8, true),

@@ -68,11 +68,11 @@ fn draw_watch_limits(dice: &mut Dice) -> WatchLimits {
     let mut up_to = |max: u64| dice.magnitude(1, max) as usize;
     let step_rows_max = up_to(step_rows_most);
     WatchLimits {
-        stream_answers_max: up_to(1000),
+        stream_responses_max: up_to(1000),
         stream_bytes_max: up_to(1 << 20),
         held_bytes_max: up_to(1 << 20),
-        answer_revisions_max: up_to(1000),
-        answer_bytes_max: up_to(1 << 20),
+        response_revisions_max: up_to(1000),
+        response_bytes_max: up_to(1 << 20),
         cursor_watchers_max: up_to(500),
         step_rows_max,
         step_bytes_max: up_to(1 << 20),

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use crate::checkers::{MemberHash, Violation};
 use crate::faults::membership::Operator;
 use crate::faults::{lost_data, versions};
-use crate::history::{KvAnswer, Outcome};
+use crate::history::{KvResponse, Outcome};
 use crate::workloads::{SimClient, tap};
 use crate::world::World;
 use crate::world::clock::{self, SimTime};
@@ -125,8 +125,8 @@ pub async fn farewell(client: &mut SimClient) {
     let (mut wrote, mut read) = (false, false);
     while !(wrote && read) {
         let key = client.key();
-        wrote |= matches!(client.put(key.clone()).await, Outcome::Answered(_));
-        read |= matches!(client.read(key, bytes::Bytes::new()).await, Outcome::Answered(_));
+        wrote |= matches!(client.put(key.clone()).await, Outcome::Served(_));
+        read |= matches!(client.read(key, bytes::Bytes::new()).await, Outcome::Served(_));
     }
 }
 
@@ -145,7 +145,7 @@ pub async fn audit(client: &mut SimClient) -> SimTime {
     let mut explained = 0;
     loop {
         let (everything, asked_at) = (bytes::Bytes::from_static(b"\0"), clock::now());
-        let Outcome::Answered(KvAnswer::Range(last)) = client.read(everything.clone(), everything.clone()).await else {
+        let Outcome::Served(KvResponse::Range(last)) = client.read(everything.clone(), everything.clone()).await else {
             continue;
         };
         let revision = last.header.map_or(0, |header| header.revision);

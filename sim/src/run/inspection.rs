@@ -43,9 +43,9 @@ fn text(error: impl ToString) -> String {
 /// The lines that a command prints as JSON.
 fn ask(rt: &Rt, words: &[&str]) -> Verdict<Vec<Value>> {
     let words = [&["-w", "json"], words].concat();
-    let answer = quorate_utl::answer_on(rt, &words).now_or_never().expect("only a lock could make it wait");
-    let answer = answer.map_err(|why| format!("quorateutl {}: {why}", words.join(" ")))?;
-    answer.lines().map(|line| serde_json::from_str(line).map_err(text)).collect()
+    let output = quorate_utl::stdout_on(rt, &words).now_or_never().expect("only a lock could make it wait");
+    let output = output.map_err(|why| format!("quorateutl {}: {why}", words.join(" ")))?;
+    output.lines().map(|line| serde_json::from_str(line).map_err(text)).collect()
 }
 
 /// Bytes as the manual says that a dump shows them.
@@ -153,9 +153,9 @@ fn hashes(rt: &Rt, dir: &str, view: &View, dice: &mut Dice) -> Verdict {
     let at = if dice.percent(50) { earlier } else { 0 };
     let wanted = view.hash_kv(Revision(at)).ok().map(|hash| json!(hash.hash));
     for path in [dir, SNAPSHOT] {
-        let answer = ask(rt, &["hashkv", path, &format!("--rev={at}")]);
-        let hash = answer.as_ref().ok().and_then(|lines| Some(lines.first()?["hash"].clone()));
-        demand(hash == wanted, &format!("`hashkv {path} --rev={at}` gives {answer:?}, and the member {wanted:?}"))?;
+        let output = ask(rt, &["hashkv", path, &format!("--rev={at}")]);
+        let hash = output.as_ref().ok().and_then(|lines| Some(lines.first()?["hash"].clone()));
+        demand(hash == wanted, &format!("`hashkv {path} --rev={at}` gives {output:?}, and the member {wanted:?}"))?;
     }
     Ok(())
 }

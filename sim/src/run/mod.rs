@@ -209,7 +209,7 @@ async fn play(
         }
         (None, None) => play_long_enough(options, plan.length, &stage, &recorder).await,
     }
-    let (acked, logs) = (recorder.answered(), log.take_files());
+    let (acked, logs) = (recorder.served(), log.take_files());
     let judges_a_quorum = is_random && cluster.complaints().is_empty();
     let has_quota = workloads.contains(&Some(quota::NAME));
     stage.end_without(if judges_a_quorum { quorum::draw_minority(&stage) } else { Vec::new() });
@@ -488,7 +488,7 @@ async fn play_long_enough(options: &Options, length: Length, stage: &Stage, reco
         stage.budget.divide(&stage.cluster);
         let played = clock::now().since(SimTime::default());
         let eventful = is_eventful(options, stage) || played >= 2 * wanted;
-        let has_calls = recorder.answered() >= length.operations || (length.may_fall_short && played >= 2 * wanted);
+        let has_calls = recorder.served() >= length.operations || (length.may_fall_short && played >= 2 * wanted);
         let enough = played >= wanted && has_calls && eventful;
         if played >= wanted {
             stage.slow_down();

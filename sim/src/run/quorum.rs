@@ -147,11 +147,11 @@ async fn serves(
         // A padded value could fill a small quota for good.
         let put = pb::PutRequest { key: KEY, value: format!("{}/0/", client.mark()).into(), ..Default::default() };
         match client.call(KvRequest::Put(put)).await {
-            Outcome::Answered(answer) => break Some(answer.revision()),
+            Outcome::Served(response) => break Some(response.revision()),
             // A full quota stops puts until each member has made room, but no deletion.
             _ if has_quota && client.last_error == Error::NoSpace.message() => {
                 let delete = KvRequest::Delete(pb::DeleteRangeRequest { key: KEY, ..Default::default() });
-                if matches!(client.call(delete).await, Outcome::Answered(_)) {
+                if matches!(client.call(delete).await, Outcome::Served(_)) {
                     break None;
                 }
             }
@@ -162,7 +162,7 @@ async fn serves(
     *lacks = "an answer to a linearizable read";
     loop {
         turn_to_the_core(stage, client, watched, core).await;
-        if matches!(client.read(KEY, Bytes::new()).await, Outcome::Answered(_)) {
+        if matches!(client.read(KEY, Bytes::new()).await, Outcome::Served(_)) {
             break;
         }
         clock::sleep(AGAIN).await;

@@ -28,7 +28,7 @@ use super::simulated::Simulated;
 use crate::faults::Stage;
 use crate::history::access::KeyRange;
 use crate::history::auth::AuthRequest;
-use crate::history::{KvAnswer, KvRequest, Outcome};
+use crate::history::{KvRequest, KvResponse, Outcome};
 use crate::log::LogCollector;
 use crate::timeline::{PermissionKind, TimelineCall, UserChange};
 use crate::workloads::connection::Connection;
@@ -232,10 +232,10 @@ impl TimelineCaller {
             TimelineCall::Get { key, local, is } => {
                 let range =
                     pb::RangeRequest { key: Bytes::from(key.clone()), serializable: *local, ..Default::default() };
-                let KvAnswer::Range(answer) = self.kv(KvRequest::Range(range), at).await? else {
+                let KvResponse::Range(response) = self.kv(KvRequest::Range(range), at).await? else {
                     unreachable!("a range answers a range")
                 };
-                let row = answer.kvs.first().map(|row| KeyValue::decode(row.clone())).transpose();
+                let row = response.kvs.first().map(|row| KeyValue::decode(row.clone())).transpose();
                 let row = row.map_err(|error| format!("the answer holds no row: {error}"))?;
                 let found = row.map(|row| bare(&row.value));
                 match is {
@@ -259,7 +259,7 @@ impl TimelineCaller {
             TimelineCall::Defragment(times) => {
                 let mut maintenance = self.maintenance(at).await?;
                 for _ in 0..*times {
-                    answered(maintenance.defragment(pb::DefragmentRequest {}).await)?;
+                    checked(maintenance.defragment(pb::DefragmentRequest {}).await)?;
                 }
                 Ok(())
             }
@@ -268,14 +268,14 @@ impl TimelineCaller {
             TimelineCall::Promote(_) => {
                 let id = self.id_of(&about.expect("it is about a member"), at).await?;
                 let mut cluster = self.cluster(at).await?;
-                answered(cluster.member_promote(pb::MemberPromoteRequest { id }).await).map(drop)
+                checked(cluster.member_promote(pb::MemberPromoteRequest { id }).await).map(drop)
             }
             TimelineCall::UpdatePeerUrl(_) => {
                 let about = about.expect("it is about a member");
                 let view = self.processes.raft(about.machine).await;
                 let id = view.ok_or_else(|| format!("{} does not run", about.name))?.id;
                 let request = pb::MemberUpdateRequest { id, peer_ur_ls: vec![about.peer_url.clone()] };
-                answered(self.cluster(at).await?.member_update(request).await).map(drop)
+                checked(self.cluster(at).await?.member_update(request).await).map(drop)
             }
             TimelineCall::BackUp(_) => {
                 self.last_backup = Some(self.processes.back_up(about.expect("it is about a member").machine).await?);
@@ -307,7 +307,7 @@ impl TimelineCaller {
         for request in requests {
             let client = self.client_for(at);
             match client.auth(request).await {
-                Outcome::Answered(_) => {}
+                Outcome::Served(_) => {}
                 // An earlier attempt may have succeeded, if its answer was lost.
                 Outcome::Refused { message, .. } if IS_DONE.iter().any(|error| error.message() == message) => {}
                 _ => return Err(client.last_error.clone()),
@@ -334,13 +334,13 @@ impl TimelineCaller {
         client
     }
 
-    async fn kv(&mut self, request: KvRequest, at: Option<MachineId>) -> Result<KvAnswer, String> {
+    async fn kv(&mut self, request: KvRequest, at: Option<MachineId>) -> Result<KvResponse, String> {
         let client = self.client_for(at);
         if !client.has_logged_in().await {
             return Err(client.last_error.clone());
         }
         match client.call(request).await {
-            Outcome::Answered(answer) => Ok(answer),
+            Outcome::Served(response) => Ok(response),
             Outcome::Refused { message, .. } => Err(message),
             Outcome::Unknown => Err(client.last_error.clone()),
         }
@@ -353,7 +353,7 @@ impl TimelineCaller {
     ) -> Result<Vec<pb::AlarmMember>, String> {
         let client = self.client_for(at);
         match client.alarm(request).await {
-            Outcome::Answered(answer) => Ok(answer.alarms),
+            Outcome::Served(response) => Ok(response.alarms),
             _ => Err(client.last_error.clone()),
         }
     }
@@ -402,7 +402,7 @@ fn permission(kind: PermissionKind) -> PermissionType {
     }
 }
 
-fn answered<T>(result: Result<tonic::Response<T>, tonic::Status>) -> Result<T, String> {
+fn checked<T>(result: Result<tonic::Response<T>, tonic::Status>) -> Result<T, String> {
     result.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
 }
 

@@ -63,12 +63,12 @@ impl EtcdPeer {
 
     async fn read(&self, kind: StreamKind) {
         let path = format!("/raft/stream/{}/{}", kind.name(), self.id);
-        let answer = self.member.transport().handle(self.request(Method::GET, &path, Vec::new())).await;
-        if answer.status() != StatusCode::OK {
+        let response = self.member.transport().handle(self.request(Method::GET, &path, Vec::new())).await;
+        if response.status() != StatusCode::OK {
             return;
         }
         let (mut body, mut decoder) =
-            (answer.into_body(), Decoder::new(kind, self.id, self.member.id(), Limits::default()));
+            (response.into_body(), Decoder::new(kind, self.id, self.member.id(), Limits::default()));
         while let Some(Ok(piece)) = body.frame().await {
             decoder.push(piece.into_data().expect("a stream has no trailers"));
             while let Some(frame) = decoder.next_frame().expect("the member's frames are valid") {

@@ -193,11 +193,11 @@ impl Meter {
         }
         let calls =
             members.iter().map(|to| Box::pin(self.sessions[&to.machine].ask(&self.rt, to.client_address(), question)));
-        let answer = by(clock::now().plus(self.timeout), select_ok(calls)).await;
-        if answer.is_none() {
+        let response = by(clock::now().plus(self.timeout), select_ok(calls)).await;
+        if response.is_none() {
             self.sessions.values().for_each(Session::forget);
         }
-        Some(answer?.ok()?.0)
+        Some(response?.ok()?.0)
     }
 }
 
@@ -210,8 +210,13 @@ pub(crate) fn needs_login(status: &Status) -> bool {
 
 async fn renew(connection: Connection, id: i64) -> Result<(), Status> {
     let (origin, requests) = (connection.origin(), stream::iter([pb::LeaseKeepAliveRequest { id }]));
-    let mut answers = LeaseClient::with_origin(connection, origin).lease_keep_alive(requests).await?.into_inner();
-    answers.message().await?.filter(|answer| answer.ttl > 0).map(drop).ok_or_else(|| Status::not_found("no such lease"))
+    let mut stream = LeaseClient::with_origin(connection, origin).lease_keep_alive(requests).await?.into_inner();
+    stream
+        .message()
+        .await?
+        .filter(|response| response.ttl > 0)
+        .map(drop)
+        .ok_or_else(|| Status::not_found("no such lease"))
 }
 
 /// Begins `work` again after each `pause`, whether or not the earlier work is done. It never ends.

@@ -44,7 +44,7 @@ impl Session {
         };
         match question(connection.clone()).await {
             Err(status) if needs_login(&status) => question(keep(connection.log_in(ROOT, ROOT).await?)).await,
-            answer => answer,
+            response => response,
         }
     }
 

@@ -31,11 +31,11 @@ pub async fn call(scene: &Scene, machine: MachineId) {
     let key = bytes::Bytes::from(format!("bystander/{machine}"));
     let kv = |connection: &Connection| scene.client(connection);
     let put = async |connection: &Connection| {
-        let answer = kv(connection).put(pb::PutRequest { key: key.clone(), ..Default::default() }).await?;
+        let response = kv(connection).put(pb::PutRequest { key: key.clone(), ..Default::default() }).await?;
         scene
             .acknowledged
             .borrow_mut()
-            .extend(answer.into_inner().header.map(|header| (header.revision, clock::now())));
+            .extend(response.into_inner().header.map(|header| (header.revision, clock::now())));
         Ok(())
     };
     let get = async |connection: &Connection| {
@@ -52,8 +52,8 @@ pub async fn call(scene: &Scene, machine: MachineId) {
         };
         let mut stream = RecordedRenewals::open(connection, &scene.recorder).await?;
         stream.renew(id);
-        let answer = stream.next().await?;
-        held = (answer.ttl > 0).then_some((id, began));
+        let response = stream.next().await?;
+        held = (response.ttl > 0).then_some((id, began));
         if held.is_none() && !scene.was_sick(machine, renewed_at, clock::now()) {
             scene.violate(LEASE_TIMES, format!("the living holder at m{machine} has lost its lease of {ttl} s"));
         }
@@ -85,7 +85,7 @@ pub async fn hold(scene: &Scene, machine: MachineId) {
             let ends_at = clock::now().plus(TTL);
             wait(1000).await;
             stream.renew(granted.get_ref().id);
-            by(ends_at, stream.next()).await?.ok().filter(|answer| answer.ttl > 0)?;
+            by(ends_at, stream.next()).await?.ok().filter(|response| response.ttl > 0)?;
         }
     };
     let _: Option<()> = holding.await;

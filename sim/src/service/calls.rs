@@ -9,8 +9,8 @@ use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use tonic::{IntoRequest, Response, Status};
 
-use crate::history::lease::{LeaseAnswer, LeaseRequest};
-use crate::history::{KvAnswer, KvRequest, Outcome, Recorder, Ticket};
+use crate::history::lease::{LeaseRequest, LeaseResponse};
+use crate::history::{KvRequest, KvResponse, Outcome, Recorder, Ticket};
 use crate::preset;
 
 #[derive(Clone)]
@@ -22,13 +22,13 @@ pub struct RecordedClient {
 
 /// Defines each `$method` as that of `$client`. A call that fails or is dropped keeps its unknown outcome.
 macro_rules! recorded {
-    ($client:ident, $request:ident, $answer:ident: $($method:ident($kind:ident, $asked:ident) -> $told:ident;)+) => {$(
+    ($client:ident, $request:ident, $response:ident: $($method:ident($kind:ident, $asked:ident) -> $told:ident;)+) => {$(
         pub async fn $method(&mut self, request: impl IntoRequest<pb::$asked>) -> Result<Response<pb::$told>, Status> {
             let request = request.into_request();
             let ticket = self.recorder.begin(preset::CLIENT, $request::$kind(Clone::clone(request.get_ref())));
-            let answer = self.$client.$method(request).await?;
-            self.recorder.end(ticket, Outcome::Answered($answer::$kind(Clone::clone(answer.get_ref()))));
-            Ok(answer)
+            let response = self.$client.$method(request).await?;
+            self.recorder.end(ticket, Outcome::Served($response::$kind(Clone::clone(response.get_ref()))));
+            Ok(response)
         }
     )+};
 }
@@ -42,7 +42,7 @@ impl RecordedClient {
         }
     }
 
-    recorded! { kv, KvRequest, KvAnswer:
+    recorded! { kv, KvRequest, KvResponse:
         range(Range, RangeRequest) -> RangeResponse;
         put(Put, PutRequest) -> PutResponse;
         delete_range(Delete, DeleteRangeRequest) -> DeleteRangeResponse;
@@ -50,7 +50,7 @@ impl RecordedClient {
         compact(Compact, CompactionRequest) -> CompactionResponse;
     }
 
-    recorded! { leases, LeaseRequest, LeaseAnswer:
+    recorded! { leases, LeaseRequest, LeaseResponse:
         lease_grant(Grant, LeaseGrantRequest) -> LeaseGrantResponse;
         lease_revoke(Revoke, LeaseRevokeRequest) -> LeaseRevokeResponse;
         lease_time_to_live(TimeToLive, LeaseTimeToLiveRequest) -> LeaseTimeToLiveResponse;
@@ -78,9 +78,9 @@ impl RecordedRenewals {
     }
 
     pub async fn next(&mut self) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        let answer = self.stream.next().await?.ok_or_else(|| Status::unavailable("the stream ended"))?;
+        let response = self.stream.next().await?.ok_or_else(|| Status::unavailable("the stream ended"))?;
         let ticket = self.open.pop_front().expect("an answer follows a renewal");
-        self.recorder.end(ticket, Outcome::Answered(LeaseAnswer::KeepAlive(answer)));
-        Ok(answer)
+        self.recorder.end(ticket, Outcome::Served(LeaseResponse::KeepAlive(response)));
+        Ok(response)
     }
 }

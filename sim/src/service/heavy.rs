@@ -15,8 +15,8 @@ use tonic::Status;
 use super::plan::Heavy;
 use super::scene::{PODS, SMALL_KEYS, Scene, op, pod, prefix, small_key, wait};
 use super::streams::WatchEnd;
-use crate::history::operator::{AddressedRequest, OperatorAnswer, OperatorRequest};
-use crate::history::{KvAnswer, KvRequest, Outcome};
+use crate::history::operator::{AddressedRequest, OperatorRequest, OperatorResponse};
+use crate::history::{KvRequest, KvResponse, Outcome};
 use crate::preset::CLIENT;
 use crate::workloads::link::join_pieces;
 use crate::world::clock::{self, by};
@@ -52,7 +52,7 @@ async fn ask_once(scene: &Scene, kind: Heavy, machine: MachineId, dice: &mut Dic
         Heavy::StreamedList => {
             let ticket = recorder.begin(CLIENT, KvRequest::Range(list.clone()));
             let whole = join_pieces(kv.kv.range_stream(list).await?.into_inner(), true).await?;
-            recorder.end(ticket, Outcome::Answered(KvAnswer::Range(whole)));
+            recorder.end(ticket, Outcome::Served(KvResponse::Range(whole)));
         }
         Heavy::ListInTxn => {
             let compare = vec![pb::Compare {
@@ -85,7 +85,7 @@ async fn ask_once(scene: &Scene, kind: Heavy, machine: MachineId, dice: &mut Dic
             let asked = pb::HashKvRequest::default();
             let ticket = recorder.begin(CLIENT, AddressedRequest { machine, request: OperatorRequest::HashKv(asked) });
             let hash = maintenance.hash_kv(asked).await?.into_inner();
-            recorder.end(ticket, Outcome::Answered(OperatorAnswer::HashKv(hash)));
+            recorder.end(ticket, Outcome::Served(OperatorResponse::HashKv(hash)));
         }
         Heavy::Snapshot => {
             let mut pieces = maintenance.snapshot(pb::SnapshotRequest::default()).await?.into_inner();
@@ -120,11 +120,11 @@ pub async fn write(scene: &Scene) {
         let put = pod(&mut dice, number % PODS);
         under_way.push(async move {
             let bytes = put.value.len() as u64;
-            if let Ok(answer) = kv.put(put).await {
+            if let Ok(response) = kv.put(put).await {
                 scene
                     .written_bytes
                     .borrow_mut()
-                    .extend(answer.into_inner().header.map(|header| (header.revision, bytes)));
+                    .extend(response.into_inner().header.map(|header| (header.revision, bytes)));
             }
         });
         let next_at = clock::now().plus(scene.write_pause.get());

@@ -42,7 +42,7 @@ pub async fn renew_a_fleet(scene: &Scene) {
             let began = clock::now();
             ids.clone().for_each(|id| stream.renew(id));
             for id in ids {
-                stream.next().await.ok().filter(|answer| (answer.id, answer.ttl) == (id, 600))?;
+                stream.next().await.ok().filter(|response| (response.id, response.ttl) == (id, 600))?;
             }
             let took = clock::now().since(began);
             if took > bystander::bound(scene, began) {

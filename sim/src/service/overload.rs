@@ -53,21 +53,21 @@ pub async fn overload(scene: &Scene, load: Load) {
     let calls = Calls { load, states_deadlines: dice.percent(40), dice: scene.world.dice("keys of calls").into() };
     let loading = async {
         let patient = if load == Load::Writes { 2 } else { 8 };
-        let capacity = answers_per_sec(scene, &calls, patient, MEASURES, MEASURES).await;
+        let capacity = responses_per_sec(scene, &calls, patient, MEASURES, MEASURES).await;
         // Each client makes at least one call in a timeout.
         let clients = (3.0 * capacity * timeout.as_secs_f64()).ceil() as u64;
         let stall_at = clock::now().plus(Duration::from_millis(dice.between(4000, 7000)));
-        let (answered, ..) = quorate_runtime::join!(
-            Box::pin(answers_per_sec(scene, &calls, clients, timeout, LASTS)),
+        let (served, ..) = quorate_runtime::join!(
+            Box::pin(responses_per_sec(scene, &calls, clients, timeout, LASTS)),
             by(clock::now().plus(LASTS), Box::pin(call_quietly(scene, &calls, timeout, stall_at))),
             stall_syncs(scene, stall_at),
         );
         let what = format!(
-            "{clients} clients that wait {timeout:?} (stated: {}) got {answered:.1} of {capacity:.1} answers a second",
+            "{clients} clients that wait {timeout:?} (stated: {}) got {served:.1} of {capacity:.1} answers a second",
             calls.states_deadlines
         );
         scene.world.tell(what.clone());
-        if 2.0 * answered < capacity || capacity < 1.0 {
+        if 2.0 * served < capacity || capacity < 1.0 {
             scene.violate(OVERLOAD, what);
         }
         clock::sleep(RECOVERY).await;
@@ -159,23 +159,23 @@ async fn beside_holders(scene: &Scene, work: impl Future<Output = ()>) {
     }
 }
 
-async fn answers_per_sec(scene: &Scene, calls: &Calls, clients: u64, timeout: Duration, lasts: Duration) -> f64 {
+async fn responses_per_sec(scene: &Scene, calls: &Calls, clients: u64, timeout: Duration, lasts: Duration) -> f64 {
     let connections = calls.connect(scene).await;
-    let answers = Cell::new(0_u32);
+    let responses = Cell::new(0_u32);
     let client = async |number: u64| {
         let mut kv = connections[number as usize % connections.len()].clone();
         // The clients come one after the other, at the rate of the load.
         clock::sleep(if timeout < lasts { timeout * number as u32 / clients as u32 } else { Duration::ZERO }).await;
         loop {
             match calls.make(&mut kv, timeout).await {
-                Some(true) => answers.update(|count| count + 1),
+                Some(true) => responses.update(|count| count + 1),
                 Some(false) => wait(100).await,
                 None => {}
             }
         }
     };
     by(clock::now().plus(lasts), join_all((0..clients).map(client))).await;
-    f64::from(answers.get()) / lasts.as_secs_f64()
+    f64::from(responses.get()) / lasts.as_secs_f64()
 }
 
 /// A write that compares the values of `count` small keys, so that each member must read them before it goes on.

@@ -117,8 +117,8 @@ impl Scene {
             wait(500).await;
             let login = pb::AuthenticateRequest { name: ROOT.into(), password: ROOT.into() };
             let connection = self.connect(1).await;
-            let answer = AuthClient::with_origin(connection.clone(), connection.origin()).authenticate(login).await;
-            self.token.replace(answer.ok().map(|answer| answer.into_inner().token));
+            let response = AuthClient::with_origin(connection.clone(), connection.origin()).authenticate(login).await;
+            self.token.replace(response.ok().map(|response| response.into_inner().token));
         }
         let (mut kv, mut dice) = (self.kv(1).await, self.world.dice("first values"));
         let mut puts: Vec<_> = (0..PODS).map(|number| pod(&mut dice, number)).collect();

@@ -74,8 +74,8 @@ async fn empty(scene: &Scene) -> Result<(), Status> {
         for keys in scattered.chunks(100) {
             let delete = |key: &bytes::Bytes| pb::DeleteRangeRequest { key: key.clone(), ..Default::default() };
             let success = keys.iter().map(|key| op(Request::RequestDeleteRange(delete(key)))).collect();
-            let answer = kv.txn(pb::TxnRequest { success, ..Default::default() }).await?;
-            revision = answer.into_inner().header.unwrap_or_default().revision;
+            let response = kv.txn(pb::TxnRequest { success, ..Default::default() }).await?;
+            revision = response.into_inner().header.unwrap_or_default().revision;
         }
         kv.compact(pb::CompactionRequest { revision, physical: true }).await?;
         let all = pb::DeleteRangeRequest { key: "\0".into(), range_end: "\0".into(), prev_kv: false };

@@ -40,10 +40,10 @@ async fn follow_once(scene: &Scene, machine: MachineId) -> Option<()> {
     // A frozen process can end nothing, so the time begins anew when it runs again.
     let mut running_since = clock::now();
     while scene.cluster.machine(machine).starts() == process {
-        if let Some(answer) = by(clock::now().plus(Duration::from_millis(100)), stream.next()).await {
-            let answer = answer.ok()??;
-            seen = answer.header?.revision;
-            scene.recorder.watched(ticket, answer);
+        if let Some(response) = by(clock::now().plus(Duration::from_millis(100)), stream.next()).await {
+            let response = response.ok()??;
+            seen = response.header?.revision;
+            scene.recorder.watched(ticket, response);
         }
         if scene.frozen.borrow().contains(&machine) {
             running_since = clock::now();

@@ -77,7 +77,7 @@ impl Alarms {
             client.alarm(pb::AlarmRequest::default()).await;
         } else {
             let key = client.key();
-            let was_refused = !matches!(client.put(key).await, Outcome::Answered(_));
+            let was_refused = !matches!(client.put(key).await, Outcome::Served(_));
             let has_no_space = was_refused && client.last_error == Error::NoSpace.message();
             if has_no_space && client.dice.percent(self.takes_back) {
                 take_all_back(client).await;
@@ -94,7 +94,7 @@ fn request(action: AlarmAction, member_id: u64) -> pb::AlarmRequest {
 async fn take_all_back(client: &mut SimClient) -> bool {
     let mut all = true;
     for accused in ACCUSED {
-        all &= matches!(client.alarm(request(AlarmAction::Deactivate, accused)).await, Outcome::Answered(_));
+        all &= matches!(client.alarm(request(AlarmAction::Deactivate, accused)).await, Outcome::Served(_));
     }
     all
 }

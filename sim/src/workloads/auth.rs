@@ -60,7 +60,7 @@ pub async fn found(client: &mut SimClient) {
     let (requests, mut done, mut losses) = (users::founding(), 0, client.recorder.losses().len());
     while done < requests.len() && client.goes_on() {
         match client.auth(requests[done].clone()).await {
-            Outcome::Answered(_) => done += 1,
+            Outcome::Served(_) => done += 1,
             Outcome::Refused { message, .. } if exists.iter().any(|error| error.message() == message) => done += 1,
             _ => clock::sleep(AGAIN).await,
         }
@@ -222,7 +222,7 @@ impl Auth {
             }
             15 if lease != 0 => {
                 let revoked = client.lease(LeaseRequest::Revoke(pb::LeaseRevokeRequest { id: lease })).await;
-                if matches!(revoked, Outcome::Answered(_)) {
+                if matches!(revoked, Outcome::Served(_)) {
                     staff.leases.retain(|other| *other != lease);
                 }
             }
@@ -299,7 +299,7 @@ async fn turn_off_for_a_moment(client: &mut SimClient) {
         client.put(key).await;
         client.think().await;
     }
-    while client.goes_on() && !matches!(client.auth(AuthRequest::Enable).await, Outcome::Answered(_)) {
+    while client.goes_on() && !matches!(client.auth(AuthRequest::Enable).await, Outcome::Served(_)) {
         client.think().await;
     }
 }
@@ -327,7 +327,7 @@ impl UsersAndRoles {
         }
         let request =
             pb::AuthUserAddRequest { name: name.clone(), password: password.clone(), options, hashed_password };
-        if matches!(client.auth(AuthRequest::UserAdd(request)).await, Outcome::Answered(_)) {
+        if matches!(client.auth(AuthRequest::UserAdd(request)).await, Outcome::Served(_)) {
             self.users.push(UserLogin::new(&name, &password));
             let role = client.dice.pick(&self.roles).clone();
             client.auth(users::grant_role(&name, &role)).await;
@@ -345,7 +345,7 @@ impl UsersAndRoles {
         let password = self.new_name(client, PASSWORD);
         let (name, hashed_password) = (login.user.to_string(), draw_hash(client));
         let request = pb::AuthUserChangePasswordRequest { name, password: password.clone(), hashed_password };
-        if matches!(client.auth(AuthRequest::ChangePassword(request)).await, Outcome::Answered(_)) {
+        if matches!(client.auth(AuthRequest::ChangePassword(request)).await, Outcome::Served(_)) {
             self.users.push(UserLogin::new(&login.user, &password));
         }
         self.part_with(login);
@@ -367,7 +367,7 @@ impl UsersAndRoles {
     /// Adds a role with a permission.
     async fn add_role(&mut self, client: &mut SimClient) {
         let name = self.new_name(client, "role");
-        if matches!(client.auth(users::add_role(&name)).await, Outcome::Answered(_)) {
+        if matches!(client.auth(users::add_role(&name)).await, Outcome::Served(_)) {
             self.roles.push(name);
             self.grant_permission(client).await;
         }
@@ -405,7 +405,7 @@ impl UsersAndRoles {
         let keys = KeyRange { key, range_end };
         let kind = *client.dice.pick(&[PermissionType::Read, PermissionType::Write, PermissionType::Readwrite]);
         match client.auth(users::grant_permission(&role, kind, keys.clone())).await {
-            Outcome::Answered(_) => self.permissions.push((role, keys)),
+            Outcome::Served(_) => self.permissions.push((role, keys)),
             // The range may be invalid.
             Outcome::Refused { .. } => {}
             Outcome::Unknown => self.leave(&role),

@@ -20,7 +20,7 @@ use quorate_runtime::BoxFuture;
 use super::client::within;
 use super::connection::Connection;
 use super::{SimClient, Workload, watch};
-use crate::history::{KvAnswer, KvRequest};
+use crate::history::{KvRequest, KvResponse};
 use crate::world::cluster::Depth;
 use crate::world::dice::Dice;
 
@@ -113,8 +113,8 @@ impl Bursts {
         }
         let calls = calls.into_iter().map(async |(ticket, range, patience)| {
             let mut kv = KvClient::with_origin(connection.clone(), connection.origin());
-            let answer = within(patience, kv.range(range)).await;
-            (ticket, answer.map(|answer| answer.map(|answer| KvAnswer::Range(answer.into_inner()))))
+            let response = within(patience, kv.range(range)).await;
+            (ticket, response.map(|response| response.map(|response| KvResponse::Range(response.into_inner()))))
         });
         for (ticket, result) in join_all(calls).await {
             client.finish(ticket, result);

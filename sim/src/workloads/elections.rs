@@ -13,7 +13,7 @@ use quorate_runtime::BoxFuture;
 use super::client::within;
 use super::{SimClient, Workload};
 use crate::history::Outcome;
-use crate::history::election::{ElectionAnswer, ElectionRequest};
+use crate::history::election::{ElectionRequest, ElectionResponse};
 use crate::history::lease::LeaseRequest;
 use crate::world::dice::Dice;
 
@@ -81,7 +81,7 @@ impl Elections {
         let value = client.value(&mark, 0);
         let campaign = ElectionRequest::Campaign(CampaignRequest { name: name.clone(), lease, value });
         let won = client.elect(campaign, patience).await;
-        let Outcome::Answered(ElectionAnswer::Campaign(won)) = won else {
+        let Outcome::Served(ElectionResponse::Campaign(won)) = won else {
             let has_lost_it = client.last_error.contains("lease not found");
             return (!has_lost_it && client.dice.percent(70)).then_some(lease);
         };
@@ -116,9 +116,9 @@ impl Elections {
         let observation = client.recorder.begin_observation(client.number, name.clone());
         let recorder = client.recorder.clone();
         let listening = async move {
-            let Ok(answers) = elections.observe(LeaderRequest { name }).await else { return };
-            let mut answers = answers.into_inner();
-            while let Ok(Some(told)) = answers.message().await {
+            let Ok(responses) = elections.observe(LeaderRequest { name }).await else { return };
+            let mut responses = responses.into_inner();
+            while let Ok(Some(told)) = responses.message().await {
                 recorder.observed(observation, told);
             }
         };

@@ -13,7 +13,7 @@ use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_runtime::BoxFuture;
 
 use super::{SimClient, Workload};
-use crate::history::lease::{LeaseAnswer, LeaseRequest};
+use crate::history::lease::{LeaseRequest, LeaseResponse};
 use crate::history::{KvRequest, Outcome};
 use crate::world::clock;
 use crate::world::dice::Dice;
@@ -120,7 +120,7 @@ impl Leases {
         // The member raises a TTL that is below its minimum.
         let ttl = client.dice.between(0, self.ttl_max_secs) as i64;
         let granted = client.lease(LeaseRequest::Grant(pb::LeaseGrantRequest { ttl, id })).await;
-        let Outcome::Answered(LeaseAnswer::Grant(granted)) = granted else { return false };
+        let Outcome::Served(LeaseResponse::Grant(granted)) = granted else { return false };
         held.push(granted.id);
         true
     }
@@ -161,7 +161,7 @@ async fn renew(client: &mut SimClient, held: &mut Vec<i64>, id: i64) -> Option<u
     let renewed = client.lease(LeaseRequest::KeepAlive(pb::LeaseKeepAliveRequest { id })).await;
     forget_dead(client, held, id, &renewed);
     match renewed {
-        Outcome::Answered(LeaseAnswer::KeepAlive(answer)) => u64::try_from(answer.ttl).ok().filter(|ttl| *ttl > 0),
+        Outcome::Served(LeaseResponse::KeepAlive(response)) => u64::try_from(response.ttl).ok().filter(|ttl| *ttl > 0),
         _ => None,
     }
 }
@@ -195,7 +195,7 @@ async fn renew_on(
     client: &mut SimClient,
     stream: &mut KeepAliveStream,
     ids: &[i64],
-) -> Vec<(i64, Outcome<LeaseAnswer>)> {
+) -> Vec<(i64, Outcome<LeaseResponse>)> {
     let asked: Vec<_> = ids.iter().map(|&id| (id, client.begin_keep_alive(stream, id))).collect();
     let mut renewed = Vec::new();
     let mut is_broken = false;
@@ -208,8 +208,8 @@ async fn renew_on(
 }
 
 /// Removes the lease from `held` if the answer says that it has ended.
-fn forget_dead(client: &mut SimClient, held: &mut Vec<i64>, id: i64, renewed: &Outcome<LeaseAnswer>) {
-    if matches!(renewed, Outcome::Answered(LeaseAnswer::KeepAlive(answer)) if answer.ttl == 0) && !clings(client) {
+fn forget_dead(client: &mut SimClient, held: &mut Vec<i64>, id: i64, renewed: &Outcome<LeaseResponse>) {
+    if matches!(renewed, Outcome::Served(LeaseResponse::KeepAlive(response)) if response.ttl == 0) && !clings(client) {
         held.retain(|other| *other != id);
     }
 }

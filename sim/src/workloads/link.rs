@@ -22,12 +22,12 @@ use quorate_runtime::sync::oneshot;
 use quorate_runtime::{BoxFuture, Rt};
 use tonic::Status;
 
-use crate::history::auth::{AuthAnswer, AuthRequest};
-use crate::history::election::{ElectionAnswer, ElectionRequest};
-use crate::history::lease::{LeaseAnswer, LeaseRequest};
-use crate::history::lock::{LockAnswer, LockRequest};
-use crate::history::operator::{OperatorAnswer, OperatorRequest};
-use crate::history::{KvAnswer, KvRequest};
+use crate::history::auth::{AuthRequest, AuthResponse};
+use crate::history::election::{ElectionRequest, ElectionResponse};
+use crate::history::lease::{LeaseRequest, LeaseResponse};
+use crate::history::lock::{LockCallResponse, LockRequest};
+use crate::history::operator::{OperatorRequest, OperatorResponse};
+use crate::history::{KvRequest, KvResponse};
 use crate::workloads::connection::{Connection, SharedToken};
 use crate::workloads::{operate, users};
 use crate::world::clock;
@@ -126,17 +126,17 @@ impl MemberLink {
 
     /// Calls the KV service. If the call fails, its outcome is unknown, except for the errors which promise that
     /// nothing was changed. The member is told the time `limit`.
-    pub async fn call(&mut self, request: KvRequest, limit: Option<Duration>) -> Result<KvAnswer, Status> {
+    pub async fn call(&mut self, request: KvRequest, limit: Option<Duration>) -> Result<KvResponse, Status> {
         match self {
             Self::Grpc(_, kv) => Ok(match request {
-                KvRequest::Range(range) => KvAnswer::Range(kv.range(limited(range, limit)).await?.into_inner()),
-                KvRequest::Put(put) => KvAnswer::Put(kv.put(limited(put, limit)).await?.into_inner()),
+                KvRequest::Range(range) => KvResponse::Range(kv.range(limited(range, limit)).await?.into_inner()),
+                KvRequest::Put(put) => KvResponse::Put(kv.put(limited(put, limit)).await?.into_inner()),
                 KvRequest::Delete(delete) => {
-                    KvAnswer::Delete(kv.delete_range(limited(delete, limit)).await?.into_inner())
+                    KvResponse::Delete(kv.delete_range(limited(delete, limit)).await?.into_inner())
                 }
-                KvRequest::Txn(txn) => KvAnswer::Txn(kv.txn(limited(txn, limit)).await?.into_inner()),
+                KvRequest::Txn(txn) => KvResponse::Txn(kv.txn(limited(txn, limit)).await?.into_inner()),
                 KvRequest::Compact(compact) => {
-                    KvAnswer::Compact(kv.compact(limited(compact, limit)).await?.into_inner())
+                    KvResponse::Compact(kv.compact(limited(compact, limit)).await?.into_inner())
                 }
             }),
             Self::Direct(link) => link.kv(request, limit).await,
@@ -144,53 +144,53 @@ impl MemberLink {
     }
 
     /// Calls the lease service. A keep-alive opens a stream for its only message.
-    pub async fn lease(&mut self, request: LeaseRequest) -> Result<LeaseAnswer, Status> {
+    pub async fn lease(&mut self, request: LeaseRequest) -> Result<LeaseResponse, Status> {
         let connection = match self {
             Self::Grpc(connection, _) => connection,
             Self::Direct(link) => return link.call(|api| Box::pin(handle_lease(api, request))).await,
         };
         let mut client = LeaseClient::with_origin(connection.clone(), connection.origin());
         Ok(match request {
-            LeaseRequest::Grant(grant) => LeaseAnswer::Grant(client.lease_grant(grant).await?.into_inner()),
-            LeaseRequest::Revoke(revoke) => LeaseAnswer::Revoke(client.lease_revoke(revoke).await?.into_inner()),
+            LeaseRequest::Grant(grant) => LeaseResponse::Grant(client.lease_grant(grant).await?.into_inner()),
+            LeaseRequest::Revoke(revoke) => LeaseResponse::Revoke(client.lease_revoke(revoke).await?.into_inner()),
             LeaseRequest::TimeToLive(question) => {
-                LeaseAnswer::TimeToLive(client.lease_time_to_live(question).await?.into_inner())
+                LeaseResponse::TimeToLive(client.lease_time_to_live(question).await?.into_inner())
             }
-            LeaseRequest::Leases(question) => LeaseAnswer::Leases(client.lease_leases(question).await?.into_inner()),
+            LeaseRequest::Leases(question) => LeaseResponse::Leases(client.lease_leases(question).await?.into_inner()),
             LeaseRequest::KeepAlive(renewal) => {
                 let mut stream = KeepAliveStream::open(&connection.signed()).await?;
                 stream.renew(renewal.id);
                 let broken = || Status::unavailable("the stream ended without an answer");
-                LeaseAnswer::KeepAlive(stream.next().await?.ok_or_else(broken)?)
+                LeaseResponse::KeepAlive(stream.next().await?.ok_or_else(broken)?)
             }
         })
     }
 
     /// Calls the lock service.
-    pub async fn lock(&mut self, request: LockRequest) -> Result<LockAnswer, Status> {
+    pub async fn lock(&mut self, request: LockRequest) -> Result<LockCallResponse, Status> {
         let connection = match self {
             Self::Grpc(connection, _) => connection,
             Self::Direct(link) => return link.call(|api| Box::pin(handle_lock(api, request))).await,
         };
         let mut client = LockClient::with_origin(connection.clone(), connection.origin());
         Ok(match request {
-            LockRequest::Lock(lock) => LockAnswer::Lock(client.lock(lock).await?.into_inner()),
-            LockRequest::Unlock(unlock) => LockAnswer::Unlock(client.unlock(unlock).await?.into_inner()),
+            LockRequest::Lock(lock) => LockCallResponse::Lock(client.lock(lock).await?.into_inner()),
+            LockRequest::Unlock(unlock) => LockCallResponse::Unlock(client.unlock(unlock).await?.into_inner()),
         })
     }
 
     /// Calls the election service.
-    pub async fn elect(&mut self, request: ElectionRequest) -> Result<ElectionAnswer, Status> {
+    pub async fn elect(&mut self, request: ElectionRequest) -> Result<ElectionResponse, Status> {
         let connection = match self {
             Self::Grpc(connection, _) => connection,
             Self::Direct(link) => return link.call(|api| Box::pin(handle_election(api, request))).await,
         };
         let mut client = ElectionClient::with_origin(connection.clone(), connection.origin());
         Ok(match request {
-            ElectionRequest::Campaign(asked) => ElectionAnswer::Campaign(client.campaign(asked).await?.into_inner()),
-            ElectionRequest::Proclaim(asked) => ElectionAnswer::Proclaim(client.proclaim(asked).await?.into_inner()),
-            ElectionRequest::Leader(asked) => ElectionAnswer::Leader(client.leader(asked).await?.into_inner()),
-            ElectionRequest::Resign(asked) => ElectionAnswer::Resign(client.resign(asked).await?.into_inner()),
+            ElectionRequest::Campaign(asked) => ElectionResponse::Campaign(client.campaign(asked).await?.into_inner()),
+            ElectionRequest::Proclaim(asked) => ElectionResponse::Proclaim(client.proclaim(asked).await?.into_inner()),
+            ElectionRequest::Leader(asked) => ElectionResponse::Leader(client.leader(asked).await?.into_inner()),
+            ElectionRequest::Resign(asked) => ElectionResponse::Resign(client.resign(asked).await?.into_inner()),
         })
     }
 
@@ -205,7 +205,7 @@ impl MemberLink {
     }
 
     /// Calls the Auth service.
-    pub async fn auth(&mut self, request: AuthRequest) -> Result<AuthAnswer, Status> {
+    pub async fn auth(&mut self, request: AuthRequest) -> Result<AuthResponse, Status> {
         match self {
             Self::Grpc(connection, _) => users::call(connection, request).await,
             Self::Direct(link) => link.call(|api| Box::pin(users::handle(api, request))).await,
@@ -217,7 +217,7 @@ impl MemberLink {
         &mut self,
         machine: &MemberMachine,
         request: OperatorRequest,
-    ) -> Result<OperatorAnswer, Status> {
+    ) -> Result<OperatorResponse, Status> {
         match self {
             Self::Grpc(connection, _) => operate::operate(connection, machine, request).await,
             Self::Direct(link) => {
@@ -229,13 +229,13 @@ impl MemberLink {
 
     /// Reads a range with RangeStream, and joins the pieces of the answer. In core depth this is a normal range,
     /// because values travel in one piece.
-    pub async fn stream(&mut self, range: pb::RangeRequest) -> Result<KvAnswer, Status> {
+    pub async fn stream(&mut self, range: pb::RangeRequest) -> Result<KvResponse, Status> {
         let kv = match self {
             Self::Grpc(_, kv) => kv,
             Self::Direct(link) => return link.call(|api| Box::pin(handle(api, KvRequest::Range(range)))).await,
         };
         let is_of_now = range.revision <= 0;
-        join_pieces(kv.range_stream(range).await?.into_inner(), is_of_now).await.map(KvAnswer::Range)
+        join_pieces(kv.range_stream(range).await?.into_inner(), is_of_now).await.map(KvResponse::Range)
     }
 }
 
@@ -273,7 +273,7 @@ impl DirectLink {
     }
 
     /// Calls the KV service. As over gRPC, the member drops the call when its `limit` has passed.
-    async fn kv(&self, request: KvRequest, limit: Option<Duration>) -> Result<KvAnswer, Status> {
+    async fn kv(&self, request: KvRequest, limit: Option<Duration>) -> Result<KvResponse, Status> {
         let (net, from, to) = (Arc::clone(&self.net), self.from, Arc::clone(&self.to));
         let line = self.server().map(|server| server.line).unwrap_or_default();
         let kind = match &request {
@@ -284,12 +284,12 @@ impl DirectLink {
         let handling = move |api| -> BoxFuture<'static, _> {
             Box::pin(async move {
                 let place = kind.map(|kind| line.enter(net, to, from, kind));
-                let answer = match limit {
+                let response = match limit {
                     Some(limit) => clock::by(clock::now().plus(limit), handle(api, request)).await,
                     None => Some(handle(api, request).await),
                 };
-                place.filter(|_| matches!(answer, Some(Ok(_)))).into_iter().for_each(Place::served);
-                answer.unwrap_or_else(|| Err(Status::deadline_exceeded("context deadline exceeded")))
+                place.filter(|_| matches!(response, Some(Ok(_)))).into_iter().for_each(Place::served);
+                response.unwrap_or_else(|| Err(Status::deadline_exceeded("context deadline exceeded")))
             })
         };
         self.call(handling).await
@@ -304,7 +304,7 @@ impl DirectLink {
             return Err(broken());
         }
         let Some(server) = self.server() else { return Err(broken()) };
-        let (mut reply, answer) = oneshot::channel();
+        let (mut reply, response) = oneshot::channel();
         let credentials = Credentials { token: self.token.get().map(|token| token.to_string()), ..Default::default() };
         let caller = Address::Unix(self.from.to_string().into());
         let handling = handle(server.api.with_credentials(credentials).with_caller(caller));
@@ -317,46 +317,46 @@ impl DirectLink {
             };
             quorate_runtime::select! {
                 biased;
-                answer = handling => drop(reply.send(answer)),
+                response = handling => drop(reply.send(response)),
                 _ = is_reset => {}
             }
         });
         server.rt.spawn_on(from as usize % server.rt.reactor_count(), Box::new(|| call));
-        let Ok(answer) = answer.await else { return Err(broken()) };
+        let Ok(response) = response.await else { return Err(broken()) };
         match self.net.travel(self.to.machine, self.from).await {
-            true => answer,
+            true => response,
             false => Err(broken()),
         }
     }
 }
 
-async fn handle(api: Arc<Api>, request: KvRequest) -> Result<KvAnswer, Status> {
+async fn handle(api: Arc<Api>, request: KvRequest) -> Result<KvResponse, Status> {
     api.admit_call(matches!(&request, KvRequest::Range(range) if range.serializable))?;
     Ok(match request {
-        KvRequest::Range(range) => KvAnswer::Range(api.range(range).await?),
-        KvRequest::Put(put) => KvAnswer::Put(api.put(put).await?),
-        KvRequest::Delete(delete) => KvAnswer::Delete(api.delete_range(delete).await?),
-        KvRequest::Txn(txn) => KvAnswer::Txn(api.txn(txn).await?),
-        KvRequest::Compact(compact) => KvAnswer::Compact(api.compact(compact).await?),
+        KvRequest::Range(range) => KvResponse::Range(api.range(range).await?),
+        KvRequest::Put(put) => KvResponse::Put(api.put(put).await?),
+        KvRequest::Delete(delete) => KvResponse::Delete(api.delete_range(delete).await?),
+        KvRequest::Txn(txn) => KvResponse::Txn(api.txn(txn).await?),
+        KvRequest::Compact(compact) => KvResponse::Compact(api.compact(compact).await?),
     })
 }
 
-async fn handle_lease(api: Arc<Api>, request: LeaseRequest) -> Result<LeaseAnswer, Status> {
+async fn handle_lease(api: Arc<Api>, request: LeaseRequest) -> Result<LeaseResponse, Status> {
     api.admit_call(false)?;
     Ok(match request {
-        LeaseRequest::Grant(grant) => LeaseAnswer::Grant(api.lease_grant(grant).await?),
-        LeaseRequest::Revoke(revoke) => LeaseAnswer::Revoke(api.lease_revoke(revoke).await?),
-        LeaseRequest::TimeToLive(question) => LeaseAnswer::TimeToLive(api.lease_time_to_live(question).await?),
-        LeaseRequest::Leases(question) => LeaseAnswer::Leases(api.lease_leases(question).await?),
-        LeaseRequest::KeepAlive(renewal) => LeaseAnswer::KeepAlive(api.keep_alive_once(renewal).await?),
+        LeaseRequest::Grant(grant) => LeaseResponse::Grant(api.lease_grant(grant).await?),
+        LeaseRequest::Revoke(revoke) => LeaseResponse::Revoke(api.lease_revoke(revoke).await?),
+        LeaseRequest::TimeToLive(question) => LeaseResponse::TimeToLive(api.lease_time_to_live(question).await?),
+        LeaseRequest::Leases(question) => LeaseResponse::Leases(api.lease_leases(question).await?),
+        LeaseRequest::KeepAlive(renewal) => LeaseResponse::KeepAlive(api.keep_alive_once(renewal).await?),
     })
 }
 
-async fn handle_lock(api: Arc<Api>, request: LockRequest) -> Result<LockAnswer, Status> {
+async fn handle_lock(api: Arc<Api>, request: LockRequest) -> Result<LockCallResponse, Status> {
     api.admit_call(false)?;
     Ok(match request {
-        LockRequest::Lock(lock) => LockAnswer::Lock(api.lock(lock).await?),
-        LockRequest::Unlock(unlock) => LockAnswer::Unlock(api.unlock(unlock).await?),
+        LockRequest::Lock(lock) => LockCallResponse::Lock(api.lock(lock).await?),
+        LockRequest::Unlock(unlock) => LockCallResponse::Unlock(api.unlock(unlock).await?),
     })
 }
 
@@ -365,12 +365,12 @@ async fn handle_alarm(api: Arc<Api>, request: pb::AlarmRequest) -> Result<pb::Al
     api.alarm(request).await
 }
 
-async fn handle_election(api: Arc<Api>, request: ElectionRequest) -> Result<ElectionAnswer, Status> {
+async fn handle_election(api: Arc<Api>, request: ElectionRequest) -> Result<ElectionResponse, Status> {
     api.admit_call(false)?;
     Ok(match request {
-        ElectionRequest::Campaign(asked) => ElectionAnswer::Campaign(api.campaign(asked).await?),
-        ElectionRequest::Proclaim(asked) => ElectionAnswer::Proclaim(api.proclaim(asked).await?),
-        ElectionRequest::Leader(asked) => ElectionAnswer::Leader(api.leader(asked).await?),
-        ElectionRequest::Resign(asked) => ElectionAnswer::Resign(api.resign(asked).await?),
+        ElectionRequest::Campaign(asked) => ElectionResponse::Campaign(api.campaign(asked).await?),
+        ElectionRequest::Proclaim(asked) => ElectionResponse::Proclaim(api.proclaim(asked).await?),
+        ElectionRequest::Leader(asked) => ElectionResponse::Leader(api.leader(asked).await?),
+        ElectionRequest::Resign(asked) => ElectionResponse::Resign(api.resign(asked).await?),
     })
 }

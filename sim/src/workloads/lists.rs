@@ -18,7 +18,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::BoxFuture;
 
 use super::{SimClient, Workload};
-use crate::history::{KvAnswer, KvRequest, Outcome};
+use crate::history::{KvRequest, KvResponse, Outcome};
 use crate::lists::{self, decode, encode};
 use crate::world::dice::Dice;
 
@@ -92,8 +92,8 @@ impl Lists {
         let serializable = client.dice.percent(self.serializable_reads);
         let success = keys.iter().map(|key| read(key, serializable)).collect();
         let reading = pb::TxnRequest { success, ..Default::default() };
-        let Outcome::Answered(KvAnswer::Txn(answer)) = client.call(KvRequest::Txn(reading)).await else { return };
-        let mut seen = rows(&answer);
+        let Outcome::Served(KvResponse::Txn(response)) = client.call(KvRequest::Txn(reading)).await else { return };
+        let mut seen = rows(&response);
         for (&place, key) in places.iter().zip(&keys) {
             if self.is_full(seen.get(key)) {
                 growing[place] += self.open;
@@ -110,7 +110,7 @@ impl Lists {
         for _ in 0..2 {
             let Some(txn) = self.draw_append(client, &keys, &seen) else { return };
             match client.call(KvRequest::Txn(txn)).await {
-                Outcome::Answered(KvAnswer::Txn(answer)) if !answer.succeeded => seen = rows(&answer),
+                Outcome::Served(KvResponse::Txn(response)) if !response.succeeded => seen = rows(&response),
                 _ => return,
             }
         }
@@ -161,8 +161,8 @@ fn read(key: &Bytes, serializable: bool) -> pb::RequestOp {
 }
 
 /// The lists that an answer contains. Rows that do not decode are left out here; the checkers report them.
-fn rows(answer: &pb::TxnResponse) -> BTreeMap<Bytes, ListVersion> {
-    let ranges = answer.responses.iter().filter_map(|op| match &op.response {
+fn rows(response: &pb::TxnResponse) -> BTreeMap<Bytes, ListVersion> {
+    let ranges = response.responses.iter().filter_map(|op| match &op.response {
         Some(Response::ResponseRange(range)) => Some(&range.kvs),
         _ => None,
     });

@@ -15,8 +15,8 @@ use quorate_proto::v3lockpb::{LockRequest as Lock, UnlockRequest as Unlock};
 use quorate_runtime::BoxFuture;
 
 use super::{SimClient, Workload};
-use crate::history::lease::{LeaseAnswer, LeaseRequest};
-use crate::history::lock::{LockAnswer, LockRequest};
+use crate::history::lease::{LeaseRequest, LeaseResponse};
+use crate::history::lock::{LockCallResponse, LockRequest};
 use crate::history::{KvRequest, Outcome, queue};
 use crate::world::clock;
 use crate::world::dice::Dice;
@@ -76,7 +76,7 @@ impl Locks {
         let name: Bytes = format!("lock{}", client.dice.below(self.names)).into();
         let patience = Duration::from_millis(client.dice.between(100, self.patience_max_ms));
         let asked = LockRequest::Lock(Lock { name, lease });
-        let Outcome::Answered(LockAnswer::Lock(owned)) = client.lock(asked.clone(), patience).await else {
+        let Outcome::Served(LockCallResponse::Lock(owned)) = client.lock(asked.clone(), patience).await else {
             // The client may still stand in the queue. If its lease has ended, the error says so.
             let has_lost_it = ["lease not found", "expired"].iter().any(|what| client.last_error.contains(what));
             return (!has_lost_it && client.dice.percent(70)).then_some(lease);
@@ -121,7 +121,7 @@ impl SimClient {
     pub(super) async fn grant(&mut self, ttl_max_secs: u64) -> Option<i64> {
         let ttl = self.dice.between(1, ttl_max_secs) as i64;
         match self.lease(LeaseRequest::Grant(pb::LeaseGrantRequest { ttl, id: 0 })).await {
-            Outcome::Answered(LeaseAnswer::Grant(granted)) => Some(granted.id),
+            Outcome::Served(LeaseResponse::Grant(granted)) => Some(granted.id),
             _ => {
                 let pause_ms = self.dice.between(10, 200);
                 clock::sleep(Duration::from_millis(pause_ms)).await;

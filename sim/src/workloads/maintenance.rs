@@ -23,7 +23,7 @@ use tonic::Status;
 use super::client::within;
 use super::connection::Connection;
 use super::{SimClient, Workload};
-use crate::history::{KvAnswer, KvRequest};
+use crate::history::{KvRequest, KvResponse};
 use crate::world::clock;
 use crate::world::cluster::Depth;
 use crate::world::dice::Dice;
@@ -123,8 +123,8 @@ impl Maintenance {
             }
         };
         match file.and_then(state) {
-            Ok(answer) => {
-                client.finish(ticket, Some(Ok(KvAnswer::Range(answer))));
+            Ok(response) => {
+                client.finish(ticket, Some(Ok(KvResponse::Range(response))));
             }
             Err(what) => {
                 client.complain(format!("client {} got a snapshot that is not whole: {what}", client.number));

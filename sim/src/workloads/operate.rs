@@ -12,7 +12,7 @@ use quorate_runtime::witness;
 use tonic::Status;
 
 use super::connection::Connection;
-use crate::history::operator::{OperatorAnswer, OperatorRequest};
+use crate::history::operator::{OperatorRequest, OperatorResponse};
 use crate::world::cluster::MemberMachine;
 
 /// Calls the member of `machine` over `connection`, which must lead to it.
@@ -20,32 +20,34 @@ pub async fn operate(
     connection: &Connection,
     machine: &MemberMachine,
     request: OperatorRequest,
-) -> Result<OperatorAnswer, Status> {
+) -> Result<OperatorResponse, Status> {
     let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
     let mut cluster = ClusterClient::with_origin(connection.clone(), connection.origin());
     Ok(match request {
         OperatorRequest::Status => {
-            OperatorAnswer::Status(Box::new(maintenance.status(StatusRequest {}).await?.into_inner()))
+            OperatorResponse::Status(Box::new(maintenance.status(StatusRequest {}).await?.into_inner()))
         }
-        OperatorRequest::HashKv(asked) => OperatorAnswer::HashKv(maintenance.hash_kv(asked).await?.into_inner()),
+        OperatorRequest::HashKv(asked) => OperatorResponse::HashKv(maintenance.hash_kv(asked).await?.into_inner()),
         OperatorRequest::MoveLeader(asked) => {
             let asked_in = term(machine);
             maintenance.move_leader(asked).await?;
             moved(asked_in)
         }
         OperatorRequest::Downgrade(asked) => {
-            OperatorAnswer::Downgrade(maintenance.downgrade(asked).await?.into_inner())
+            OperatorResponse::Downgrade(maintenance.downgrade(asked).await?.into_inner())
         }
-        OperatorRequest::List(asked) => OperatorAnswer::Members(cluster.member_list(asked).await?.into_inner().members),
-        OperatorRequest::Add(asked) => OperatorAnswer::Members(cluster.member_add(asked).await?.into_inner().members),
+        OperatorRequest::List(asked) => {
+            OperatorResponse::Members(cluster.member_list(asked).await?.into_inner().members)
+        }
+        OperatorRequest::Add(asked) => OperatorResponse::Members(cluster.member_add(asked).await?.into_inner().members),
         OperatorRequest::Remove(asked) => {
-            OperatorAnswer::Members(cluster.member_remove(asked).await?.into_inner().members)
+            OperatorResponse::Members(cluster.member_remove(asked).await?.into_inner().members)
         }
         OperatorRequest::Update(asked) => {
-            OperatorAnswer::Members(cluster.member_update(asked).await?.into_inner().members)
+            OperatorResponse::Members(cluster.member_update(asked).await?.into_inner().members)
         }
         OperatorRequest::Promote(asked) => {
-            OperatorAnswer::Members(cluster.member_promote(asked).await?.into_inner().members)
+            OperatorResponse::Members(cluster.member_promote(asked).await?.into_inner().members)
         }
     })
 }
@@ -55,22 +57,22 @@ pub async fn handle(
     api: Arc<Api>,
     machine: Arc<MemberMachine>,
     request: OperatorRequest,
-) -> Result<OperatorAnswer, Status> {
+) -> Result<OperatorResponse, Status> {
     api.admit_call(request == OperatorRequest::Status)?;
     Ok(match request {
-        OperatorRequest::Status => OperatorAnswer::Status(Box::new(api.status(StatusRequest {}).await?)),
-        OperatorRequest::HashKv(asked) => OperatorAnswer::HashKv(api.hash_kv(asked).await?),
+        OperatorRequest::Status => OperatorResponse::Status(Box::new(api.status(StatusRequest {}).await?)),
+        OperatorRequest::HashKv(asked) => OperatorResponse::HashKv(api.hash_kv(asked).await?),
         OperatorRequest::MoveLeader(asked) => {
             let asked_in = term(&machine);
             api.move_leader(asked, None).await?;
             moved(asked_in)
         }
-        OperatorRequest::Downgrade(asked) => OperatorAnswer::Downgrade(api.downgrade(asked).await?),
-        OperatorRequest::List(asked) => OperatorAnswer::Members(api.member_list(asked).await?.members),
-        OperatorRequest::Add(asked) => OperatorAnswer::Members(api.member_add(asked).await?.members),
-        OperatorRequest::Remove(asked) => OperatorAnswer::Members(api.member_remove(asked).await?.members),
-        OperatorRequest::Update(asked) => OperatorAnswer::Members(api.member_update(asked).await?.members),
-        OperatorRequest::Promote(asked) => OperatorAnswer::Members(api.member_promote(asked).await?.members),
+        OperatorRequest::Downgrade(asked) => OperatorResponse::Downgrade(api.downgrade(asked).await?),
+        OperatorRequest::List(asked) => OperatorResponse::Members(api.member_list(asked).await?.members),
+        OperatorRequest::Add(asked) => OperatorResponse::Members(api.member_add(asked).await?.members),
+        OperatorRequest::Remove(asked) => OperatorResponse::Members(api.member_remove(asked).await?.members),
+        OperatorRequest::Update(asked) => OperatorResponse::Members(api.member_update(asked).await?.members),
+        OperatorRequest::Promote(asked) => OperatorResponse::Members(api.member_promote(asked).await?.members),
     })
 }
 
@@ -79,8 +81,8 @@ fn term(machine: &MemberMachine) -> u64 {
     machine.member().map_or(0, |member| member.raft_status().term.0)
 }
 
-fn moved(asked_in: u64) -> OperatorAnswer {
-    OperatorAnswer::MoveLeader(witness::leaders_since(asked_in).into_values().collect())
+fn moved(asked_in: u64) -> OperatorResponse {
+    OperatorResponse::MoveLeader(witness::leaders_since(asked_in).into_values().collect())
 }
 
 /// A request that validates, starts or cancels a downgrade of the cluster to `version`.

@@ -13,20 +13,24 @@ use tonic::{Code, Status};
 use tower_service::Service as _;
 
 use super::connection::Connection;
-use crate::history::{KvAnswer, KvRequest};
+use crate::history::{KvRequest, KvResponse};
 
 /// The length of the prefix of a gRPC message. It contains a flag, which tells whether the message is compressed, and
 /// the length of the message.
 const PREFIX_BYTES: usize = 5;
 
 /// Calls the KV service with a compressed request.
-pub async fn kv(connection: &Connection, request: KvRequest) -> Result<KvAnswer, Status> {
+pub async fn kv(connection: &Connection, request: KvRequest) -> Result<KvResponse, Status> {
     Ok(match request {
-        KvRequest::Range(range) => KvAnswer::Range(call(connection, "/etcdserverpb.KV/Range", &range).await?),
-        KvRequest::Put(put) => KvAnswer::Put(call(connection, "/etcdserverpb.KV/Put", &put).await?),
-        KvRequest::Delete(delete) => KvAnswer::Delete(call(connection, "/etcdserverpb.KV/DeleteRange", &delete).await?),
-        KvRequest::Txn(txn) => KvAnswer::Txn(call(connection, "/etcdserverpb.KV/Txn", &txn).await?),
-        KvRequest::Compact(compact) => KvAnswer::Compact(call(connection, "/etcdserverpb.KV/Compact", &compact).await?),
+        KvRequest::Range(range) => KvResponse::Range(call(connection, "/etcdserverpb.KV/Range", &range).await?),
+        KvRequest::Put(put) => KvResponse::Put(call(connection, "/etcdserverpb.KV/Put", &put).await?),
+        KvRequest::Delete(delete) => {
+            KvResponse::Delete(call(connection, "/etcdserverpb.KV/DeleteRange", &delete).await?)
+        }
+        KvRequest::Txn(txn) => KvResponse::Txn(call(connection, "/etcdserverpb.KV/Txn", &txn).await?),
+        KvRequest::Compact(compact) => {
+            KvResponse::Compact(call(connection, "/etcdserverpb.KV/Compact", &compact).await?)
+        }
     })
 }
 
@@ -43,9 +47,9 @@ async fn call<A: Message + Default>(connection: &Connection, path: &str, asked: 
         .expect("the parts are right");
     let (head, body) = connection.clone().call(request).await?.into_parts();
     check(&head.headers)?;
-    let answer = body.collect().await?;
-    check(answer.trailers().ok_or_else(|| Status::unavailable("the answer ends without a status"))?)?;
-    A::decode(unpack(&answer.to_bytes()).map_err(Status::internal)?)
+    let response = body.collect().await?;
+    check(response.trailers().ok_or_else(|| Status::unavailable("the answer ends without a status"))?)?;
+    A::decode(unpack(&response.to_bytes()).map_err(Status::internal)?)
         .map_err(|error| Status::internal(error.to_string()))
 }
 

@@ -88,7 +88,7 @@ pub async fn keep_room(client: &mut SimClient) {
 /// If a NOSPACE alarm stands, makes room and takes the alarm back. Steps that fail are not retried.
 /// Returns true if it has seen such an alarm.
 async fn make_room(client: &mut SimClient, is_as_for_etcd: bool) -> bool {
-    let Outcome::Answered(list) = client.alarm(pb::AlarmRequest::default()).await else { return false };
+    let Outcome::Served(list) = client.alarm(pb::AlarmRequest::default()).await else { return false };
     let no_space: Vec<_> = list.alarms.into_iter().filter(|alarm| alarm.alarm == AlarmType::Nospace as i32).collect();
     if no_space.is_empty() {
         return false;

@@ -11,7 +11,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::BoxFuture;
 
 use super::{SimClient, Workload};
-use crate::history::{KvAnswer, KvRequest, Outcome};
+use crate::history::{KvRequest, KvResponse, Outcome};
 use crate::world::dice::Dice;
 
 /// Chooses at random between the calls on one key. The fields are percentages of the calls; the rest are linearizable
@@ -78,7 +78,7 @@ impl Register {
 /// Reads the key, pauses, and puts a value only if no other client has changed the key meanwhile. Otherwise the same
 /// transaction reads the key again.
 async fn compare_and_put(client: &mut SimClient, key: Bytes) {
-    let Outcome::Answered(KvAnswer::Range(read)) = client.read(key.clone(), Bytes::new()).await else { return };
+    let Outcome::Served(KvResponse::Range(read)) = client.read(key.clone(), Bytes::new()).await else { return };
     let seen = match read.kvs.first().map(|row| KeyValue::decode(row.clone())) {
         Some(Ok(row)) => row.mod_revision,
         // The replay of the history reports rows that do not decode.

@@ -16,7 +16,7 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_types::Error;
 
 use super::SimClient;
-use crate::history::{KvAnswer, KvRequest, Outcome, RevisionDiff};
+use crate::history::{KvRequest, KvResponse, Outcome, RevisionDiff};
 use crate::world::clock;
 
 /// On busy machines, hundreds of reads would use up the time in which the cluster must recover.
@@ -88,8 +88,8 @@ async fn read_at(client: &mut SimClient, revision: i64) -> Result<StoreContents,
     let everything = Bytes::from_static(b"\0");
     let range = pb::RangeRequest { key: everything.clone(), range_end: everything, revision, ..Default::default() };
     match client.call(KvRequest::Range(range)).await {
-        Outcome::Answered(KvAnswer::Range(answer)) => {
-            let rows = answer.kvs.into_iter().map(|row| Some((KeyValue::decode(row.clone()).ok()?.key, row)));
+        Outcome::Served(KvResponse::Range(response)) => {
+            let rows = response.kvs.into_iter().map(|row| Some((KeyValue::decode(row.clone()).ok()?.key, row)));
             rows.collect::<Option<StoreContents>>().ok_or(ReadFailure::NotNow)
         }
         Outcome::Refused { message, .. } if message == Error::Compacted.message() => Err(ReadFailure::Compacted),

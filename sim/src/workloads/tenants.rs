@@ -99,7 +99,7 @@ impl Workload for Tenants {
                 loop {
                     let request = KvRequest::Put(put(client, TENANTS[0], 0));
                     match client.call(request).await {
-                        Outcome::Answered(_) => break,
+                        Outcome::Served(_) => break,
                         Outcome::Refused { .. } => make_room(client, TENANTS[0]).await,
                         // The member may be a learner.
                         Outcome::Unknown => client.pin(None),

@@ -9,7 +9,7 @@ use quorate_runtime::BoxFuture;
 
 use super::requests::{Draws as _, Parts};
 use super::{SimClient, Workload};
-use crate::history::lease::{LeaseAnswer, LeaseRequest};
+use crate::history::lease::{LeaseRequest, LeaseResponse};
 use crate::history::{KvRequest, Outcome};
 use crate::world::dice::Dice;
 
@@ -42,7 +42,7 @@ impl Workload for Txns {
             while client.goes_on() {
                 if client.dice.percent(self.grants) {
                     let grant = pb::LeaseGrantRequest { id: 0, ttl: client.dice.between(2, 20) as i64 };
-                    if let Outcome::Answered(LeaseAnswer::Grant(new)) = client.lease(LeaseRequest::Grant(grant)).await {
+                    if let Outcome::Served(LeaseResponse::Grant(new)) = client.lease(LeaseRequest::Grant(grant)).await {
                         lease = new.id;
                     }
                 }

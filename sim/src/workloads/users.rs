@@ -15,7 +15,7 @@ use tonic::Status;
 
 use super::connection::Connection;
 use crate::history::access::{Caller, KeyRange, ROOT};
-use crate::history::auth::{AuthAnswer, AuthRequest};
+use crate::history::auth::{AuthRequest, AuthResponse};
 use crate::world::clock::{self, SimTime};
 
 /// The user who may read and write all keys, and nothing else.
@@ -84,9 +84,9 @@ impl UserLogin {
 
     /// Notes the answer to [`UserLogin::request`]. While authentication is off, calls need no token. False if the login
     /// failed and the client still needs a token.
-    pub fn answered(&mut self, answer: Result<&AuthAnswer, &str>) -> bool {
-        match answer {
-            Ok(AuthAnswer::Token(token)) => self.token = Some((token.as_str().into(), clock::now())),
+    pub fn on_response(&mut self, response: Result<&AuthResponse, &str>) -> bool {
+        match response {
+            Ok(AuthResponse::Token(token)) => self.token = Some((token.as_str().into(), clock::now())),
             Err(message) if message == Error::AuthNotEnabled.message() => {}
             _ => return false,
         }
@@ -159,26 +159,26 @@ pub(crate) fn revoke_permission(role: &str, keys: KeyRange) -> AuthRequest {
 }
 
 /// Calls the Auth service of the member to which `connection` leads.
-pub async fn call(connection: &Connection, request: AuthRequest) -> Result<AuthAnswer, Status> {
+pub async fn call(connection: &Connection, request: AuthRequest) -> Result<AuthResponse, Status> {
     let mut auth = AuthClient::with_origin(connection.clone(), connection.origin());
     Ok(match request {
         AuthRequest::Enable => changed(auth.auth_enable(pb::AuthEnableRequest {}).await?),
         AuthRequest::Disable => changed(auth.auth_disable(pb::AuthDisableRequest {}).await?),
         AuthRequest::Status => status(&auth.auth_status(pb::AuthStatusRequest {}).await?.into_inner()),
-        AuthRequest::Authenticate(asked) => AuthAnswer::Token(auth.authenticate(asked).await?.into_inner().token),
+        AuthRequest::Authenticate(asked) => AuthResponse::Token(auth.authenticate(asked).await?.into_inner().token),
         AuthRequest::UserAdd(asked) => changed(auth.user_add(asked).await?),
-        AuthRequest::UserGet(asked) => AuthAnswer::Names(auth.user_get(asked).await?.into_inner().roles),
+        AuthRequest::UserGet(asked) => AuthResponse::Names(auth.user_get(asked).await?.into_inner().roles),
         AuthRequest::UserList => {
-            AuthAnswer::Names(auth.user_list(pb::AuthUserListRequest {}).await?.into_inner().users)
+            AuthResponse::Names(auth.user_list(pb::AuthUserListRequest {}).await?.into_inner().users)
         }
         AuthRequest::UserDelete(asked) => changed(auth.user_delete(asked).await?),
         AuthRequest::ChangePassword(asked) => changed(auth.user_change_password(asked).await?),
         AuthRequest::GrantRole(asked) => changed(auth.user_grant_role(asked).await?),
         AuthRequest::RevokeRole(asked) => changed(auth.user_revoke_role(asked).await?),
         AuthRequest::RoleAdd(asked) => changed(auth.role_add(asked).await?),
-        AuthRequest::RoleGet(asked) => AuthAnswer::Permissions(auth.role_get(asked).await?.into_inner().perm),
+        AuthRequest::RoleGet(asked) => AuthResponse::Permissions(auth.role_get(asked).await?.into_inner().perm),
         AuthRequest::RoleList => {
-            AuthAnswer::Names(auth.role_list(pb::AuthRoleListRequest {}).await?.into_inner().roles)
+            AuthResponse::Names(auth.role_list(pb::AuthRoleListRequest {}).await?.into_inner().roles)
         }
         AuthRequest::RoleDelete(asked) => changed(auth.role_delete(asked).await?),
         AuthRequest::GrantPermission(asked) => changed(auth.role_grant_permission(asked).await?),
@@ -187,23 +187,23 @@ pub async fn call(connection: &Connection, request: AuthRequest) -> Result<AuthA
 }
 
 /// Calls the Auth service of `api` directly.
-pub async fn handle(api: Arc<Api>, request: AuthRequest) -> Result<AuthAnswer, Status> {
+pub async fn handle(api: Arc<Api>, request: AuthRequest) -> Result<AuthResponse, Status> {
     api.admit_call(false)?;
     Ok(match request {
         AuthRequest::Enable => changed(api.auth_enable(pb::AuthEnableRequest {}).await?),
         AuthRequest::Disable => changed(api.auth_disable(pb::AuthDisableRequest {}).await?),
         AuthRequest::Status => status(&api.auth_status(pb::AuthStatusRequest {}).await?),
-        AuthRequest::Authenticate(asked) => AuthAnswer::Token(api.authenticate(asked).await?.token),
+        AuthRequest::Authenticate(asked) => AuthResponse::Token(api.authenticate(asked).await?.token),
         AuthRequest::UserAdd(asked) => changed(api.user_add(asked).await?),
-        AuthRequest::UserGet(asked) => AuthAnswer::Names(api.user_get(asked).await?.roles),
-        AuthRequest::UserList => AuthAnswer::Names(api.user_list(pb::AuthUserListRequest {}).await?.users),
+        AuthRequest::UserGet(asked) => AuthResponse::Names(api.user_get(asked).await?.roles),
+        AuthRequest::UserList => AuthResponse::Names(api.user_list(pb::AuthUserListRequest {}).await?.users),
         AuthRequest::UserDelete(asked) => changed(api.user_delete(asked).await?),
         AuthRequest::ChangePassword(asked) => changed(api.user_change_password(asked).await?),
         AuthRequest::GrantRole(asked) => changed(api.user_grant_role(asked).await?),
         AuthRequest::RevokeRole(asked) => changed(api.user_revoke_role(asked).await?),
         AuthRequest::RoleAdd(asked) => changed(api.role_add(asked).await?),
-        AuthRequest::RoleGet(asked) => AuthAnswer::Permissions(api.role_get(asked).await?.perm),
-        AuthRequest::RoleList => AuthAnswer::Names(api.role_list(pb::AuthRoleListRequest {}).await?.roles),
+        AuthRequest::RoleGet(asked) => AuthResponse::Permissions(api.role_get(asked).await?.perm),
+        AuthRequest::RoleList => AuthResponse::Names(api.role_list(pb::AuthRoleListRequest {}).await?.roles),
         AuthRequest::RoleDelete(asked) => changed(api.role_delete(asked).await?),
         AuthRequest::GrantPermission(asked) => changed(api.role_grant_permission(asked).await?),
         AuthRequest::RevokePermission(asked) => changed(api.role_revoke_permission(asked).await?),
@@ -211,10 +211,10 @@ pub async fn handle(api: Arc<Api>, request: AuthRequest) -> Result<AuthAnswer, S
 }
 
 /// Converts the response to a change, which contains only a header.
-fn changed<T>(_: T) -> AuthAnswer {
-    AuthAnswer::Changed
+fn changed<T>(_: T) -> AuthResponse {
+    AuthResponse::Changed
 }
 
-fn status(answer: &pb::AuthStatusResponse) -> AuthAnswer {
-    AuthAnswer::Status { is_enabled: answer.enabled, revision: answer.auth_revision }
+fn status(response: &pb::AuthStatusResponse) -> AuthResponse {
+    AuthResponse::Status { is_enabled: response.enabled, revision: response.auth_revision }
 }

@@ -17,7 +17,7 @@ use tonic::Status;
 
 use super::{SimClient, Workload};
 use crate::history::Outcome;
-use crate::history::v2::{V2Answer, V2Request, V2Told};
+use crate::history::v2::{V2Request, V2Response, V2Told};
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::MemberMachine;
 use crate::world::dice::Dice;
@@ -121,7 +121,7 @@ impl Workload for V2 {
                 let path = self.path(&mut client.dice);
                 let is_recursive = client.dice.percent(50);
                 let patience = client.options.timeout;
-                let answer = if drawn < self.quorum_reads {
+                let response = if drawn < self.quorum_reads {
                     let request =
                         Request { method: "QGET".to_owned(), path, recursive: is_recursive, ..Request::default() };
                     client.v2(V2Request::Do { request, ttl_secs: None }, patience).await
@@ -138,7 +138,7 @@ impl Workload for V2 {
                     let write = self.write(client, &last);
                     client.v2(write, patience).await
                 };
-                if let Outcome::Answered(V2Answer { told: V2Told::Event(event), .. }) = answer {
+                if let Outcome::Served(V2Response { told: V2Told::Event(event), .. }) = response {
                     seen = event.index;
                     last = Some(*event);
                 }
@@ -164,7 +164,7 @@ pub(super) async fn call(
     request: V2Request,
     limit: Duration,
     reads_slowly: bool,
-) -> Result<V2Answer, Status> {
+) -> Result<V2Response, Status> {
     let broken = || Status::unavailable("the connection broke");
     if !net.travel(from, to.machine).await {
         return Err(broken());
@@ -183,19 +183,19 @@ pub(super) async fn call(
             None => return Err(broken()),
         }
     } else {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let rt = server.rt.clone();
         server.rt.spawn(Box::pin(async move {
             // The client may have given up already.
             let _ = reply.send(handle(&rt, &member, request).await);
         }));
-        answer.await.map_err(|_died| broken())??
+        response.await.map_err(|_died| broken())??
     };
-    if net.travel(to.machine, from).await { Ok(V2Answer { process, told }) } else { Err(broken()) }
+    if net.travel(to.machine, from).await { Ok(V2Response { process, told }) } else { Err(broken()) }
 }
 
 async fn handle(rt: &Rt, member: &Member, request: V2Request) -> Result<V2Told, Status> {
-    let answer = match request {
+    let response = match request {
         V2Request::Do { mut request, ttl_secs } => {
             if let Some(ttl_secs) = ttl_secs {
                 request.expiration =
@@ -206,7 +206,7 @@ async fn handle(rt: &Rt, member: &Member, request: V2Request) -> Result<V2Told, 
         V2Request::Get { path, is_recursive } => member.v2_get(&path, is_recursive, true).map_err(V2Error::Store),
         V2Request::Watch { .. } => unreachable!("watches are handled apart"),
     };
-    match answer {
+    match response {
         Ok(event) => Ok(V2Told::Event(Box::new(event))),
         Err(V2Error::Store(error)) => Ok(V2Told::Refused(error)),
         Err(V2Error::Server(error)) => Err(Status::unavailable(error.to_string())),

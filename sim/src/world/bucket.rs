@@ -81,7 +81,7 @@ struct State {
     /// The processes that have written pieces, each with the series and its last entry there.
     writers: BTreeMap<(ProcessId, String), u64>,
     /// For each process, the name of a new series that it has put without success.
-    unanswered: BTreeMap<ProcessId, String>,
+    pending: BTreeMap<ProcessId, String>,
     /// Such names that were given up for another one, although no later series had begun.
     abandoned: Vec<String>,
 }
@@ -117,7 +117,7 @@ impl SimBucket {
             until: SimTime::default(),
             removed: BTreeMap::new(),
             writers: BTreeMap::new(),
-            unanswered: BTreeMap::new(),
+            pending: BTreeMap::new(),
             abandoned: Vec::new(),
         };
         Arc::new(Self { node: world.new_node("bucket"), state: Mutex::new(state) })
@@ -255,7 +255,7 @@ impl State {
         if !name_of(path).is_some_and(is_new) {
             return false;
         }
-        let earlier = self.unanswered.insert(process, path.to_owned()).filter(|earlier| earlier != path);
+        let earlier = self.pending.insert(process, path.to_owned()).filter(|earlier| earlier != path);
         let is_last = |earlier: &String| self.keys.iter().all(|key| name_of(key) <= name_of(earlier));
         self.abandoned.extend(earlier.filter(is_last));
         true
@@ -331,16 +331,16 @@ impl BucketClient {
         &self,
         effect: impl FnOnce(&mut State) -> io::Result<T> + Send + 'static,
     ) -> BoxFuture<'_, io::Result<T>> {
-        let (bucket, (answer, answered)) = (Arc::clone(&self.bucket), oneshot::channel());
+        let (bucket, (response, responded)) = (Arc::clone(&self.bucket), oneshot::channel());
         let (time, has_effect, succeeds) = lock(&bucket.state).fate(self.process.0);
         self.bucket.node.spawn(async move {
             clock::sleep(time).await;
             if let Some(result) = has_effect.then(|| effect(&mut lock(&bucket.state))).filter(|_| succeeds) {
                 // The caller may have given up.
-                let _ = answer.send(result);
+                let _ = response.send(result);
             }
         });
-        Box::pin(async { answered.await.unwrap_or_else(|_| Err(io::Error::other("injected failure of the store"))) })
+        Box::pin(async { responded.await.unwrap_or_else(|_| Err(io::Error::other("injected failure of the store"))) })
     }
 }
 
@@ -353,7 +353,7 @@ impl ObjectStore for BucketClient {
     fn put(&self, path: String, object: Bytes) -> BoxFuture<'_, io::Result<()>> {
         let (process, bucket) = (self.process, Arc::clone(&self.bucket));
         let is_new_name = lock(&bucket.state).note_new_name(process, &path);
-        let answer = self.call(move |state| {
+        let response = self.call(move |state| {
             if let Some([series, "changes", name]) = split(&path) {
                 let last = state.writers.entry((process, series.to_owned())).or_default();
                 *last = PieceName::parse(name).map_or(0, |piece| piece.last.index).max(*last);
@@ -369,9 +369,9 @@ impl ObjectStore for BucketClient {
             Ok(())
         });
         Box::pin(async move {
-            answer.await?;
+            response.await?;
             if is_new_name {
-                lock(&self.bucket.state).unanswered.remove(&process);
+                lock(&self.bucket.state).pending.remove(&process);
             }
             Ok(())
         })
@@ -409,7 +409,7 @@ impl ObjectStore for BucketClient {
 
     fn delete(&self, path: String) -> BoxFuture<'_, io::Result<()>> {
         let own = self.process;
-        lock(&self.bucket.state).unanswered.retain(|process, name| (*process, &*name) != (own, &path));
+        lock(&self.bucket.state).pending.retain(|process, name| (*process, &*name) != (own, &path));
         self.call(move |state| {
             if let Some([series, _, name]) = split(&path) {
                 let removed = state.removed.entry(series.to_owned()).or_default();

@@ -21,7 +21,7 @@ pub enum TraceEvent {
     /// A connection was made, closed or reset.
     Connection = 3,
     /// A client's call ended.
-    Answer = 4,
+    Response = 4,
     /// A fault struck, or a process started or stopped.
     Fault = 5,
     /// A member drew random bytes.

@@ -17,7 +17,7 @@ use tonic::{Code, Status};
 
 use crate::calls::call_span::CallSpan;
 use crate::calls::messages::{Chunk, Messages};
-use crate::limits::large_answer::LargeAnswer;
+use crate::limits::large_response::LargeResponse;
 use crate::limits::outlet::DROPPED;
 use crate::limits::stream_pieces::BodyInPieces;
 use crate::metrics::MeteredCall;
@@ -36,9 +36,9 @@ pub enum ApiBody {
     /// The one message of a unary call, with its prefix. The trailer for success follows.
     Message(Bytes),
     /// A large body of a plain HTTP response. If it is dropped, it ends before its announced length.
-    LargePlain(LargeAnswer),
+    LargePlain(LargeResponse),
     /// A large message of a unary call, with its prefix. A trailer with the status follows.
-    LargeMessage(LargeAnswer),
+    LargeMessage(LargeResponse),
     /// A large body of a plain HTTP response whose length is not known. It breaks off at an error.
     LongPlain(Pin<Box<dyn Stream<Item = Result<Bytes, Status>> + Send>>),
     /// The message was sent, and the trailer for success remains.
@@ -117,23 +117,23 @@ impl Body for ApiBody {
             ApiBody::Empty => return Poll::Ready(None),
             ApiBody::Plain(text) => (Frame::data(text), ApiBody::Empty),
             ApiBody::Message(message) => (Frame::data(message), ApiBody::WentWell),
-            ApiBody::LargePlain(mut answer) => match answer.poll_next(context) {
-                Poll::Ready(Some(Ok(piece))) => (Frame::data(piece), ApiBody::LargePlain(answer)),
+            ApiBody::LargePlain(mut response) => match response.poll_next(context) {
+                Poll::Ready(Some(Ok(piece))) => (Frame::data(piece), ApiBody::LargePlain(response)),
                 Poll::Ready(_) => return Poll::Ready(None),
                 Poll::Pending => {
-                    *this = ApiBody::LargePlain(answer);
+                    *this = ApiBody::LargePlain(response);
                     return Poll::Pending;
                 }
             },
-            ApiBody::LargeMessage(mut answer) => match answer.poll_next(context) {
-                Poll::Ready(Some(Ok(piece))) if answer.left_bytes() == 0 => (Frame::data(piece), ApiBody::WentWell),
-                Poll::Ready(Some(Ok(piece))) => (Frame::data(piece), ApiBody::LargeMessage(answer)),
+            ApiBody::LargeMessage(mut response) => match response.poll_next(context) {
+                Poll::Ready(Some(Ok(piece))) if response.left_bytes() == 0 => (Frame::data(piece), ApiBody::WentWell),
+                Poll::Ready(Some(Ok(piece))) => (Frame::data(piece), ApiBody::LargeMessage(response)),
                 Poll::Ready(Some(Err(failure))) => {
                     (reset_if_dropped(Frame::trailers(trailers_of(&failure)))?, ApiBody::Empty)
                 }
                 Poll::Ready(None) => (Frame::trailers(went_well()), ApiBody::Empty),
                 Poll::Pending => {
-                    *this = ApiBody::LargeMessage(answer);
+                    *this = ApiBody::LargeMessage(response);
                     return Poll::Pending;
                 }
             },
@@ -187,7 +187,7 @@ impl Body for ApiBody {
         match self {
             ApiBody::Empty => true,
             ApiBody::Plain(text) => text.is_empty(),
-            ApiBody::LargePlain(answer) => answer.left_bytes() == 0,
+            ApiBody::LargePlain(response) => response.left_bytes() == 0,
             ApiBody::Message(_)
             | ApiBody::LargeMessage(_)
             | ApiBody::LongPlain(_)
@@ -203,7 +203,7 @@ impl Body for ApiBody {
         match self {
             // hyper turns an exact size into a `content-length` header.
             ApiBody::Plain(text) => SizeHint::with_exact(text.len() as u64),
-            ApiBody::LargePlain(answer) => SizeHint::with_exact(answer.left_bytes() as u64),
+            ApiBody::LargePlain(response) => SizeHint::with_exact(response.left_bytes() as u64),
             ApiBody::Empty => SizeHint::with_exact(0),
             ApiBody::Message(_)
             | ApiBody::LargeMessage(_)

@@ -4,7 +4,7 @@ pub(crate) mod arrival;
 pub(crate) mod elements;
 pub(crate) mod hold;
 pub(crate) mod intake;
-pub(crate) mod large_answer;
+pub(crate) mod large_response;
 pub(crate) mod memory_budget;
 pub(crate) mod outlet;
 pub(crate) mod pace;

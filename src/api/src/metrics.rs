@@ -105,7 +105,7 @@ impl ScrapeMetrics {
 /// How long it takes to make the responses of watch streams, and failures to receive their requests.
 pub struct WatchMetrics {
     /// The time to make a response with events.
-    pub(crate) answer_seconds: Histogram,
+    pub(crate) response_seconds: Histogram,
     /// The time to make a response, divided by the number of its events.
     pub(crate) event_seconds: Histogram,
     /// The time to make a response without events.
@@ -126,7 +126,7 @@ impl WatchMetrics {
             Ok(histogram)
         };
         Ok(Self {
-            answer_seconds: seconds("watch_stream_duration", "Time to send an answer with events.")?,
+            response_seconds: seconds("watch_stream_duration", "Time to send an answer with events.")?,
             event_seconds: seconds(
                 "watch_stream_duration_per_event",
                 "Time to send an answer with events, for each event.",

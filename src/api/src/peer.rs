@@ -95,7 +95,7 @@ impl PeerPort {
     }
 
     fn members(&self) -> Response<ApiBody> {
-        self.naming_the_cluster(members::answer(self.member.view().members()))
+        self.naming_the_cluster(members::handle(self.member.view().members()))
     }
 
     /// Promotes a learner. Other members send this request to the leader.
@@ -119,8 +119,8 @@ impl PeerPort {
         let caught_up = if has_quorum { self.member.linearize().await } else { Ok(()) };
         let mut response = match caught_up {
             Ok(()) => {
-                let answer = self.member.view().downgrade_target().is_some().to_string();
-                response::respond(StatusCode::OK, "text/plain", answer.into())
+                let response = self.member.view().downgrade_target().is_some().to_string();
+                response::respond(StatusCode::OK, "text/plain", response.into())
             }
             Err(failure) => error(StatusCode::INTERNAL_SERVER_ERROR, &format!("failed linearized read: {failure}")),
         };
@@ -190,13 +190,13 @@ where
             return error(StatusCode::BAD_REQUEST, text.trim_start_matches("etcdserver: "));
         }
     };
-    let answer = HashResponse {
+    let response = HashResponse {
         header: HashHeader { revision: hashed.current_revision.0 },
         hash: hashed.hash,
         compact_revision: hashed.compact_revision.0,
         hash_revision: hashed.hash_revision.0,
     };
-    let body = serde_json::to_string(&answer).expect("plain numbers");
+    let body = serde_json::to_string(&response).expect("plain numbers");
     let mut response = response::respond(StatusCode::OK, response::JSON, Bytes::from(body));
     response.headers_mut().insert(CLUSTER_ID, own_cluster);
     response
@@ -229,7 +229,7 @@ where
             ("/version" | "/health", &Method::GET) => {
                 let (port, (head, _)) = (self.clone(), request.into_parts());
                 return Box::pin(async move {
-                    let mut response = port.api.answer_page(&Method::GET, &head.uri).await;
+                    let mut response = port.api.handle_page(&Method::GET, &head.uri).await;
                     response.headers_mut().extend(port.member.report(&head.headers).await);
                     Ok(response.map(PeerBody::Api))
                 });
@@ -241,17 +241,17 @@ where
             }
             (path @ (leases::RENEW | leases::WHAT_IS_LEFT | HAND_OVER_PATH), _) => {
                 let (member, path) = (self.member.clone(), path.to_owned());
-                return Box::pin(async move { Ok(leases::answer(&member, &path, request).await.map(PeerBody::Api)) });
+                return Box::pin(async move { Ok(leases::handle(&member, &path, request).await.map(PeerBody::Api)) });
             }
             (STANDING_PATH, &Method::GET) if let Some(steward) = self.api.steward() => {
                 response::respond(StatusCode::OK, response::JSON, steward.standing())
             }
             (JOIN_PATH | REPAIR_PATH, &Method::POST) if let Some(steward) = self.api.steward().cloned() => {
-                return Box::pin(async move { Ok(mending::answer(&*steward, request).await.map(PeerBody::Api)) });
+                return Box::pin(async move { Ok(mending::handle(&*steward, request).await.map(PeerBody::Api)) });
             }
             (LEAVE_PATH, &Method::POST) => {
                 let (api, request) = (self.api.clone(), request.map(RequestBody::new));
-                return Box::pin(async move { Ok(api.answer_leave(request).await.map(PeerBody::Api)) });
+                return Box::pin(async move { Ok(api.handle_leave(request).await.map(PeerBody::Api)) });
             }
             ("/downgrade/enabled", &Method::GET) => {
                 let port = self.clone();

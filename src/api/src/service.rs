@@ -134,29 +134,29 @@ impl ApiService {
                 () = service.api.stopped() => {}
                 status = elsewhere::when_held_in_vain(&service.api, method, is_of_go) => return Ok(elsewhere::refuse(method, status)),
             }
-            if service.api.member.is_ready() { service.answer(request).await } else { Ok(refusal(Error::Stopped)) }
+            if service.api.member.is_ready() { service.handle(request).await } else { Ok(refusal(Error::Stopped)) }
         })
     }
 
     /// Passes `request` to `dispatch` or to `router`, as the listener's traffic allows.
-    fn answer(&self, request: Request<RequestBody>) -> ResponseFuture {
+    fn handle(&self, request: Request<RequestBody>) -> ResponseFuture {
         let (api, remote) = (self.api.clone(), self.remote.clone());
         let certificate = &self.certificate;
         match self.traffic {
             Traffic::Both if !grpc::is_grpc(request.headers()) => {
-                Box::pin(router::answer(api, remote, certificate.clone(), request))
+                Box::pin(router::handle(api, remote, certificate.clone(), request))
             }
-            Traffic::Both => dispatch::answer(api.for_certificate(certificate), remote, request),
+            Traffic::Both => dispatch::handle(api.for_certificate(certificate), remote, request),
             // `quoratectl top` knows only the URLs that members advertise, which are those for gRPC.
             Traffic::Grpc if request.uri().path() == top::page::PATH => {
-                Box::pin(router::answer(api, remote, certificate.clone(), request))
+                Box::pin(router::handle(api, remote, certificate.clone(), request))
             }
             Traffic::Grpc if !grpc::is_grpc(request.headers()) => now(respond::refuse_content_type(request.headers())),
-            Traffic::Grpc => dispatch::answer(api.for_certificate(certificate), remote, request),
-            Traffic::Http => Box::pin(router::answer(api, remote, certificate.clone(), request)),
+            Traffic::Grpc => dispatch::handle(api.for_certificate(certificate), remote, request),
+            Traffic::Http => Box::pin(router::handle(api, remote, certificate.clone(), request)),
             Traffic::Metrics => {
                 let (parts, _) = request.into_parts();
-                Box::pin(async move { Ok(router::answer_metrics_listener(&api, &parts).await) })
+                Box::pin(async move { Ok(router::handle_metrics_listener(&api, &parts).await) })
             }
         }
     }
@@ -171,13 +171,13 @@ impl ApiService {
     }
 
     /// The page at `uri`, without the checks of host and origin. For the peer port.
-    pub(crate) async fn answer_page(&self, method: &http::Method, uri: &Uri) -> Response<ApiBody> {
-        router::answer_page(&self.api, method, uri, &HeaderMap::new()).await
+    pub(crate) async fn handle_page(&self, method: &http::Method, uri: &Uri) -> Response<ApiBody> {
+        router::handle_page(&self.api, method, uri, &HeaderMap::new()).await
     }
 
     /// Deletes the key of a lock or an election for a removed member. For the peer port.
-    pub(crate) async fn answer_leave(&self, request: Request<RequestBody>) -> Response<ApiBody> {
-        queued_key::answer_leave(Arc::clone(&self.api), request).await
+    pub(crate) async fn handle_leave(&self, request: Request<RequestBody>) -> Response<ApiBody> {
+        queued_key::handle_leave(Arc::clone(&self.api), request).await
     }
 
     /// The memory for large requests.
@@ -220,6 +220,6 @@ where
             return now(refusal);
         }
         let request = RequestBody::of(&self.api, request);
-        if self.must_hold(request.uri().path(), request.headers()) { self.hold(request) } else { self.answer(request) }
+        if self.must_hold(request.uri().path(), request.headers()) { self.hold(request) } else { self.handle(request) }
     }
 }

@@ -172,7 +172,7 @@ pub struct ApiState {
     pub(crate) tracer: Option<Tracer>,
     /// The memory for requests, for responses, and for what streams have ready to send.
     pub(crate) requests: MemoryBudget,
-    pub(crate) answers: MemoryBudget,
+    pub(crate) responses: MemoryBudget,
     pub(crate) streams: MemoryBudget,
     pub(crate) turns: Turns,
     pub(crate) holds: Arc<Holds>,
@@ -201,7 +201,7 @@ impl Api {
         let top = Arc::new(Viewers::new(&rt));
         let window_bytes = windows(member.config().inflight_bytes_max).0 as usize;
         let intake = member.config().memory_limit_bytes.map(|limit_bytes| Intake::new(limit_bytes, window_bytes));
-        let (requests, answers, streams) = (budget().with_intake(intake), budget(), budget());
+        let (requests, responses, streams) = (budget().with_intake(intake), budget(), budget());
         let server = ApiState {
             started: rt.wall_now(),
             turns: Turns::new(),
@@ -230,7 +230,7 @@ impl Api {
             top,
             tracer: options.tracer,
             requests,
-            answers,
+            responses,
             streams,
             access: options.access,
             has_certificate_users: options.has_certificate_users,

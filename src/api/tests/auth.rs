@@ -58,8 +58,8 @@ impl ServedMember {
     }
 }
 
-fn refused<T>(answer: Result<T, Status>, error: Error) {
-    let Err(status) = answer else { panic!("it was allowed; expected: {error}") };
+fn refused<T>(response: Result<T, Status>, error: Error) {
+    let Err(status) = response else { panic!("it was allowed; expected: {error}") };
     assert_eq!((status.message(), status.code() as u8), (error.message(), error.code() as u8));
 }
 
@@ -191,8 +191,8 @@ fn a_watch_keeps_its_user_while_authentication_is_off() {
         User(served.connection.clone()).auth().auth_enable(pb::AuthEnableRequest {}).await.unwrap();
         served.user("root").await.put("b", 0).await.unwrap();
         for _ in 0..2 {
-            let answer = next(&mut stream).await;
-            assert_eq!((answer.canceled, answer.events.len()), (false, 1), "{}", answer.cancel_reason);
+            let response = next(&mut stream).await;
+            assert_eq!((response.canceled, response.events.len()), (false, 1), "{}", response.cancel_reason);
         }
     });
 }
@@ -259,8 +259,8 @@ fn only_the_gateway_refuses_certificates_with_a_name() {
             let method = if path.starts_with("/v3") { Method::POST } else { Method::GET };
             let request =
                 Request::builder().method(method).uri(path).body(Full::new(Bytes::from_static(b"{}"))).unwrap();
-            let Ok(answer) = served.service.for_client(&served.address, certificate).call(request).await;
-            answer.status().as_u16()
+            let Ok(response) = served.service.for_client(&served.address, certificate).call(request).await;
+            response.status().as_u16()
         };
         assert_eq!(ask("root", "/v3/auth/status").await, 200, "authentication is still off");
         enable(served).await;

@@ -41,10 +41,10 @@ fn packed(message: &[u8]) -> Bytes {
 }
 
 /// Decodes the first message of a compressed response.
-fn unpacked<M: Message + Default>(answer: &[u8]) -> M {
-    assert_eq!(answer[0], 1, "it is marked as compressed");
+fn unpacked<M: Message + Default>(response: &[u8]) -> M {
+    assert_eq!(response[0], 1, "it is marked as compressed");
     let mut message = Vec::new();
-    GzDecoder::new(&answer[PREFIX_BYTES..]).read_to_end(&mut message).unwrap();
+    GzDecoder::new(&response[PREFIX_BYTES..]).read_to_end(&mut message).unwrap();
     M::decode(&message[..]).unwrap()
 }
 
@@ -53,25 +53,25 @@ impl ServedMember {
     async fn call(&self, path: &str, headers: &[(&str, &str)], body: Bytes) -> Response<ApiBody> {
         let request = headers.iter().fold(Request::post(path), |request, (name, value)| request.header(*name, *value));
         let request = request.header("content-type", "application/grpc").body(Full::new(body)).unwrap();
-        let Ok(answer) = self.within("an answer", self.service.clone().call(request)).await;
-        answer
+        let Ok(response) = self.within("an answer", self.service.clone().call(request)).await;
+        response
     }
 
     /// Makes a call over JSON. Returns the status and the body.
     pub async fn call_json(&self, path: &str, time_limit: &str, body: &str) -> (StatusCode, String) {
         let request = Request::post(path).header("grpc-timeout", time_limit);
         let request = request.body(Full::new(Bytes::copy_from_slice(body.as_bytes()))).unwrap();
-        let Ok(answer) = self.service.clone().call(request).await;
-        let status = answer.status();
-        let body = self.within("an end", answer.into_body().collect()).await.unwrap();
+        let Ok(response) = self.service.clone().call(request).await;
+        let status = response.status();
+        let body = self.within("an end", response.into_body().collect()).await.unwrap();
         (status, String::from_utf8(body.to_bytes().to_vec()).unwrap())
     }
 
     /// How many calls of `method` have ended with `code`, according to the metrics.
     async fn handled(&self, method: &str, code: &str) -> u64 {
         let request = Request::get("/metrics").body(Full::new(Bytes::new())).unwrap();
-        let Ok(answer) = self.service.clone().call(request).await;
-        let text = answer.into_body().collect().await.unwrap().to_bytes();
+        let Ok(response) = self.service.clone().call(request).await;
+        let text = response.into_body().collect().await.unwrap().to_bytes();
         let text = String::from_utf8(text.to_vec()).unwrap();
         let start = format!("grpc_server_handled_total{{grpc_code=\"{code}\",grpc_method=\"{method}\"");
         let line = text.lines().find(|line| line.starts_with(&start)).expect("every code is there");
@@ -81,33 +81,33 @@ impl ServedMember {
     /// Takes the lock `door`, so that later calls wait for it.
     async fn lock_door(&self) {
         let lock = LockRequest { name: "door".into(), lease: 0 };
-        let answer = self.call("/v3lockpb.Lock/Lock", &[], framed(0, &lock.encode_to_vec())).await;
-        let body = answer.into_body().collect().await.unwrap().to_bytes();
+        let response = self.call("/v3lockpb.Lock/Lock", &[], framed(0, &lock.encode_to_vec())).await;
+        let body = response.into_body().collect().await.unwrap().to_bytes();
         assert_eq!(LockResponse::decode(&body[PREFIX_BYTES..]).unwrap().key.slice(..5), "door/");
     }
 }
 
-fn status(answer: &Response<ApiBody>) -> Status {
-    Status::from_header_map(answer.headers()).expect("an answer that is nothing but an error")
+fn status(response: &Response<ApiBody>) -> Status {
+    Status::from_header_map(response.headers()).expect("an answer that is nothing but an error")
 }
 
 const PUT: &str = "/etcdserverpb.KV/Put";
 const GZIP: (&str, &str) = ("grpc-encoding", "gzip");
 
 #[test]
-fn a_client_that_compresses_gets_compressed_answers() {
+fn a_client_that_compresses_gets_compressed_responses() {
     with_member(plain, 2, async |served| {
         let put = PutRequest { key: "k".into(), value: vec![b'v'; 1_000_000].into(), ..Default::default() };
-        let answer = served.call(PUT, &[GZIP], packed(&put.encode_to_vec())).await;
-        assert_eq!(answer.headers()["grpc-encoding"], "gzip");
-        let collected = answer.into_body().collect().await.unwrap();
+        let response = served.call(PUT, &[GZIP], packed(&put.encode_to_vec())).await;
+        assert_eq!(response.headers()["grpc-encoding"], "gzip");
+        let collected = response.into_body().collect().await.unwrap();
         assert_eq!(collected.trailers().unwrap()["grpc-status"], "0");
         assert_eq!(unpacked::<PutResponse>(&collected.to_bytes()).header.unwrap().revision, 2);
 
         // A client that has named a compression may still send uncompressed messages.
         let range = RangeRequest { key: "k".into(), ..Default::default() };
-        let answer = served.call("/etcdserverpb.KV/Range", &[GZIP], framed(0, &range.encode_to_vec())).await;
-        let body = answer.into_body().collect().await.unwrap().to_bytes();
+        let response = served.call("/etcdserverpb.KV/Range", &[GZIP], framed(0, &range.encode_to_vec())).await;
+        let body = response.into_body().collect().await.unwrap().to_bytes();
         assert!(body.len() < 10_000, "{} bytes", body.len());
         let range: quorate_proto::etcdserverpb::RangeResponse = unpacked(&body);
         assert_eq!(range.kvs[0].len() / 1_000_000, 1);
@@ -149,9 +149,9 @@ fn each_response_of_a_stream_is_compressed_separately() {
         let request = Request::post("/etcdserverpb.Watch/Watch").header(GZIP.0, GZIP.1);
         let request = request.header("content-type", "application/grpc");
         let request = request.body(StreamBody::new(futures_util::stream::iter(pieces))).unwrap();
-        let Ok(answer) = served.service.clone().call(request).await;
-        assert_eq!(answer.headers()["grpc-encoding"], "gzip");
-        let mut body = answer.into_body();
+        let Ok(response) = served.service.clone().call(request).await;
+        assert_eq!(response.headers()["grpc-encoding"], "gzip");
+        let mut body = response.into_body();
         let mut next = async || {
             let frame = served.within("an answer", body.frame()).await;
             unpacked::<WatchResponse>(&frame.unwrap().unwrap().into_data().unwrap())
@@ -235,10 +235,10 @@ fn an_unclean_path_is_redirected_to_the_clean_one() {
             ("GET", "/a/../version", "/version"),
         ] {
             let request = Request::builder().method(method).uri(path).body(Full::new(Bytes::new())).unwrap();
-            let Ok(answer) = served.service.clone().call(request).await;
-            assert_eq!(answer.status(), StatusCode::TEMPORARY_REDIRECT, "{path}");
-            assert_eq!(answer.headers()["location"], location);
-            assert_eq!(answer.headers().get("access-control-allow-origin"), None);
+            let Ok(response) = served.service.clone().call(request).await;
+            assert_eq!(response.status(), StatusCode::TEMPORARY_REDIRECT, "{path}");
+            assert_eq!(response.headers()["location"], location);
+            assert_eq!(response.headers().get("access-control-allow-origin"), None);
         }
     });
 }

@@ -44,7 +44,7 @@ fn a_client_that_leaves_while_it_waits_for_a_lock_leaves_no_key() {
         let mut locks = LockClient::with_origin(other.clone(), other.origin());
         select! {
             biased;
-            answer = locks.lock(ask(2)) => panic!("the lock is taken, and yet: {answer:?}"),
+            response = locks.lock(ask(2)) => panic!("the lock is taken, and yet: {response:?}"),
             // The call watches the key before its own.
             () = served.until("a call that waits", async || served.metric(WATCHERS) == 1.0) => {}
         }
@@ -78,7 +78,7 @@ fn a_server_that_drains_ends_calls_that_wait_for_a_lock_or_a_leader() {
 }
 
 #[test]
-fn a_candidate_has_left_the_queue_when_a_server_that_drains_answers_it() {
+fn a_candidate_has_left_the_queue_when_a_server_that_drains_responds() {
     with_member(plain, 2, async |served| {
         served.grant(1).await;
         served.grant(2).await;

@@ -39,8 +39,8 @@ fn a_connection_survives_thousands_of_requests_that_end_after_their_response() {
             let id = 2 * number + 1;
             let (path, message) = &calls[number as usize % calls.len()];
             client.send(&[headers(id, path, LOCALHOST), frame(DATA, 0, id, message)].concat()).await;
-            let answer = client.until(|frame| breaks(frame) || frame.stream == id && frame.ends_stream()).await;
-            assert_eq!(answer.iter().find(|frame| breaks(frame)), None, "call {number}");
+            let response = client.until(|frame| breaks(frame) || frame.stream == id && frame.ends_stream()).await;
+            assert_eq!(response.iter().find(|frame| breaks(frame)), None, "call {number}");
             client.send(&frame(DATA, END_STREAM, id, &[])).await;
         }
         let rest = client.until_pong().await;
@@ -63,12 +63,12 @@ fn a_request_that_goes_on_after_its_response_is_reset_after_a_mebibyte() {
                 client.send(&frame(DATA, 0, 1, &[0; PIECE_BYTES])).await;
                 window_bytes -= PIECE_BYTES;
             }
-            let answer = client.next().await;
-            if breaks(&answer) {
-                break answer;
+            let response = client.next().await;
+            if breaks(&response) {
+                break response;
             }
-            if (answer.kind, answer.stream) == (WINDOW_UPDATE, 1) {
-                window_bytes += u32::from_be_bytes(answer.payload.try_into().unwrap()) as usize;
+            if (response.kind, response.stream) == (WINDOW_UPDATE, 1) {
+                window_bytes += u32::from_be_bytes(response.payload.try_into().unwrap()) as usize;
             }
         };
         assert_eq!(last, Frame { kind: RST_STREAM, flags: 0, stream: 1, payload: vec![0; 4] });

@@ -49,9 +49,9 @@ impl ServedMember {
         let request = format!("{method} {path} HTTP/1.1\r\nhost: h\r\nconnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await.unwrap();
         stream.flush().await.unwrap();
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await.unwrap();
-        let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await.unwrap();
+        let (head, body) = response.split_once("\r\n\r\n").unwrap();
         let (status, headers) = head.split_once("\r\n").unwrap();
         (status.to_owned(), headers.to_ascii_lowercase(), body.to_owned())
     }
@@ -99,11 +99,12 @@ fn responses_have_the_header_of_their_revision() {
         |_| {},
         async |served| {
             let mut kv = served.kv();
-            let answer = kv.put(PutRequest { key: "a".into(), value: "1".into(), ..Default::default() }).await.unwrap();
-            served.assert_header(answer.into_inner().header, 2);
-            let answer = served.get(one("a")).await.unwrap();
-            served.assert_header(answer.header, 2);
-            assert_eq!((answer.count, answer.more), (1, false));
+            let response =
+                kv.put(PutRequest { key: "a".into(), value: "1".into(), ..Default::default() }).await.unwrap();
+            served.assert_header(response.into_inner().header, 2);
+            let response = served.get(one("a")).await.unwrap();
+            served.assert_header(response.header, 2);
+            assert_eq!((response.count, response.more), (1, false));
             let expected = KeyValue {
                 key: "a".into(),
                 value: "1".into(),
@@ -112,24 +113,24 @@ fn responses_have_the_header_of_their_revision() {
                 version: 1,
                 lease: 0,
             };
-            assert_eq!(key_values(&answer), [expected]);
+            assert_eq!(key_values(&response), [expected]);
 
             let request = TxnRequest { success: vec![set("b"), set("c")], ..Default::default() };
-            let answer = kv.txn(request).await.unwrap().into_inner();
-            served.assert_header(answer.header, 3);
-            assert!(answer.succeeded);
+            let response = kv.txn(request).await.unwrap().into_inner();
+            served.assert_header(response.header, 3);
+            assert!(response.succeeded);
             // A transaction that only reads does not change the revision.
             let request = TxnRequest { success: vec![op(Op::RequestRange(all_keys()))], ..Default::default() };
-            let answer = kv.txn(request).await.unwrap().into_inner();
-            served.assert_header(answer.header, 3);
+            let response = kv.txn(request).await.unwrap().into_inner();
+            served.assert_header(response.header, 3);
 
             let request = DeleteRangeRequest { key: "b".into(), range_end: "z".into(), prev_kv: true };
-            let answer = kv.delete_range(request).await.unwrap().into_inner();
-            served.assert_header(answer.header, 4);
-            assert_eq!((answer.deleted, answer.prev_kvs.len()), (2, 2));
+            let response = kv.delete_range(request).await.unwrap().into_inner();
+            served.assert_header(response.header, 4);
+            assert_eq!((response.deleted, response.prev_kvs.len()), (2, 2));
 
-            let answer = kv.compact(CompactionRequest { revision: 3, physical: true }).await.unwrap().into_inner();
-            served.assert_header(answer.header, 4);
+            let response = kv.compact(CompactionRequest { revision: 3, physical: true }).await.unwrap().into_inner();
+            served.assert_header(response.header, 4);
         },
     );
 }
@@ -168,9 +169,9 @@ fn bad_requests_get_etcds_errors_and_change_nothing() {
             assert_refused(kv.compact(CompactionRequest { revision: 3, physical: false }).await, Error::Compacted);
             assert_refused(kv.compact(CompactionRequest { revision: 9, physical: true }).await, Error::FutureRev);
 
-            let answer = served.get(all_keys()).await.unwrap();
-            served.assert_header(answer.header, 3);
-            assert_eq!(answer.count, 1);
+            let response = served.get(all_keys()).await.unwrap();
+            served.assert_header(response.header, 3);
+            assert_eq!(response.count, 1);
         },
     );
 }

@@ -30,9 +30,9 @@ impl ServedMember {
         let txn = |request| TxnRequest { success: vec![RequestOp { request: Some(request) }], ..Default::default() };
         let put = txn(Request::RequestPut(PutRequest { key: "k".into(), ..Default::default() }));
         let request = frame::encode(&(1..levels).fold(put, |inner, _| txn(Request::RequestTxn(inner))))?;
-        let answer = self.post("/etcdserverpb.KV/Txn", "application/grpc", request).await?;
-        let answer: TxnResponse = frame::decode(answer.slice(PREFIX_BYTES..))?;
-        let levels = std::iter::successors(Some(&answer), |txn| match &txn.responses[0].response {
+        let response = self.post("/etcdserverpb.KV/Txn", "application/grpc", request).await?;
+        let response: TxnResponse = frame::decode(response.slice(PREFIX_BYTES..))?;
+        let levels = std::iter::successors(Some(&response), |txn| match &txn.responses[0].response {
             Some(Response::ResponseTxn(inner)) => Some(inner),
             _ => None,
         });
@@ -48,9 +48,9 @@ impl ServedMember {
 
     async fn expect_levels_up_to(&self, levels: usize) {
         assert_eq!(self.put_nested(levels).await.unwrap(), levels);
-        let answer = self.put_nested_json(levels).await;
-        assert_eq!(answer.matches(r#""succeeded":true"#).count(), levels, "{answer}");
-        assert!(answer.ends_with(&format!(r#"{{"revision":"3"}}}}{}"#, "}]}".repeat(levels))), "{answer}");
+        let response = self.put_nested_json(levels).await;
+        assert_eq!(response.matches(r#""succeeded":true"#).count(), levels, "{response}");
+        assert!(response.ends_with(&format!(r#"{{"revision":"3"}}}}{}"#, "}]}".repeat(levels))), "{response}");
         assert_eq!(self.put_nested(levels + 1).await.unwrap_err().message(), Error::TooManyOps.message());
         for levels in [levels + 1, 100_000] {
             assert!(self.put_nested_json(levels).await.contains(Error::TooManyOps.message()));

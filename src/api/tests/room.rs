@@ -251,7 +251,7 @@ fn a_client_that_stops_sending_loses_its_request_when_others_need_the_memory() {
 }
 
 #[test]
-fn requests_that_fill_the_memory_with_their_beginnings_are_all_answered() {
+fn requests_that_fill_the_memory_with_their_beginnings_are_all_served() {
     with_member(narrow, 1, async |served| {
         let slowly = || {
             let whole = framed(&put("k", 600 << 10));
@@ -262,8 +262,8 @@ fn requests_that_fill_the_memory_with_their_beginnings_are_all_answered() {
             });
             call(served.service.clone(), "/etcdserverpb.KV/Put", StreamBody::new(pieces))
         };
-        for answer in futures_util::future::join_all((0..20).map(|_| slowly())).await {
-            answer.unwrap();
+        for response in futures_util::future::join_all((0..20).map(|_| slowly())).await {
+            response.unwrap();
         }
     });
 }
@@ -281,15 +281,15 @@ fn a_call_that_waits_for_a_lock_takes_no_memory_from_others() {
 }
 
 #[test]
-fn a_write_is_answered_even_if_no_memory_is_free() {
+fn a_write_gets_a_response_even_if_no_memory_is_free() {
     with_member(tight, 1, async |served| {
         fill(served).await;
         let _taken = range(&served.service, 0).await.unwrap();
         // While the other response is kept, there is not enough memory for this one.
         let before = PutRequest { prev_kv: true, ..put("large", 10) };
         served.kv().put(put("large", 600 << 10)).await.unwrap();
-        let answer = served.kv().put(before).await.unwrap().into_inner();
-        assert!(answer.prev_kv.len() > 600 << 10);
+        let response = served.kv().put(before).await.unwrap().into_inner();
+        assert!(response.prev_kv.len() > 600 << 10);
     });
 }
 

@@ -211,7 +211,7 @@ impl Profiler for NoProfiles {
 }
 
 #[test]
-fn every_route_answers_the_callers_that_the_manual_names() {
+fn every_route_responds_to_the_callers_that_the_manual_names() {
     let with_all_pages = |config: &mut MemberConfig, options: &mut ApiOptions| {
         cheap(config, options);
         config.unsafe_no_fsync = true;

@@ -134,8 +134,8 @@ fn many_connections_are_served_at_once() {
                     let mut client = client.clone();
                     async move {
                         let value = format!("{number}/{call}");
-                        let answer = client.put(put(&value)).await.unwrap().into_inner();
-                        assert_eq!(answer.prev_kv, value);
+                        let response = client.put(put(&value)).await.unwrap().into_inner();
+                        assert_eq!(response.prev_kv, value);
                     }
                 });
                 futures_util::future::join_all(calls).await;
@@ -156,8 +156,8 @@ fn a_value_larger_than_every_window_arrives() {
         let server = TestServer::start(&rt, PATIENCE).await;
         let mut client = server.client(&rt).await;
         let value = "x".repeat(3 << 20);
-        let answer = within(&rt, "3 MiB there and back", client.put(put(&value))).await.unwrap();
-        assert_eq!(answer.into_inner().prev_kv, value);
+        let response = within(&rt, "3 MiB there and back", client.put(put(&value))).await.unwrap();
+        assert_eq!(response.into_inner().prev_kv, value);
     });
 }
 
@@ -201,9 +201,9 @@ fn invalid_data_ends_only_the_connection_that_sent_it() {
         ] {
             let mut stream = server.stream(&rt).await;
             stream.write_all(nonsense).await.unwrap();
-            let mut answer = Vec::new();
+            let mut response = Vec::new();
             // The server may close or reset the connection. Either way it ends.
-            let _ = within(&rt, "the end of a bad connection", stream.read_to_end(&mut answer)).await;
+            let _ = within(&rt, "the end of a bad connection", stream.read_to_end(&mut response)).await;
             good.put(put("2")).await.unwrap();
         }
     });
@@ -239,26 +239,26 @@ fn invalid_authorities_are_accepted_as_by_etcd() {
             }
             client.send(&frame(DATA, END_STREAM, id, &[0; 5])).await;
             let is_refused = |frame: &Frame| [RST_STREAM, GOAWAY].contains(&frame.kind);
-            let answer = client.until(|frame| is_refused(frame) || frame.stream == id && frame.ends_stream()).await;
-            assert!(!answer.iter().any(is_refused), "request {number} is refused: {answer:?}");
+            let response = client.until(|frame| is_refused(frame) || frame.stream == id && frame.ends_stream()).await;
+            assert!(!response.iter().any(is_refused), "request {number} is refused: {response:?}");
             assert_eq!(server.kv.puts.load(Ordering::Relaxed), number as usize + 1);
         }
     });
 }
 
 #[test]
-fn a_client_that_stops_sending_after_its_request_is_answered() {
+fn a_client_that_stops_sending_after_its_request_gets_a_response() {
     TokioRuntime::run(1, async |rt| {
         let server = TestServer::start(&rt, PATIENCE).await;
         for version in ["1.0", "1.1"] {
             let mut stream = server.stream(&rt).await;
             stream.write_all(format!("GET /x HTTP/{version}\r\nhost: h\r\n\r\n").as_bytes()).await.unwrap();
             stream.shutdown().await.unwrap();
-            let mut answer = Vec::new();
+            let mut response = Vec::new();
             // The server must close at once. If it assumed that the client is gone, it would wait ten seconds.
-            let end = clock::timeout(&*rt, Duration::from_secs(5), stream.read_to_end(&mut answer));
+            let end = clock::timeout(&*rt, Duration::from_secs(5), stream.read_to_end(&mut response));
             end.await.expect("an answer and its end").unwrap();
-            assert!(answer.starts_with(format!("HTTP/{version} 200 OK\r\n").as_bytes()), "{version}: {answer:?}");
+            assert!(response.starts_with(format!("HTTP/{version} 200 OK\r\n").as_bytes()), "{version}: {response:?}");
         }
     });
 }
@@ -329,18 +329,18 @@ fn a_client_that_pings_all_the_time_is_told_to_be_calm_and_cut_off() {
         let mut other = server.client(&rt).await;
         other.put(put("before")).await.unwrap();
         let mut client = Frames::connect(&rt, Address::Tcp(server.address)).await;
-        let mut answered = 0;
+        let mut served = 0;
         let last = loop {
             client.send(&frame(PING, 0, 0, b"pingping")).await;
-            let is_answer = |frame: &Frame| frame.kind == GOAWAY || (frame.kind, frame.flags) == (PING, ACK);
-            let answer = client.until(is_answer).await.pop().unwrap();
-            if answer.kind == GOAWAY {
-                break answer;
+            let is_response = |frame: &Frame| frame.kind == GOAWAY || (frame.kind, frame.flags) == (PING, ACK);
+            let response = client.until(is_response).await.pop().unwrap();
+            if response.kind == GOAWAY {
+                break response;
             }
-            answered += 1;
+            served += 1;
         };
         assert!(last.payload.ends_with(b"too_many_pings"), "{last:?}");
-        assert_eq!(answered, 3);
+        assert_eq!(served, 3);
         client.expect_end().await;
         other.put(put("after")).await.unwrap();
     });

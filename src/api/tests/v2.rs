@@ -19,8 +19,8 @@ impl ServedMember {
         let kind = if body.starts_with('{') { "application/json" } else { "application/x-www-form-urlencoded" };
         let request = Request::builder().method(method).uri(path).header("content-type", kind);
         let request = request.body(Full::new(Bytes::copy_from_slice(body.as_bytes()))).unwrap();
-        let Ok(answer) = self.service.for_client(&self.address, certificate.clone()).call(request).await;
-        answer
+        let Ok(response) = self.service.for_client(&self.address, certificate.clone()).call(request).await;
+        response
     }
 
     /// Writes a key past the checks of the API.
@@ -34,9 +34,9 @@ impl ServedMember {
     }
 }
 
-async fn text(answer: Response<ApiBody>) -> (u16, String) {
-    let status = answer.status().as_u16();
-    let body = answer.into_body().collect().await.unwrap();
+async fn text(response: Response<ApiBody>) -> (u16, String) {
+    let status = response.status().as_u16();
+    let body = response.into_body().collect().await.unwrap();
     (status, String::from_utf8(body.to_bytes().to_vec()).unwrap())
 }
 
@@ -95,8 +95,8 @@ fn users_log_in_by_password_or_certificate() {
             ("/v2/auth/roles/r", r#"{"role":"r","permissions":{"kv":{"read":["/a/*"],"write":["/a/*"]}}}"#),
             ("/v2/auth/enable", ""),
         ] {
-            let (status, answer) = served.v2(Method::PUT, path, body).await;
-            assert!(status < 300 && !answer.contains("$2a$"), "{path}: {status} {answer}");
+            let (status, response) = served.v2(Method::PUT, path, body).await;
+            assert!(status < 300 && !response.contains("$2a$"), "{path}: {status} {response}");
         }
         let of = |name: &str| {
             let certificate = ClientCertificate::awaited();
@@ -110,12 +110,12 @@ fn users_log_in_by_password_or_certificate() {
             // Unknown users are guests, who may use all keys until an operator changes that.
             ("nobody", "/v2/keys/c", 201),
         ] {
-            let answer = served.ask(&of(name), Method::PUT, path, "value=1").await;
-            assert_eq!(answer.status(), expected, "{name} {path}");
+            let response = served.ask(&of(name), Method::PUT, path, "value=1").await;
+            assert_eq!(response.status(), expected, "{name} {path}");
         }
         for (name, expected) in [("alice", 401), ("nobody", 401), ("root", 200)] {
-            let answer = served.ask(&of(name), Method::GET, "/v2/auth/users", "").await;
-            assert_eq!(answer.status(), expected, "{name}");
+            let response = served.ask(&of(name), Method::GET, "/v2/auth/users", "").await;
+            assert_eq!(response.status(), expected, "{name}");
         }
     });
 }
@@ -152,8 +152,8 @@ fn a_key_whose_new_directories_are_out_of_proportion_is_refused() {
         let path = |levels| "/v2/keys".to_owned() + &format!("/{}", "x".repeat(60)).repeat(levels);
         let before = served.member.view().db_size_bytes();
         for method in [Method::PUT, Method::POST] {
-            let (status, answer) = served.v2(method, &path(498), "value=1").await;
-            assert!(status == 400 && answer.contains("directories"), "{status}");
+            let (status, response) = served.v2(method, &path(498), "value=1").await;
+            assert!(status == 400 && response.contains("directories"), "{status}");
         }
         assert_eq!(served.member.view().db_size_bytes(), before);
         // Directories that exist do not count.
@@ -255,7 +255,7 @@ fn v2_authentication_admits_its_users_and_no_guest_while_v3_authentication_is_on
 #[test]
 fn a_form_has_at_most_ten_mebibytes() {
     with_member(plain, 1, async |served| {
-        let (status, answer) = served.v2(Method::POST, "/v2/keys/a", &"b".repeat((10 << 20) + 1)).await;
-        assert!(status == 400 && answer.contains("http: POST too large"), "{status} {answer}");
+        let (status, response) = served.v2(Method::POST, "/v2/keys/a", &"b".repeat((10 << 20) + 1)).await;
+        assert!(status == 400 && response.contains("http: POST too large"), "{status} {response}");
     });
 }

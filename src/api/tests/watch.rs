@@ -22,7 +22,7 @@ impl ServedMember {
         Watcher { served: self, stream: WatchStream::open(&self.connection, false).await.unwrap() }
     }
 
-    fn answer(&self, watch_id: i64, revision: i64) -> WatchResponse {
+    fn response(&self, watch_id: i64, revision: i64) -> WatchResponse {
         let header = ResponseHeader {
             cluster_id: self.member.cluster_id().0,
             member_id: self.member.id().0,
@@ -63,11 +63,11 @@ impl Watcher<'_> {
     /// `revision`.
     async fn expect_nothing_more(&mut self, revision: i64) {
         self.stream.request_progress();
-        assert_eq!(self.next().await, self.served.answer(-1, revision));
+        assert_eq!(self.next().await, self.served.response(-1, revision));
     }
 
     async fn expect_created(&mut self, watch_id: i64, revision: i64) {
-        let expected = WatchResponse { created: true, ..self.served.answer(watch_id, revision) };
+        let expected = WatchResponse { created: true, ..self.served.response(watch_id, revision) };
         assert_eq!(self.next().await, expected);
     }
 }
@@ -104,7 +104,7 @@ fn a_watch_gets_all_events_of_its_keys_in_order() {
         served.put("a", "1").await;
         for watch_id in [0, 1] {
             let events = vec![put_event("a", "1", (2, 2, 1))];
-            assert_eq!(watcher.next().await, WatchResponse { events, ..served.answer(watch_id, 2) });
+            assert_eq!(watcher.next().await, WatchResponse { events, ..served.response(watch_id, 2) });
         }
         let delete = DeleteRangeRequest { key: "a".into(), ..Default::default() };
         let put = PutRequest { key: "b".into(), value: "2".into(), ..Default::default() };
@@ -112,19 +112,19 @@ fn a_watch_gets_all_events_of_its_keys_in_order() {
         let success = success.map(|op| RequestOp { request: Some(op) }).to_vec();
         served.kv().txn(TxnRequest { success, ..Default::default() }).await.unwrap();
         let events = vec![delete_event("a", 3)];
-        assert_eq!(watcher.next().await, WatchResponse { events, ..served.answer(0, 3) });
+        assert_eq!(watcher.next().await, WatchResponse { events, ..served.response(0, 3) });
         let deleted = Event { prev_kv: kv("a", "1", (2, 2, 1)), ..delete_event("a", 3) };
         let events = vec![deleted, put_event("b", "2", (3, 3, 1))];
-        assert_eq!(watcher.next().await, WatchResponse { events, ..served.answer(1, 3) });
+        assert_eq!(watcher.next().await, WatchResponse { events, ..served.response(1, 3) });
 
         watcher.stream.cancel(0);
-        assert_eq!(watcher.next().await, WatchResponse { canceled: true, ..served.answer(0, 3) });
+        assert_eq!(watcher.next().await, WatchResponse { canceled: true, ..served.response(0, 3) });
         watcher.stream.cancel(17);
         watcher.stream.request_progress();
-        assert_eq!(watcher.next().await, served.answer(-1, 3));
+        assert_eq!(watcher.next().await, served.response(-1, 3));
         served.put("a", "4").await;
         let events = vec![put_event("a", "4", (4, 4, 1))];
-        assert_eq!(watcher.next().await, WatchResponse { events, ..served.answer(1, 4) });
+        assert_eq!(watcher.next().await, WatchResponse { events, ..served.response(1, 4) });
         watcher.expect_nothing_more(4).await;
     });
 }
@@ -148,7 +148,7 @@ fn a_refused_watch_leaves_its_stream_open() {
         for (request, reason) in refused {
             watcher.stream.create(request);
             let cancel_reason = reason.to_owned();
-            let expected = WatchResponse { created: true, canceled: true, cancel_reason, ..served.answer(-1, 1) };
+            let expected = WatchResponse { created: true, canceled: true, cancel_reason, ..served.response(-1, 1) };
             assert_eq!(watcher.next().await, expected);
         }
         served.put("a", "1").await;
@@ -167,9 +167,9 @@ fn a_watch_gets_its_history_a_thousand_revisions_at_a_time_unless_it_is_compacte
         watcher.expect_created(0, 2101).await;
         let mut next = 2;
         for count in [1000, 1000, 100] {
-            let answer = watcher.next().await;
-            assert_eq!((answer.header.unwrap().revision, answer.events.len()), (2101, count));
-            for event in &answer.events {
+            let response = watcher.next().await;
+            assert_eq!((response.header.unwrap().revision, response.events.len()), (2101, count));
+            for event in &response.events {
                 let told = KeyValue::decode(event.kv.clone()).unwrap();
                 assert_eq!((told.mod_revision, told.version), (next, next - 1));
                 next += 1;
@@ -178,7 +178,7 @@ fn a_watch_gets_its_history_a_thousand_revisions_at_a_time_unless_it_is_compacte
         served.kv().compact(CompactionRequest { revision: 2000, physical: true }).await.unwrap();
         watcher.stream.create(WatchCreateRequest { start_revision: 1999, ..on("a") });
         watcher.expect_created(1, 2101).await;
-        let expected = WatchResponse { canceled: true, compact_revision: 2000, ..served.answer(1, 0) };
+        let expected = WatchResponse { canceled: true, compact_revision: 2000, ..served.response(1, 0) };
         assert_eq!(watcher.next().await, expected);
         watcher.stream.create(WatchCreateRequest { start_revision: 2000, ..on("a") });
         watcher.expect_created(2, 2101).await;
@@ -208,14 +208,14 @@ fn large_responses_are_fragmented_only_if_the_watch_allows_it() {
             let mut whole = Vec::new();
             let mut pieces = Vec::new();
             while whole.len() + pieces.iter().map(|(_, events)| events).sum::<usize>() < 40 {
-                let answer = watcher.next().await;
-                assert_eq!(answer.header.unwrap().revision, 21);
-                if answer.watch_id == 1 {
-                    assert!(!answer.fragment);
-                    whole.extend(answer.events);
+                let response = watcher.next().await;
+                assert_eq!(response.header.unwrap().revision, 21);
+                if response.watch_id == 1 {
+                    assert!(!response.fragment);
+                    whole.extend(response.events);
                 } else {
-                    assert!(answer.encoded_len() < 624_288);
-                    pieces.push((answer.fragment, answer.events.len()));
+                    assert!(response.encoded_len() < 624_288);
+                    pieces.push((response.fragment, response.events.len()));
                 }
             }
             assert_eq!(whole.len(), 20);
@@ -239,12 +239,12 @@ fn a_quiet_watch_that_wants_progress_is_told_its_revision_once_an_interval() {
             watcher.expect_created(1, 1).await;
             served.put("b", "").await;
             let mut told = watcher.next().await;
-            if told == served.answer(0, 1) {
+            if told == served.response(0, 1) {
                 // On a slow machine, an interval may pass before the put.
                 told = watcher.next().await;
             }
-            assert_eq!(told, served.answer(0, 2));
-            assert_eq!(watcher.next().await, served.answer(0, 2));
+            assert_eq!(told, served.response(0, 2));
+            assert_eq!(watcher.next().await, served.response(0, 2));
             assert!(served.rt.mono_now() - opened_at >= 2 * interval);
         },
     );
@@ -324,11 +324,11 @@ fn ten_thousand_watchers_get_all_events_in_order() {
         let read_all = async |watcher: &mut Watcher<'_>| {
             let mut next = vec![2; WATCHERS];
             while next.iter().any(|next| *next < EVENTS + 2) {
-                let answer = watcher.next().await;
-                for event in answer.events {
+                let response = watcher.next().await;
+                for event in response.events {
                     let revision = KeyValue::decode(event.kv).unwrap().mod_revision;
-                    assert_eq!(revision, next[answer.watch_id as usize]);
-                    next[answer.watch_id as usize] += 1;
+                    assert_eq!(revision, next[response.watch_id as usize]);
+                    next[response.watch_id as usize] += 1;
                 }
             }
         };
@@ -341,7 +341,7 @@ fn ten_thousand_watchers_get_all_events_in_order() {
 }
 
 #[test]
-fn a_watcher_that_catches_up_gets_answers_that_every_client_takes() {
+fn a_watcher_that_catches_up_gets_responses_that_every_client_takes() {
     with_member(plain, 1, async |served| {
         const PUTS: usize = 12;
         for _ in 0..PUTS {
@@ -352,10 +352,10 @@ fn a_watcher_that_catches_up_gets_answers_that_every_client_takes() {
         assert!(watcher.next().await.created);
         let mut events = 0;
         while events < PUTS {
-            let answer = watcher.next().await;
-            assert!(answer.encoded_len() < 3 << 20, "an answer of {} bytes", answer.encoded_len());
-            assert!(!answer.fragment);
-            events += answer.events.len();
+            let response = watcher.next().await;
+            assert!(response.encoded_len() < 3 << 20, "an answer of {} bytes", response.encoded_len());
+            assert!(!response.fragment);
+            events += response.events.len();
         }
         watcher.expect_nothing_more(1 + PUTS as i64).await;
     });

@@ -94,8 +94,8 @@ impl WebSocketClient<'_> {
 }
 
 /// The types and values of a watch response's events.
-fn events<'a>(answer: &'a Value) -> Vec<(&'a str, &'a str)> {
-    let events = answer["result"]["events"].as_array().map(Vec::as_slice).unwrap_or_default();
+fn events<'a>(response: &'a Value) -> Vec<(&'a str, &'a str)> {
+    let events = response["result"]["events"].as_array().map(Vec::as_slice).unwrap_or_default();
     let told = |value: &'a Value, otherwise: &'static str| value.as_str().unwrap_or(otherwise);
     events.iter().map(|event| (told(&event["type"], "PUT"), told(&event["kv"]["value"], ""))).collect()
 }
@@ -151,9 +151,9 @@ fn a_websocket_gets_errors_as_messages() {
         ] {
             let mut client = served.websocket(path).await;
             client.send(message).await;
-            let answer = client.next().await;
-            let error = if answer["error"].is_object() { &answer["error"] } else { &answer };
-            assert!(*error == expected || error["code"] == expected, "{path}: {answer}");
+            let response = client.next().await;
+            let error = if response["error"].is_object() { &response["error"] } else { &response };
+            assert!(*error == expected || error["code"] == expected, "{path}: {response}");
             client.expect_close(CloseCode::Normal).await;
         }
         let mut nowhere = served.websocket("/v3/nowhere").await;
@@ -268,8 +268,8 @@ fn a_websocket_client_that_reads_late_gets_all_events() {
         }
         let mut seen = 0;
         while seen < PUTS {
-            let answer = watch.next().await;
-            for (kind, value) in events(&answer) {
+            let response = watch.next().await;
+            for (kind, value) in events(&response) {
                 // A value is 1 MiB of the same byte, so the first letter of its base64 tells which value it is.
                 let letters = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
                 let first = letters[seen >> 2];

@@ -34,7 +34,7 @@ struct CompletionProposal {
 }
 
 /// The proposals, if `words` begins with a hidden command. The last word may be incomplete.
-pub fn answer<A>(root: &'static Command<A>, program: &str, words: &[Bytes]) -> Option<String> {
+pub fn complete<A>(root: &'static Command<A>, program: &str, words: &[Bytes]) -> Option<String> {
     let [command, before @ .., last] = words else { return None };
     let with_descriptions = command == COMPLETE;
     if !with_descriptions && command != COMPLETE_NAMES {

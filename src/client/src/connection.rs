@@ -240,9 +240,9 @@ impl tower_service::Service<http::Request<tonic::body::Body>> for Connection {
             Some(ends) => request.map(|body| LateEnd::of(ends.clone(), body)),
             None => request,
         };
-        let answer = self.sender.send_request(request);
+        let response = self.sender.send_request(request);
         Box::pin(async move {
-            match answer.await {
+            match response.await {
                 Ok(response) => Ok(response.map(ResponseBody)),
                 Err(error) => Err(unavailable(error)),
             }

@@ -12,7 +12,7 @@ use crate::Connection;
 #[derive(Debug)]
 pub struct KeepAliveStream {
     requests: mpsc::UnboundedSender<LeaseKeepAliveRequest>,
-    answers: Streaming<LeaseKeepAliveResponse>,
+    responses: Streaming<LeaseKeepAliveResponse>,
 }
 
 impl KeepAliveStream {
@@ -41,8 +41,8 @@ impl KeepAliveStream {
         }
         let asked = stream::unfold(asked, |mut asked| async { asked.recv().await.map(|request| (request, asked)) });
         let mut client = LeaseClient::with_origin(connection.clone(), connection.origin());
-        let answers = client.lease_keep_alive(asked).await?.into_inner();
-        Ok(Self { requests, answers })
+        let responses = client.lease_keep_alive(asked).await?.into_inner();
+        Ok(Self { requests, responses })
     }
 
     /// Asks the server to renew lease `id`.
@@ -56,6 +56,6 @@ impl KeepAliveStream {
     /// # Errors
     /// The status with which the stream ended.
     pub async fn next(&mut self) -> Result<Option<LeaseKeepAliveResponse>, Status> {
-        self.answers.message().await
+        self.responses.message().await
     }
 }

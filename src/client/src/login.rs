@@ -18,8 +18,8 @@ impl Connection {
         let mut anonymous = self.clone();
         anonymous.token = None;
         let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
-        let answer = AuthClient::with_origin(anonymous, self.origin()).authenticate(request).await?;
-        self.clone().with_token(&answer.into_inner().token)
+        let response = AuthClient::with_origin(anonymous, self.origin()).authenticate(request).await?;
+        self.clone().with_token(&response.into_inner().token)
     }
 
     /// Sends `token` with each request.

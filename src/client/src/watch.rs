@@ -18,13 +18,13 @@ use crate::Connection;
 
 /// The size limit for a response. It is high because a response holds at least one whole revision, unless the watch
 /// allows fragments.
-const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// A call of `Watch`. Dropping it ends its watches.
 #[derive(Debug)]
 pub struct WatchStream {
     requests: mpsc::UnboundedSender<WatchRequest>,
-    answers: Streaming<WatchResponse>,
+    responses: Streaming<WatchResponse>,
 }
 
 impl WatchStream {
@@ -66,9 +66,9 @@ impl WatchStream {
             request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
         }
         let mut client = WatchClient::with_origin(connection.clone(), connection.origin())
-            .max_decoding_message_size(ANSWER_BYTES_MAX);
-        let answers = client.watch(request).await?.into_inner();
-        Ok(Self { requests, answers })
+            .max_decoding_message_size(RESPONSE_BYTES_MAX);
+        let responses = client.watch(request).await?.into_inner();
+        Ok(Self { requests, responses })
     }
 
     /// Asks the server to create a watch.
@@ -96,6 +96,6 @@ impl WatchStream {
     /// # Errors
     /// The status with which the stream ended.
     pub async fn next(&mut self) -> Result<Option<WatchResponse>, Status> {
-        self.answers.message().await
+        self.responses.message().await
     }
 }

@@ -114,14 +114,14 @@ fn many_calls_share_one_connection() {
 }
 
 #[test]
-fn a_large_answer_arrives_whole() {
+fn a_large_response_arrives_whole() {
     TokioRuntime::run(1, |rt| async move {
         let (address, _cut) = server(&rt).await;
         let connection = Connection::connect(&rt, address).await.unwrap();
         let mut kv = KvClient::with_origin(connection.clone(), connection.origin()).max_decoding_message_size(1 << 30);
         let request = RangeRequest { key: "key".into(), limit: 50 << 20, ..Default::default() };
-        let answer = timeout(&*rt, PATIENCE, kv.range(request)).await.unwrap().unwrap();
-        assert_eq!(answer.into_inner().kvs[0].len(), 50 << 20);
+        let response = timeout(&*rt, PATIENCE, kv.range(request)).await.unwrap().unwrap();
+        assert_eq!(response.into_inner().kvs[0].len(), 50 << 20);
     });
 }
 

@@ -136,8 +136,8 @@ mod tests {
             ("snapshot save ", ":0"),
         ] {
             let words = Vec::from_iter(["__completeNoDesc"].into_iter().chain(line.split(' ')).map(Bytes::from));
-            let answer = completion::answer(&ROOT, "c", &words).unwrap();
-            assert_eq!(answer.trim_end().replace('\n', " "), expected, "{line:?}");
+            let response = completion::complete(&ROOT, "c", &words).unwrap();
+            assert_eq!(response.trim_end().replace('\n', " "), expected, "{line:?}");
         }
     }
 }

@@ -38,10 +38,12 @@ pub fn terminal_keys(bytes: &[u8]) {
 
 /// Reads a member's answer as each page that `doctor` knows, and judges it. Its first line is the header `Date`. No
 /// control character may come out.
-pub fn page_of_a_member(answer: &[u8]) {
-    let (date, body) = answer.split_at(answer.iter().position(|byte| *byte == b'\n').unwrap_or(0));
-    let Ok(answer) = http::Response::builder().header("date", date).body(Bytes::copy_from_slice(body)) else { return };
-    let page = Page::of(answer);
+pub fn page_of_a_member(response: &[u8]) {
+    let (date, body) = response.split_at(response.iter().position(|byte| *byte == b'\n').unwrap_or(0));
+    let Ok(response) = http::Response::builder().header("date", date).body(Bytes::copy_from_slice(body)) else {
+        return;
+    };
+    let page = Page::of(response);
     let variables = serde_json::from_str(&page.body).unwrap_or_default();
     let clock = doctor::ask::clock_offset(&page, &variables, (0.0, 0.0));
     let look = Look { metrics: Metrics::parse(&page.body), variables, clock, ..Look::default() };

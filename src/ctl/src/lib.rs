@@ -56,7 +56,7 @@ use commands::ROOT;
 /// the parts of commands that read snapshots, archives and data directories.
 pub fn run(arguments: impl IntoIterator<Item = OsString>, files: &'static dyn Files) -> ExitCode {
     let (program, words) = quorate_cli::program_and_words("quoratectl", arguments);
-    if let Some(proposals) = completion::answer(&ROOT, &program, &words) {
+    if let Some(proposals) = completion::complete(&ROOT, &program, &words) {
         screen::print(proposals.as_bytes());
         return ExitCode::SUCCESS;
     }

@@ -49,7 +49,7 @@ global! {
 }
 
 const REQUEST_BYTES_MAX: usize = 2 * 1024 * 1024;
-const ANSWER_BYTES_MAX: usize = i32::MAX as usize;
+const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// The limit for one attempt to connect if `--dial-timeout` is 0.
 const DIAL_MAX: Duration = Duration::from_secs(20);
@@ -123,11 +123,11 @@ pub struct ClientLimits {
     /// After this time without data, the client checks that the server is still there.
     pub keepalive: Duration,
     /// How long the server may take to answer that check.
-    pub keepalive_answer: Duration,
+    pub keepalive_response: Duration,
     /// The largest request.
     pub request_bytes: usize,
     /// The largest answer.
-    pub answer_bytes: usize,
+    pub response_bytes: usize,
     /// Whether to say which servers are tried (`--debug`).
     pub verbose: bool,
 }
@@ -201,9 +201,9 @@ impl GlobalOptions {
                 dial: flags.get(&DIAL_TIMEOUT).positive().unwrap_or(DIAL_MAX),
                 command: time(&COMMAND_TIMEOUT),
                 keepalive: time(&KEEPALIVE_TIME),
-                keepalive_answer: time(&KEEPALIVE_TIMEOUT),
+                keepalive_response: time(&KEEPALIVE_TIMEOUT),
                 request_bytes: bytes(&MAX_REQUEST_BYTES, REQUEST_BYTES_MAX),
-                answer_bytes: bytes(&MAX_RECV_BYTES, ANSWER_BYTES_MAX),
+                response_bytes: bytes(&MAX_RECV_BYTES, RESPONSE_BYTES_MAX),
                 verbose: flags.get(&DEBUG),
             },
             has_command_timeout: flags.has(&COMMAND_TIMEOUT.definition),

@@ -38,11 +38,11 @@ impl Watcher {
                 });
                 self.stream = Some(begin.await?);
             }
-            let answer = match &mut self.stream {
+            let response = match &mut self.stream {
                 Some(stream) => stream.next().await,
                 None => Ok(None),
             };
-            match answer {
+            match response {
                 Ok(Some(response)) => {
                     if let Some(response) = self.received(response) {
                         return Ok(response);

@@ -40,15 +40,15 @@ async fn send(rt: &Rt, url: &str, method: &str, path: &str, form: &str) -> Strin
     let request =
         format!("{method} {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{form}");
     stream.write_all(request.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.unwrap();
+    response
 }
 
 /// Makes a token, and returns its URL.
 async fn token(rt: &Rt, url: &str, size: usize) -> String {
-    let answer = send(rt, url, "GET", &format!("/new?size={size}"), "").await;
-    answer.rsplit("\r\n\r\n").next().unwrap().to_owned()
+    let response = send(rt, url, "GET", &format!("/new?size={size}"), "").await;
+    response.rsplit("\r\n\r\n").next().unwrap().to_owned()
 }
 
 #[test]
@@ -107,14 +107,14 @@ fn a_proxy_gets_the_whole_url() {
 }
 
 #[test]
-fn answers_are_those_of_etcds_key_api() {
+fn responses_are_those_of_etcds_key_api() {
     let dir = tempfile::tempdir().unwrap();
     let mut path = String::new();
     with_server(dir.path(), async |rt: Rt, server: String| {
         path = token(&rt, &server, 2).await.replace(&server, "");
         let ask = async |method: &str, path: String, form: &str| {
-            let answer = send(&rt, &server, method, &path, form).await;
-            let (head, body) = answer.split_once("\r\n\r\n").unwrap();
+            let response = send(&rt, &server, method, &path, form).await;
+            let (head, body) = response.split_once("\r\n\r\n").unwrap();
             (head.split(' ').nth(1).unwrap().to_owned(), body.trim_end().to_owned())
         };
         let size = ask("GET", format!("{path}/_config/size"), "").await;
@@ -141,8 +141,8 @@ fn answers_are_those_of_etcds_key_api() {
     });
     // The next server has the same tokens and members.
     with_server(dir.path(), async |rt: Rt, server: String| {
-        let answer = send(&rt, &server, "GET", &path, "").await;
-        assert!(answer.contains(r#""value":"m=http://a:1","modifiedIndex":2,"createdIndex":2"#), "{answer}");
-        assert!(answer.to_lowercase().contains("x-etcd-index: 2"), "{answer}");
+        let response = send(&rt, &server, "GET", &path, "").await;
+        assert!(response.contains(r#""value":"m=http://a:1","modifiedIndex":2,"createdIndex":2"#), "{response}");
+        assert!(response.to_lowercase().contains("x-etcd-index: 2"), "{response}");
     });
 }

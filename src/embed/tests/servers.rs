@@ -13,10 +13,10 @@ const GET: &str = r#"{"key":"YQ=="}"#;
 fn post(server: &Server, path: &str, body: &str) -> String {
     let mut stream = TcpStream::connect(server.client_urls()[0].strip_prefix("http://").unwrap()).unwrap();
     write!(stream, "POST /v3/{path} HTTP/1.0\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    assert!(answer.contains(" 200 OK"), "{answer}");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    assert!(response.contains(" 200 OK"), "{response}");
+    response
 }
 
 #[tokio::test]

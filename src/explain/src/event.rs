@@ -252,7 +252,7 @@ pub enum Failure {
     /// Nothing more has arrived on a stream.
     Silent,
     /// A new connection or a request got no answer.
-    NoAnswer,
+    NoResponse,
     /// A request was sent on a connection, and no response came. A peer that hangs looks the same as a dead link.
     Unserved,
     /// The peer's name cannot be resolved.

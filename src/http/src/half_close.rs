@@ -19,7 +19,7 @@ use quorate_runtime::{BoxFuture, Rt};
 use crate::write_through::write_through;
 
 /// The longest pause before or in a response after the client's side has ended. etcd cancels such a call at once.
-const ANSWER_PAUSE_MAX: Duration = Duration::from_millis(500);
+const RESPONSE_PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// The most bytes that are read ahead while hyper is busy with a response.
 const AHEAD_BYTES: usize = 1024;
@@ -45,13 +45,13 @@ impl<S> HalfClose<S> {
 
     /// Starts the timer after which the client counts as gone. Called when the client's side ends, and after each later
     /// write.
-    fn await_answer(&mut self) {
-        self.ended = Some(self.rt.sleep(ANSWER_PAUSE_MAX));
+    fn await_response(&mut self) {
+        self.ended = Some(self.rt.sleep(RESPONSE_PAUSE_MAX));
     }
 
     fn wrote(&mut self, _: &[io::IoSlice<'_>], _: usize) {
         if self.ended.is_some() {
-            self.await_answer();
+            self.await_response();
         }
     }
 }
@@ -65,7 +65,7 @@ impl<S: Read + Unpin> HalfClose<S> {
             match Pin::new(&mut self.inner).poll_read(context, buffer.unfilled()) {
                 Poll::Pending => {}
                 Poll::Ready(Err(error)) => return Err(error),
-                Poll::Ready(Ok(())) if buffer.filled().is_empty() => self.await_answer(),
+                Poll::Ready(Ok(())) if buffer.filled().is_empty() => self.await_response(),
                 Poll::Ready(Ok(())) => self.ahead.extend_from_slice(buffer.filled()),
             }
         }

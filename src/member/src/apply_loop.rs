@@ -138,7 +138,7 @@ impl ApplyLoop {
         membership: MembershipFollower,
         replaced: ReplacedDatabases,
     ) -> Self {
-        store.leave_answers_unread();
+        store.leave_responses_unread();
         let alarm_metrics = AlarmMetrics::register(context.metrics.registry());
         Self {
             reader: WorkerPool::new(&context.rt, "apply-read", 1),
@@ -521,7 +521,7 @@ impl ApplyLoop {
             quota::raise_alarm(&self.context.proposer, self.context.own);
         }
         let unread = self.store.take_unread();
-        waiters.answer_later(request_id, ProposalOutcome { result, apply_began_at: Some(start), unread }, now - start);
+        waiters.respond_later(request_id, ProposalOutcome { result, apply_began_at: Some(start), unread }, now - start);
         Ok(Some(now))
     }
 
@@ -556,9 +556,9 @@ impl ApplyLoop {
             mark!("membership_change_refused");
             return Some((id, Command::RefusedConfChange(error)));
         }
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let _ = self.context.to_raft.send(ApplyToRaft::ConfChange { change: change.clone(), reply });
-        let conf_state = answer.await.ok()?;
+        let conf_state = response.await.ok()?;
         mark::fired(change.r#type().as_str_name());
         Some((id, Command::ConfChange { change, conf_state }))
     }

@@ -398,8 +398,8 @@ impl MemberConfig {
             *bytes = share.of(Some(limit_bytes)).min(*bytes);
         }
         // One stream, one answer and one step each take a part of the share for events.
-        let WatchLimits { stream_bytes_max, answer_bytes_max, step_bytes_max, .. } = watches;
-        for (bytes, part) in [(stream_bytes_max, 4), (answer_bytes_max, 32), (step_bytes_max, 32)] {
+        let WatchLimits { stream_bytes_max, response_bytes_max, step_bytes_max, .. } = watches;
+        for (bytes, part) in [(stream_bytes_max, 4), (response_bytes_max, 32), (step_bytes_max, 32)] {
             *bytes = (shares::WATCH_EVENTS.of(Some(limit_bytes)) / part).min(*bytes);
         }
     }

@@ -95,7 +95,7 @@ pub use files::start_error::StartError;
 pub use handle::lobby::Lobby;
 pub use handle::reporter::report_without_data;
 pub use handle::self_healing::{JOIN_PATH, REPAIR_PATH, STANDING_PATH, SelfHealing};
-pub use leases::{HAND_OVER_PATH, LeasePeerAnswer, TimeToLive};
+pub use leases::{HAND_OVER_PATH, LeaseRefusal, TimeToLive};
 pub use maintenance::save::{SavedSnapshot, SnapshotPiece};
 pub use membership::promotion::UNKNOWN_TOKEN;
 pub use membership::promotion::refusal_text;
@@ -238,7 +238,7 @@ impl Member {
         &self,
         caller: Option<u64>,
         request: Box<InternalRaftRequest>,
-    ) -> impl Future<Output = Result<(Response, Option<Box<quorate_store::UnreadAnswer>>), Error>> + Send {
+    ) -> impl Future<Output = Result<(Response, Option<Box<quorate_store::UnreadResponse>>), Error>> + Send {
         self.parts.proposer.propose_unread(caller, None, request)
     }
 

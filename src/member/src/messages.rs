@@ -12,7 +12,7 @@ use quorate_raft::node::{Committed, PeerProgress};
 use quorate_raft::transport::codec::FRAME_BYTES_MAX;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::oneshot;
-use quorate_store::{AuthInfo, KeyAccess, Response, UnreadAnswer};
+use quorate_store::{AuthInfo, KeyAccess, Response, UnreadResponse};
 use quorate_types::{Error, LeaseId, LogIndex, MemberId, Term};
 
 use crate::admission::writes::Admitted;
@@ -35,7 +35,7 @@ pub struct ProposalOutcome {
     /// When this member began to apply the entry; `None` if it did not apply one.
     pub apply_began_at: Option<MonoTime>,
     /// What the caller has to read before the result is complete.
-    pub unread: Option<Box<UnreadAnswer>>,
+    pub unread: Option<Box<UnreadResponse>>,
 }
 
 impl From<Error> for ProposalOutcome {

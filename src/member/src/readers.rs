@@ -102,7 +102,7 @@ impl WorkerPool {
         let place = self.places.enter(ticket, 1).await;
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let worker = idle.unwrap_or_else(|| self.rt.worker(self.name));
-        let (pool, own, (reply, answer)) = (Arc::clone(self), Arc::clone(&worker), oneshot::channel());
+        let (pool, own, (reply, response)) = (Arc::clone(self), Arc::clone(&worker), oneshot::channel());
         worker.submit(Box::new(move || -> Report {
             let result = job();
             Box::new(move || {
@@ -114,7 +114,7 @@ impl WorkerPool {
                 let _ = reply.send(result);
             })
         }));
-        answer.await.map_err(|_gone| Error::Stopped)
+        response.await.map_err(|_gone| Error::Stopped)
     }
 }
 

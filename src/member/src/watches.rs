@@ -18,7 +18,7 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::Notify;
 use quorate_runtime::{BoxFuture, Rt, select};
 use quorate_store::watch::{
-    HistoryRead, HistoryReadOutcome, NewWatch, StreamId, WatchAnswer, WatchCounts, WatchHub, WatchLimits,
+    HistoryRead, HistoryReadOutcome, HubResponse, NewWatch, StreamId, WatchCounts, WatchHub, WatchLimits,
 };
 use quorate_store::{ReadError, StoreError, StoreReader};
 use quorate_types::Error;
@@ -286,12 +286,12 @@ impl WatchStream {
 
     /// Moves waiting answers into `taken`, in order, until there are `answers_max` or they have `bytes_max` bytes. Their
     /// events may lack previous values, which [`StoreReader::list_previous`] finds.
-    pub fn take(&self, answers_max: usize, bytes_max: usize, taken: &mut Vec<WatchAnswer>) {
+    pub fn take(&self, responses_max: usize, bytes_max: usize, taken: &mut Vec<HubResponse>) {
         self.hub.with(|state| {
-            state.hub.take(self.id, answers_max, bytes_max, taken);
+            state.hub.take(self.id, responses_max, bytes_max, taken);
             self.after(state);
         });
-        let events: usize = taken.iter().map(WatchAnswer::events).sum();
+        let events: usize = taken.iter().map(HubResponse::events).sum();
         self.hub.metrics.watch_events.inc_by(events as u64);
     }
 

@@ -15,14 +15,14 @@ const CLUSTER: &str = "2d025cca623367cb";
 
 /// The answers of another member at its peer port.
 #[derive(Clone)]
-struct PeerAnswers {
+struct PeerResponses {
     cluster: Option<&'static str>,
     members: String,
     version: &'static str,
     downgrade: &'static str,
 }
 
-impl PeerAnswers {
+impl PeerResponses {
     /// The answers of a member of [`CLUSTER`] with version 3.7.0, which has the list `members`.
     fn with(members: String) -> Self {
         Self {
@@ -37,7 +37,7 @@ impl PeerAnswers {
 /// A peer port with given answers. Without any, it does not answer at all.
 struct FakePeer {
     url: String,
-    answers: Arc<Mutex<Option<PeerAnswers>>>,
+    responses: Arc<Mutex<Option<PeerResponses>>>,
     asked: Arc<AtomicUsize>,
 }
 
@@ -47,25 +47,25 @@ impl FakePeer {
         let mut listener = rt.listen(any, ListenOptions::default()).await.unwrap();
         let port = FakePeer {
             url: format!("http://{}", listener.local_address()),
-            answers: Arc::default(),
+            responses: Arc::default(),
             asked: Arc::default(),
         };
-        let (answers, asked, rt_inside) = (Arc::clone(&port.answers), Arc::clone(&port.asked), rt.clone());
+        let (responses, asked, rt_inside) = (Arc::clone(&port.responses), Arc::clone(&port.asked), rt.clone());
         rt.spawn(Box::pin(async move {
             loop {
                 let stream = listener.accept().await.unwrap().into_stream().unwrap();
-                rt_inside.spawn(Box::pin(answer(stream, Arc::clone(&answers), Arc::clone(&asked))));
+                rt_inside.spawn(Box::pin(respond(stream, Arc::clone(&responses), Arc::clone(&asked))));
             }
         }));
         port
     }
 
-    fn answers(&self, answers: PeerAnswers) {
-        *self.answers.lock().unwrap() = Some(answers);
+    fn respond_with(&self, responses: PeerResponses) {
+        *self.responses.lock().unwrap() = Some(responses);
     }
 }
 
-async fn answer(mut stream: BoxStream, answers: Arc<Mutex<Option<PeerAnswers>>>, asked: Arc<AtomicUsize>) {
+async fn respond(mut stream: BoxStream, responses: Arc<Mutex<Option<PeerResponses>>>, asked: Arc<AtomicUsize>) {
     let mut request = Vec::new();
     while !request.ends_with(b"\r\n\r\n") {
         let mut byte = [0; 1];
@@ -74,20 +74,20 @@ async fn answer(mut stream: BoxStream, answers: Arc<Mutex<Option<PeerAnswers>>>,
         }
         request.push(byte[0]);
     }
-    let answers = answers.lock().unwrap().clone();
+    let responses = responses.lock().unwrap().clone();
     // Without answers, the connection hangs.
-    let Some(answers) = answers else { return std::future::pending().await };
+    let Some(responses) = responses else { return std::future::pending().await };
     let request = String::from_utf8(request).unwrap();
     let (status, body) = match request.split(' ').nth(1).unwrap() {
         "/members" => {
             asked.fetch_add(1, Ordering::Relaxed);
-            ("200 OK", answers.members)
+            ("200 OK", responses.members)
         }
-        "/version" => ("200 OK", answers.version.to_owned()),
-        "/downgrade/enabled" => ("200 OK", answers.downgrade.to_owned()),
+        "/version" => ("200 OK", responses.version.to_owned()),
+        "/downgrade/enabled" => ("200 OK", responses.downgrade.to_owned()),
         _ => ("404 Not Found", "404 page not found\n".to_owned()),
     };
-    let cluster = answers.cluster.map_or(String::new(), |cluster| format!("X-Etcd-Cluster-Id: {cluster}\r\n"));
+    let cluster = responses.cluster.map_or(String::new(), |cluster| format!("X-Etcd-Cluster-Id: {cluster}\r\n"));
     let text = format!("HTTP/1.1 {status}\r\n{cluster}Content-Length: {}\r\n\r\n{body}", body.len());
     let _ = stream.write_all(text.as_bytes()).await;
 }
@@ -141,8 +141,8 @@ fn a_joiner_asks_further_members_if_the_first_has_an_old_list() {
     with_ports(2, async |rt, dir, ports| {
         let (early, late) = if ports[0].url < ports[1].url { (ports[0], ports[1]) } else { (ports[1], ports[0]) };
         let others = [shown(11, &ports[0].url, ""), shown(10, &ports[1].url, "")].join(",");
-        early.answers(PeerAnswers::with(format!("[{others},{}]", shown(8, OWN, r#","name":"m1""#))));
-        late.answers(PeerAnswers::with(format!("[{others},{}]", shown(9, OWN, ""))));
+        early.respond_with(PeerResponses::with(format!("[{others},{}]", shown(8, OWN, r#","name":"m1""#))));
+        late.respond_with(PeerResponses::with(format!("[{others},{}]", shown(9, OWN, ""))));
         let member = Member::start(rt.clone(), joining(dir, ports)).await.unwrap();
         assert_eq!(member.id().0, 9);
         member.stop();
@@ -159,8 +159,8 @@ fn a_joiner_gets_its_id_from_the_cluster_and_starts_with_an_empty_log() {
         };
         // One of the two does not know the joiner yet.
         let (early, late) = if ports[0].url < ports[1].url { (ports[0], ports[1]) } else { (ports[1], ports[0]) };
-        early.answers(PeerAnswers::with(format!("[{}]", shown(11, &ports[0].url, ""))));
-        late.answers(PeerAnswers::with(list([0, 1, 2])));
+        early.respond_with(PeerResponses::with(format!("[{}]", shown(11, &ports[0].url, ""))));
+        late.respond_with(PeerResponses::with(list([0, 1, 2])));
         let member = Member::start(rt.clone(), joining(dir, ports)).await.unwrap();
         assert_eq!((member.id().0, member.cluster_id().to_string()), (9, CLUSTER.to_owned()));
         assert_eq!((early.asked.load(Ordering::Relaxed), late.asked.load(Ordering::Relaxed)), (1, 1));
@@ -192,7 +192,7 @@ fn joining_is_refused_in_etcds_words() {
         let port = ports[0];
         let join = || joining(dir, ports);
         let fine = format!("[{},{}]", shown(11, &port.url, ""), shown(9, OWN, ""));
-        let answer = |members: &str| port.answers(PeerAnswers::with(members.to_owned()));
+        let list = |members: &str| port.respond_with(PeerResponses::with(members.to_owned()));
 
         let stranger = MemberConfig { name: "m9".to_owned(), ..join() };
         assert_eq!(
@@ -210,16 +210,16 @@ fn joining_is_refused_in_etcds_words() {
         let nobody =
             "cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs";
         for garbage in ["", "{", "[]", r#"[{"id":"x"}]"#] {
-            answer(garbage);
+            list(garbage);
             assert_eq!(refusal(&rt, join()).await, nobody, "{garbage}");
         }
-        port.answers(PeerAnswers { cluster: None, ..PeerAnswers::with(fine.clone()) });
+        port.respond_with(PeerResponses { cluster: None, ..PeerResponses::with(fine.clone()) });
         assert_eq!(refusal(&rt, join()).await, nobody);
         let mut alone = join();
         alone.initial_cluster.truncate(1);
         assert_eq!(refusal(&rt, alone).await, nobody);
 
-        answer(&format!("[{}]", shown(11, &port.url, r#","name":"m2","clientURLs":["http://c:1"]"#)));
+        list(&format!("[{}]", shown(11, &port.url, r#","name":"m2","clientURLs":["http://c:1"]"#)));
         assert_eq!(
             refusal(&rt, join()).await,
             format!(
@@ -229,7 +229,7 @@ fn joining_is_refused_in_etcds_words() {
                 port.url
             )
         );
-        answer(&format!("[{},{}]", shown(11, &port.url, ""), shown(9, "http://127.0.0.1:1", "")));
+        list(&format!("[{},{}]", shown(11, &port.url, ""), shown(9, "http://127.0.0.1:1", "")));
         let error = refusal(&rt, join()).await;
         assert!(
             error.contains(
@@ -238,7 +238,7 @@ fn joining_is_refused_in_etcds_words() {
             "{error}"
         );
 
-        answer(&format!("[{},{}]", shown(11, &port.url, ""), shown(9, OWN, r#","name":"m1""#)));
+        list(&format!("[{},{}]", shown(11, &port.url, ""), shown(9, OWN, r#","name":"m1""#)));
         assert_eq!(refusal(&rt, join()).await, "member 9 has already been bootstrapped");
 
         for (version, downgrade) in [
@@ -248,12 +248,12 @@ fn joining_is_refused_in_etcds_words() {
             (r#"{"etcdserver":"3.6.1","etcdcluster":"3.6.0"}"#, "true"),
             ("no json", "false"),
         ] {
-            port.answers(PeerAnswers { version, downgrade, ..PeerAnswers::with(fine.clone()) });
+            port.respond_with(PeerResponses { version, downgrade, ..PeerResponses::with(fine.clone()) });
             assert_eq!(refusal(&rt, join()).await, "incompatible with current running cluster", "{version}");
         }
 
         let learner = r#","isLearner":true"#;
-        answer(&format!("[{},{}]", shown(11, &port.url, learner), shown(9, OWN, learner)));
+        list(&format!("[{},{}]", shown(11, &port.url, learner), shown(9, OWN, learner)));
         assert_eq!(refusal(&rt, join()).await, "membership: too many learner members in cluster");
 
         // A cluster of version 3.5 can be joined.
@@ -261,7 +261,7 @@ fn joining_is_refused_in_etcds_words() {
         let mut join = join();
         join.initial_cluster[1].1 = vec![spelled];
         let version = r#"{"etcdserver":"3.5.16","etcdcluster":"3.5.0"}"#;
-        port.answers(PeerAnswers { version, ..PeerAnswers::with(fine) });
+        port.respond_with(PeerResponses { version, ..PeerResponses::with(fine) });
         let error = refusal(&rt, join.clone()).await;
         // As in etcd, `localhost` is never looked up.
         assert!(error.contains("no match found"), "{error}");
@@ -278,10 +278,10 @@ fn a_member_that_has_been_running_before_does_not_found_a_cluster_again() {
         let own = quorate_member::ids::founding_member_id(&[OWN.to_owned()], "etcd-cluster");
         // One member does not answer. The other knows this member as one that has been running.
         let client_urls = r#","name":"m1","clientURLs":["http://127.0.0.1:22000"]"#;
-        ports[1].answers(PeerAnswers::with(format!("[{}]", shown(own.0, OWN, client_urls))));
+        ports[1].respond_with(PeerResponses::with(format!("[{}]", shown(own.0, OWN, client_urls))));
         assert_eq!(refusal(&rt, config(dir, ports)).await, format!("member {own} has already been bootstrapped"));
         // Now the other knows it as one that has never started.
-        ports[1].answers(PeerAnswers::with(format!("[{}]", shown(own.0, OWN, ""))));
+        ports[1].respond_with(PeerResponses::with(format!("[{}]", shown(own.0, OWN, ""))));
         let member = Member::start(rt.clone(), config(dir, ports)).await.unwrap();
         assert_eq!(member.id(), own);
         member.stop();

@@ -16,7 +16,7 @@ const LIMIT: Duration = Duration::from_secs(10);
 
 /// Serves one connection: reads until `ends_with`, and sends `answer`. Returns the URL, and a channel for what was
 /// read.
-async fn serve_once(rt: &Rt, ends_with: &'static str, answer: Vec<u8>) -> (String, oneshot::Receiver<String>) {
+async fn serve_once(rt: &Rt, ends_with: &'static str, response: Vec<u8>) -> (String, oneshot::Receiver<String>) {
     let any = Address::Tcp("127.0.0.1:0".parse().unwrap());
     let mut listener = rt.listen(any, ListenOptions::default()).await.unwrap();
     let url = format!("http://{}", listener.local_address());
@@ -31,7 +31,7 @@ async fn serve_once(rt: &Rt, ends_with: &'static str, answer: Vec<u8>) -> (Strin
             request.extend_from_slice(&buffer[..count]);
         }
         // The client may refuse the answer, and close the connection before all of it is written.
-        let _ = stream.write_all(&answer).await;
+        let _ = stream.write_all(&response).await;
         let _ = read_out.send(String::from_utf8(request).unwrap());
         // The connection stays open, so the answer must end at the length that it names.
         let mut end = [0; 1];
@@ -45,18 +45,18 @@ async fn get(rt: &Rt, url: &str, path: &str, limit: Duration) -> Result<(StatusC
 }
 
 #[test]
-fn a_request_is_sent_unchanged_and_the_whole_answer_is_returned() {
+fn a_request_is_sent_unchanged_and_the_whole_response_is_returned() {
     TokioRuntime::run(1, |rt| async move {
-        let answer =
+        let response =
             b"HTTP/1.1 412 Precondition Failed\r\nX-Etcd-Cluster-Id: abc\r\nContent-Length: 14\r\n\r\nnot\nfor you..\n";
-        let (url, asked) = serve_once(&rt, "12345", answer.to_vec()).await;
+        let (url, asked) = serve_once(&rt, "12345", response.to_vec()).await;
         let headers = HeaderMap::from_iter([("x-etcd-cluster-id".parse().unwrap(), HeaderValue::from_static("dead"))]);
         let body = Bytes::from_static(b"12345");
-        let (status, headers, answer) =
+        let (status, headers, response) =
             peer_http::call(&rt, &url, Method::POST, "/members/promote/7?a=b", headers, body, LIMIT).await.unwrap();
         assert_eq!(status, StatusCode::PRECONDITION_FAILED);
         assert_eq!(headers["x-etcd-cluster-id"], "abc");
-        assert_eq!(answer, "not\nfor you..\n");
+        assert_eq!(response, "not\nfor you..\n");
         let asked = asked.await.unwrap();
         assert!(asked.starts_with("POST /members/promote/7?a=b HTTP/1.1\r\n"), "{asked}");
         let host = url.strip_prefix("http://").unwrap();
@@ -67,12 +67,12 @@ fn a_request_is_sent_unchanged_and_the_whole_answer_is_returned() {
 }
 
 #[test]
-fn an_answer_in_pieces_is_put_together() {
+fn a_response_in_pieces_is_put_together() {
     TokioRuntime::run(1, |rt| async move {
-        let answer = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n4\r\ndefg\r\n0\r\n\r\n";
-        let (url, asked) = serve_once(&rt, "\r\n\r\n", answer.to_vec()).await;
-        let (status, _, answer) = get(&rt, &url, "/members", LIMIT).await.unwrap();
-        assert_eq!((status, answer), (StatusCode::OK, Bytes::from_static(b"abcdefg")));
+        let response = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n4\r\ndefg\r\n0\r\n\r\n";
+        let (url, asked) = serve_once(&rt, "\r\n\r\n", response.to_vec()).await;
+        let (status, _, response) = get(&rt, &url, "/members", LIMIT).await.unwrap();
+        assert_eq!((status, response), (StatusCode::OK, Bytes::from_static(b"abcdefg")));
         assert!(asked.await.unwrap().starts_with("GET /members HTTP/1.1\r\n"));
     });
 }
@@ -111,6 +111,6 @@ fn a_failure_names_the_request_and_its_url() {
         long.resize(long.len() + 5_000_000, b'x');
         let (url, _asked) = serve_once(&rt, "\r\n\r\n", long).await;
         let error = get(&rt, &url, "/members", LIMIT).await.unwrap_err();
-        assert!(matches!(error.cause, PeerHttpCause::AnswerTooLong), "{error:?}");
+        assert!(matches!(error.cause, PeerHttpCause::ResponseTooLong), "{error:?}");
     });
 }

@@ -122,7 +122,7 @@ fn the_proxy_is_the_only_member_in_the_list() {
 
 #[test]
 fn large_messages_are_refused_with_the_texts_of_grpc_go() {
-    with_proxy(ProxyOptions { answer_bytes_max: 100_000, ..options() }, 1, async |served, _| {
+    with_proxy(ProxyOptions { response_bytes_max: 100_000, ..options() }, 1, async |served, _| {
         let put = |bytes: usize| PutRequest { key: "a".into(), value: vec![0; bytes].into(), ..Default::default() };
         let refused = served.kv().put(put(1 << 20)).await.unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted);
@@ -148,8 +148,8 @@ fn a_namespace_reaches_the_last_level_of_a_transaction() {
         let put = PutRequest { key: "deep".into(), value: "new".into(), prev_kv: true, ..Default::default() };
         let deep = (1..128).fold(txn(Request::RequestPut(put)), |inner, _| txn(Request::RequestTxn(inner)));
         let request = http::Request::post("http://p/etcdserverpb.KV/Txn").header("content-type", "application/grpc");
-        let (headers, answer) = ask(served, request, quorate_serve::grpc::frame::encode(&deep).unwrap()).await;
-        assert!(answer.windows(6).any(|key| key == b"\x0a\x04deep"), "{headers:?}");
+        let (headers, response) = ask(served, request, quorate_serve::grpc::frame::encode(&deep).unwrap()).await;
+        assert!(response.windows(6).any(|key| key == b"\x0a\x04deep"), "{headers:?}");
         assert_eq!(read(&direct(served, &ports).await, all()).await, rows([("n/deep", "new")]));
     });
 }

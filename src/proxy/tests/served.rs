@@ -43,7 +43,7 @@ pub fn options() -> ProxyOptions {
         host_name: "here".into(),
         registry: None,
         request_bytes_max: 1 << 20,
-        answer_bytes_max: 64 << 20,
+        response_bytes_max: 64 << 20,
         keeps_order: false,
         sync_interval: None,
     }

@@ -38,7 +38,7 @@ fn watch(key: &'static str) -> WatchCreateRequest {
 }
 
 #[test]
-fn a_cached_answer_is_not_shown_to_another_user() {
+fn a_cached_response_is_not_shown_to_another_user() {
     with_proxy(options(), 1, async |served, _| {
         served.put("a1", "secret").await;
         let read = RangeRequest { key: "a1".into(), serializable: true, ..Default::default() };

@@ -84,7 +84,7 @@ async fn ask(rt: &Rt, proxy: &Address, request: http::request::Builder, body: &'
 }
 
 #[test]
-fn requests_go_to_a_member_that_answers() {
+fn requests_go_to_a_member_that_responds() {
     let dir = tempfile::tempdir().unwrap();
     TokioRuntime::run(1, async |rt| {
         let echo = Echo { members: Arc::default() };

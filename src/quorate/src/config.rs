@@ -243,7 +243,7 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
     member.snapshot_catchup_entries = settings.uint("snapshot-catchup-entries");
     member.quota_bytes = quota(settings.int("quota-backend-bytes"));
     member.max_request_bytes = request_bytes(settings.uint("max-request-bytes"));
-    member.watch_limits.answer_bytes_max = CATCH_UP_BYTES;
+    member.watch_limits.response_bytes_max = CATCH_UP_BYTES;
     member.archive = archive(settings)?;
     if let Some(limit_bytes) = memory_limit(settings.int("memory-limit-bytes"))? {
         let given_archive = member.archive.take_if(|_| settings.is_given("archive-backlog-bytes"));

@@ -374,12 +374,12 @@ impl Node {
         if is_append {
             // Raft confirms all committed entries unseen. A leader of another history would then never send its own, by
             // which this member can tell it, and would count this member for them.
-            for answer in &mut self.raw.raft.msgs[sent..] {
-                if answer.get_msg_type() == MessageType::MsgAppendResponse && !answer.reject {
-                    answer.index = answer.index.min(shown);
+            for response in &mut self.raw.raft.msgs[sent..] {
+                if response.get_msg_type() == MessageType::MsgAppendResponse && !response.reject {
+                    response.index = response.index.min(shown);
                 }
             }
-            self.drop_repeated_answer(sent, from, is_empty && self.raw.raft.raft_log.committed > committed);
+            self.drop_repeated_response(sent, from, is_empty && self.raw.raft.raft_log.committed > committed);
         }
         if brings_configuration {
             self.read_configuration();
@@ -390,12 +390,12 @@ impl Node {
 
     /// Drops the answer at the place `at`, if its append `only_commits` entries that this member has confirmed already. If
     /// that confirmation was lost, the leader asks again after a heartbeat, and that append commits nothing new.
-    fn drop_repeated_answer(&mut self, at: usize, leader: MemberId, only_commits: bool) {
-        let [answer] = &self.raw.raft.msgs[at..] else { return };
-        let confirmed = (answer.term, if answer.reject { 0 } else { answer.index });
+    fn drop_repeated_response(&mut self, at: usize, leader: MemberId, only_commits: bool) {
+        let [response] = &self.raw.raft.msgs[at..] else { return };
+        let confirmed = (response.term, if response.reject { 0 } else { response.index });
         // A leader that leaves waits to hear its own commit index.
         let may_leave = !self.changes.is_empty() || self.awaits_change() || !self.voters().contains(&leader);
-        let is_needed = answer.reject || !only_commits || may_leave;
+        let is_needed = response.reject || !only_commits || may_leave;
         if std::mem::replace(&mut self.confirmed, confirmed) == confirmed && !is_needed {
             self.raw.raft.msgs.pop();
         }

@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_answer_serves_only_the_reads_that_began_before_its_question() {
+    fn a_late_response_serves_only_the_reads_that_began_before_its_question() {
         let mut queue = ReadQueue::default();
         queue.push("a");
         queue.ask(1, T0);
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn the_answer_to_a_repeated_question_serves_the_reads_of_all_lost_ones() {
+    fn the_response_to_a_repeated_question_serves_the_reads_of_all_lost_ones() {
         let mut queue = ReadQueue::default();
         for context in 1..=20 {
             queue.push(context);

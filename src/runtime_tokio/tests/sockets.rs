@@ -38,9 +38,9 @@ async fn echo_once(rt: Rt, listener: &mut dyn Listener) -> Address {
 async fn say_hello(rt: &Rt, to: Address) {
     let mut stream = rt.connect(to).await.unwrap();
     stream.write_all(b"hello").await.unwrap();
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer).await.unwrap();
-    assert_eq!(answer, b"HELLO");
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response).await.unwrap();
+    assert_eq!(response, b"HELLO");
 }
 
 #[test]

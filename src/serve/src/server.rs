@@ -427,12 +427,12 @@ where
             let sent = self.sent.behind(authority.as_str());
             tracing::trace!(target: AUTHORITIES, "http2: decoded hpack field header field \":authority\" = {sent:?}");
         }
-        self.service.clone().call(request).map(|answered| match answered {
+        self.service.clone().call(request).map(|handled| match handled {
             // hyper resets the stream with the reason that it finds in the error.
             Ok(response) if response.extensions().get::<Unprocessed>().is_some() => {
                 Err(h2::Error::from(h2::Reason::REFUSED_STREAM).into())
             }
-            answered => answered.map_err(Into::into),
+            handled => handled.map_err(Into::into),
         })
     }
 }

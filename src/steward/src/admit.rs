@@ -14,7 +14,7 @@ use super::wire::{self, Admission, JoinRequest, Refusal, Standing};
 use crate::parts::Parts;
 
 /// Answers the request in `body`.
-pub async fn answer(parts: &Parts, body: &[u8]) -> Result<Admission, Refusal> {
+pub async fn handle(parts: &Parts, body: &[u8]) -> Result<Admission, Refusal> {
     let request = wire::decode::<JoinRequest>(body);
     let asker = request.as_ref().map_or_else(
         |_| String::new(),

@@ -18,7 +18,7 @@ use quorate_types::MemberId;
 
 use super::give::{self, hashes_in, hashing_time};
 use super::monitor::{ASK_PAUSE, leave};
-use super::repair::Answer;
+use super::repair::PeerResponse;
 use super::wire::{Refusal, RepairRequest};
 use crate::parts::Parts;
 
@@ -99,15 +99,15 @@ async fn collect(parts: &Parts, needs_all: bool) -> Result<Comparison, Refusal> 
         return Err(Refusal::NotNow("this member is alone or damaged".to_owned()));
     }
     let request = RepairRequest { cluster: core.cluster_id.0, id: core.own.0, is_routine: true, ..Default::default() };
-    let (view, own, answers) = give::pass_barrier(parts, request, &peers).await?;
-    let is_etcd = Vec::from_iter(answers.iter().map(|answer| matches!(answer, Err(Refusal::NotHere(_)))));
+    let (view, own, responses) = give::pass_barrier(parts, request, &peers).await?;
+    let is_etcd = Vec::from_iter(responses.iter().map(|response| matches!(response, Err(Refusal::NotHere(_)))));
     // A peer whose disk hangs still gives signs of life.
     let limit = 2 * (core.config.request_timeout() + hashing_time(&view));
-    let hashes_of = async |answer: Result<Answer<'_>, Refusal>| {
-        let (its, _) = clock::timeout(&*core.rt, limit, answer.ok()?.confirmation()).await.ok()?.ok()?;
+    let hashes_of = async |response: Result<PeerResponse<'_>, Refusal>| {
+        let (its, _) = clock::timeout(&*core.rt, limit, response.ok()?.confirmation()).await.ok()?.ok()?;
         Some(hashes_in(&its))
     };
-    let (told, own) = (join_all(answers.into_iter().map(hashes_of)).await, hashes_in(&own));
+    let (told, own) = (join_all(responses.into_iter().map(hashes_of)).await, hashes_in(&own));
     let mut hashes = BTreeMap::from_iter(peers.iter().zip(told).filter_map(|(peer, its)| Some((peer.id.0, its?))));
     hashes.insert(core.own.0, own);
     if needs_all || hashes.values().any(|its| its.keys != own.keys) {

@@ -20,7 +20,7 @@ use quorate_runtime::{clock, pin, select, spawn, tunable};
 use quorate_store::{ReadError, SnapshotSource, StateHashes, StoreError, View};
 use quorate_types::{Error, HumanBytes, MemberId, Revision};
 
-use super::repair::Answer;
+use super::repair::PeerResponse;
 use super::trust;
 use super::wire::{self, Confirmation, Refusal, RepairRequest, Standing};
 use crate::parts::Parts;
@@ -44,7 +44,7 @@ pub fn hashing_time(view: &View) -> Duration {
 }
 
 /// Answers the request in `body`. The work ends when the receiver is dropped.
-pub fn answer(parts: &Arc<Parts>, body: Bytes) -> mpsc::Receiver<Bytes> {
+pub fn handle(parts: &Arc<Parts>, body: Bytes) -> mpsc::Receiver<Bytes> {
     let ((sender, pieces), parts) = (mpsc::channel(1), Arc::clone(parts));
     let request = wire::decode::<RepairRequest>(&body);
     let fetcher = request.as_ref().ok().filter(|request| request.wants_state && request.barrier.is_none());
@@ -166,7 +166,7 @@ pub(super) fn hashes_in(of: &Confirmation) -> StateHashes {
 }
 
 /// This member's state at a barrier, and the answers of the peers that expect it. An etcd's is [`Refusal::NotHere`].
-type AtBarrier<'a> = (Arc<View>, Confirmation, Vec<Result<Answer<'a>, Refusal>>);
+type AtBarrier<'a> = (Arc<View>, Confirmation, Vec<Result<PeerResponse<'a>, Refusal>>);
 
 /// Has `peers` and this member hash their states at one index.
 pub(super) async fn pass_barrier<'a>(
@@ -177,24 +177,24 @@ pub(super) async fn pass_barrier<'a>(
     let (core, number) = (&parts.core, parts.core.rt.random_u64() | 1);
     let (barrier, question) = (core.barriers.expect(number), RepairRequest { barrier: Some(number), ..request });
     let begin = async |peer: &HashSource| {
-        let mut answer = Err(Refusal::NotNow("it has no peer URL".to_owned()));
+        let mut response = Err(Refusal::NotNow("it has no peer URL".to_owned()));
         for url in &peer.urls {
             let proof = trust::proof_of_running(parts, url).filter(|_| !request.is_routine);
-            let asking = Answer::begin(&core.rt, &core.config, url, RepairRequest { proof, ..question });
+            let asking = PeerResponse::begin(&core.rt, &core.config, url, RepairRequest { proof, ..question });
             // The others wait for the barrier for one request timeout.
             let asked = clock::timeout(&*core.rt, core.config.request_timeout() / 2, asking).await;
-            answer = asked.unwrap_or_else(|clock::Elapsed| Err(Error::Timeout.into()));
-            if matches!(answer, Ok(_) | Err(Refusal::NotHere(_))) {
+            response = asked.unwrap_or_else(|clock::Elapsed| Err(Error::Timeout.into()));
+            if matches!(response, Ok(_) | Err(Refusal::NotHere(_))) {
                 break;
             }
         }
-        answer
+        response
     };
-    let answers = join_all(peers.iter().map(begin)).await;
+    let responses = join_all(peers.iter().map(begin)).await;
     propose_barrier(parts, number).await.map_err(Refusal::no_majority)?;
     let view = view_at(parts, barrier).await?;
     let own = hashes(parts, &view, request).await?;
-    Ok((view, own, answers))
+    Ok((view, own, responses))
 }
 
 /// Puts the barrier `number` into the log.
@@ -217,9 +217,9 @@ async fn witnesses(parts: &Parts, request: RepairRequest) -> Result<(Vec<HashSou
         asking.push(join_all(voter.peer_urls.iter().map(String::as_str).map(ask)));
     }
     let (mut witnesses, mut is_first) = (Vec::new(), true);
-    for (voter, answers) in voters.iter().zip(join_all(asking).await) {
+    for (voter, responses) in voters.iter().zip(join_all(asking).await) {
         let witness = |urls| HashSource { id: voter.id, urls };
-        match voter.peer_urls.iter().zip(answers).find_map(|(url, answer)| Some((url, answer.ok()?))) {
+        match voter.peer_urls.iter().zip(responses).find_map(|(url, response)| Some((url, response.ok()?))) {
             Some((_, Standing::Repairing { id })) if id == voter.id.0 => is_first = false,
             Some((_, Standing::Running(its))) if its.is_damaged && its.id == voter.id.0 => {
                 is_first &= its.leaves_after(request.id, request.is_spent)
@@ -245,13 +245,13 @@ async fn agreed_state(parts: &Parts, request: RepairRequest) -> Result<(Arc<View
         let view = parts.core.reader.view();
         return hashes(parts, &view, request).await.map(|own| (view, own));
     }
-    let (view, own, answers) = pass_barrier(parts, request, &witnesses).await?;
+    let (view, own, responses) = pass_barrier(parts, request, &witnesses).await?;
     let (mut asked, mut agreeing) = (FuturesUnordered::new(), 0);
-    for (witness, answer) in witnesses.iter().zip(answers) {
+    for (witness, response) in witnesses.iter().zip(responses) {
         asked.push(Box::pin(async {
-            match answer {
+            match response {
                 Err(Refusal::NotHere(_)) => Some(keys_of_etcd(parts, &view, witness).await? == hashes_in(&own).keys),
-                answer => Some(hashes_in(&answer.ok()?.confirmation().await.ok()?.0) == hashes_in(&own)),
+                response => Some(hashes_in(&response.ok()?.confirmation().await.ok()?.0) == hashes_in(&own)),
             }
         }));
     }
@@ -274,8 +274,8 @@ pub(super) async fn keys_of_etcd(parts: &Parts, view: &View, etcd: &HashSource) 
     let revision = if view.revision() == view.compact_revision() { Revision(0) } else { view.revision() };
     let asking = async {
         for _ in 0..LAGGING_TRIES {
-            match ask::ask_all(&core.rt, core.cluster_id, &source, revision, limit).await.pop()?.answer {
-                Ok(answer) if answer.compact_revision >= view.compact_revision().0 => return Some(answer),
+            match ask::ask_all(&core.rt, core.cluster_id, &source, revision, limit).await.pop()?.response {
+                Ok(response) if response.compact_revision >= view.compact_revision().0 => return Some(response),
                 Ok(_) | Err(HashError::FutureRevision) => {
                     core.rt.sleep(tunable!("give-lagging-pause", LAGGING_PAUSE, ms = 10..=300)).await
                 }
@@ -284,6 +284,6 @@ pub(super) async fn keys_of_etcd(parts: &Parts, view: &View, etcd: &HashSource) 
         }
         None
     };
-    let answer = clock::timeout(&*core.rt, 2 * limit, asking).await.ok()??;
-    Some((view.revision().0, answer.compact_revision, answer.hash))
+    let response = clock::timeout(&*core.rt, 2 * limit, asking).await.ok()??;
+    Some((view.revision().0, response.compact_revision, response.hash))
 }

@@ -113,11 +113,11 @@ impl SelfHealing for Steward {
     }
 
     fn let_join(&self, body: Bytes) -> BoxFuture<'_, Bytes> {
-        Box::pin(async move { wire::encode(&admit::answer(&self.parts, &body).await) })
+        Box::pin(async move { wire::encode(&admit::handle(&self.parts, &body).await) })
     }
 
     fn give_state(&self, body: Bytes) -> mpsc::Receiver<Bytes> {
-        give::answer(&self.parts, body)
+        give::handle(&self.parts, body)
     }
 
     fn grants_own_promotion(&self, headers: &http::HeaderMap) -> bool {

@@ -12,7 +12,7 @@ use quorate_member::peer_http;
 use quorate_runtime::{clock, mark, select, tunable};
 
 use super::give::hashing_time;
-use super::repair::{self, Answer};
+use super::repair::{self, PeerResponse};
 use super::trust;
 use super::wire::{self, Confirmation, OWN_PROMOTION, Refusal, RepairRequest, Running, Standing};
 use crate::decide::{self, Damage, Remedy};
@@ -142,7 +142,7 @@ pub(super) async fn confirmation(parts: &Parts) -> Option<Confirmation> {
     let is_own = |confirmation: &Confirmation| repair::judge(&core.history.get(), confirmation).is_ok();
     for url in peers.into_iter().flat_map(|peer| peer.urls) {
         let request = RepairRequest { proof: trust::proof_of_running(parts, &url), ..request };
-        match Answer::to(&core.rt, &core.config, &url, request).await {
+        match PeerResponse::to(&core.rt, &core.config, &url, request).await {
             Ok((confirmation, _)) if is_own(&confirmation) => return Some(confirmation),
             Ok(_) => {}
             Err(why) => tracing::debug!(url, reason = %why, "a peer cannot repair this member now"),
@@ -177,8 +177,8 @@ pub async fn promote_itself(parts: &Parts) {
             let proof = trust::proof_of_running(parts, &url).unwrap_or_default().to_string();
             let headers = HeaderMap::from_iter([(OWN_PROMOTION, HeaderValue::try_from(proof).expect("digits"))]);
             let limit = core.config.request_timeout();
-            let answer = peer_http::call(&core.rt, &url, Method::POST, &path, headers, Bytes::new(), limit).await;
-            if matches!(answer, Ok((StatusCode::OK, ..))) {
+            let response = peer_http::call(&core.rt, &url, Method::POST, &path, headers, Bytes::new(), limit).await;
+            if matches!(response, Ok((StatusCode::OK, ..))) {
                 mark!("promoted_itself");
                 core.metrics.mending.count("promoted");
                 return tracing::info!(local_member_id = %core.own, "this learner has the data, and is a voter now");

@@ -81,15 +81,15 @@ impl WholeLog {
 }
 
 /// The answer of a peer, as it arrives.
-pub struct Answer<'a> {
+pub struct PeerResponse<'a> {
     rt: &'a Rt,
     connection: PeerConnection,
-    body: quorate_member::peer_http::AnswerBody,
+    body: quorate_member::peer_http::PeerBody,
     arrived: BytesMut,
     silence_max: Duration,
 }
 
-impl<'a> Answer<'a> {
+impl<'a> PeerResponse<'a> {
     /// Sends `request` to the member at `url`, and waits for its confirmation.
     pub async fn to(
         rt: &'a Rt,
@@ -105,7 +105,7 @@ impl<'a> Answer<'a> {
         let silence_max = config.request_timeout();
         let asking = async {
             let mut connection = PeerConnection::dial(rt, url, config.peer_dial_timeout()).await?;
-            connection.post(REPAIR_PATH, wire::encode(&request)).await.map(|answer| (connection, answer))
+            connection.post(REPAIR_PATH, wire::encode(&request)).await.map(|response| (connection, response))
         };
         let (connection, (status, body)) = in_time(rt, silence_max, asking).await?;
         if status != StatusCode::OK {
@@ -217,7 +217,7 @@ async fn fetch(mender: &Mender<'_>, url: &str, log: WholeLog, held: &History) ->
         proof: trust::proof_of_starting(&mender.config, desired.as_ref(), url),
         ..RepairRequest::default()
     };
-    let (confirmation, answer) = Answer::to(mender.rt, &mender.config, url, request).await?;
+    let (confirmation, response) = PeerResponse::to(mender.rt, &mender.config, url, request).await?;
     let (len_bytes, reached) =
         (confirmation.len_bytes, History::decode(&confirmation.history).map(|theirs| theirs.end().0));
     let is_proven = judge(held, &confirmation)?;
@@ -225,7 +225,7 @@ async fn fetch(mender: &Mender<'_>, url: &str, log: WholeLog, held: &History) ->
         return Err(Refusal::NotNow("its state is older than this member's WAL".to_owned()));
     }
     tracing::info!(from = url, size = %HumanBytes(len_bytes), "fetching a state on which a majority agrees");
-    let received = receive(mender, answer, len_bytes, is_proven).await;
+    let received = receive(mender, response, len_bytes, is_proven).await;
     let history = held.clone();
     mender
         .on_disk(move |rt, config| {
@@ -251,7 +251,12 @@ fn own_disk(error: io::Error) -> Refusal {
     Refusal::Never(format!("its state cannot be written to this member's volume: {error}"))
 }
 
-async fn receive(mender: &Mender<'_>, mut answer: Answer<'_>, len_bytes: u64, is_proven: bool) -> Result<(), Refusal> {
+async fn receive(
+    mender: &Mender<'_>,
+    mut response: PeerResponse<'_>,
+    len_bytes: u64,
+    is_proven: bool,
+) -> Result<(), Refusal> {
     let opened = mender.on_disk(move |rt, config| {
         let files = work_files(config);
         files.iter().try_for_each(|file| remove_all(&**rt, file))?;
@@ -272,7 +277,7 @@ async fn receive(mender: &Mender<'_>, mut answer: Answer<'_>, len_bytes: u64, is
     let file: Arc<dyn File> = opened.await.map_err(own_disk)?.into();
     let (mut digest, mut offset, mut logs_at) = (Sha256::new(), 0, mender.rt.mono_now() + PROGRESS_INTERVAL);
     while offset < len_bytes {
-        let piece = answer.take((len_bytes - offset).min(PIECE_BYTES as u64) as usize).await?;
+        let piece = response.take((len_bytes - offset).min(PIECE_BYTES as u64) as usize).await?;
         let (file, at) = (Arc::clone(&file), offset);
         offset += piece.len() as u64;
         let written = mender.on_disk(move |_, _| file.write_all_at(&piece, at).map(|()| digest.chain_update(&piece)));
@@ -283,7 +288,7 @@ async fn receive(mender: &Mender<'_>, mut answer: Answer<'_>, len_bytes: u64, is
         }
     }
     let digest = digest.finalize();
-    if answer.take(digest.len()).await?[..] != digest[..] {
+    if response.take(digest.len()).await?[..] != digest[..] {
         return Err(Refusal::NotNow("its state was changed on the way".to_owned()));
     }
     Ok(())

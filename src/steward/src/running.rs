@@ -9,7 +9,7 @@ use quorate_member::{Member, MemberConfig};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, clock, join, select, tunable};
 
-use crate::decide::{self, Action, Answer, Archive, Facts, Files, Peer, Phase, Reason, Resident, way_out};
+use crate::decide::{self, Action, Archive, Facts, Files, Peer, PeerResponse, Phase, Reason, Resident, way_out};
 use crate::look::Own;
 use crate::look::peers::{self, Around};
 use crate::parts::Parts;
@@ -138,10 +138,9 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
                 return core.stopping.fail_and_start_again("the cluster has continued from another member".to_owned());
             }
         }
-        let rival = around
-            .peers
-            .iter()
-            .position(|peer| matches!(peer.answer, Answer::Member(told) if told.conflicts && told.is_serving()));
+        let rival = around.peers.iter().position(
+            |peer| matches!(peer.response, PeerResponse::Member(told) if told.conflicts && told.is_serving()),
+        );
         if !refused.is_empty() && now >= logs_at {
             logs_at = now + LOG_INTERVAL;
             let advice = rival
@@ -173,7 +172,7 @@ async fn use_up(parts: &Parts, own: Own<'_>, around: &Around, is_ready: bool) ->
     let is_used = around
         .peers
         .iter()
-        .any(|peer| matches!(peer.answer, Answer::Member(told) if told.knows_token && !told.is_other()));
+        .any(|peer| matches!(peer.response, PeerResponse::Member(told) if told.knows_token && !told.is_other()));
     // An entry and not a read, so that a forced history certainly conflicts with that of a quorum.
     if !is_used && (parts.core.status.leader().is_none() || parts.proposer.propose_nothing().await.is_err()) {
         return None;
@@ -185,7 +184,7 @@ async fn use_up(parts: &Parts, own: Own<'_>, around: &Around, is_ready: bool) ->
 /// Notes the tokens that members of this cluster have used up, also those that never stood in this member's file. So an outdated
 /// file has no effect at any member. Returns the new record.
 async fn learn_tokens(parts: &Parts, record: &Record, around: &Around) -> Option<Record> {
-    let is_ours = |peer: &Peer| matches!(peer.answer, Answer::Member(told) if told.lists_id && !told.is_other() && !told.has_left);
+    let is_ours = |peer: &Peer| matches!(peer.response, PeerResponse::Member(told) if told.lists_id && !told.is_other() && !told.has_left);
     let ours = around.peers.iter().enumerate().filter(|(_, peer)| is_ours(peer));
     let tokens = ours.filter_map(|(index, _)| around.told(index)).flat_map(|told| &told.intent.continued.tokens);
     let new = BTreeSet::from_iter(tokens.filter(|token| !record.continued.tokens.contains(token)).cloned());

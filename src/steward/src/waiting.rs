@@ -60,8 +60,8 @@ impl Mender<'_> {
         let others = config.initial_cluster.iter().filter(|(name, _)| *name != config.name);
         let urls = others.flat_map(|(_, urls)| urls).chain(known).cloned().chain(self.lobby.callers().into_keys());
         let urls: BTreeSet<_> = urls.filter(|url| !config.advertise_peer_urls.contains(url)).collect();
-        let answers = join_all(urls.iter().map(|url| wire::standing(self.rt, url, config.peer_dial_timeout()))).await;
-        urls.into_iter().zip(answers).collect()
+        let responses = join_all(urls.iter().map(|url| wire::standing(self.rt, url, config.peer_dial_timeout()))).await;
+        urls.into_iter().zip(responses).collect()
     }
 }
 
@@ -87,19 +87,20 @@ impl Rounds {
     /// Waits for the next round, after one with these refusals by URL. The error says why there is none.
     pub async fn next(&mut self, rt: &Rt, refusals: &[(String, Refusal)]) -> Result<(), String> {
         let told = refusals.iter().map(|(url, why)| format!("{url}: {why}"));
-        let answers = told.reduce(|all, next| all + "; " + &next).unwrap_or_else(|| "no other member is known".into());
+        let responses =
+            told.reduce(|all, next| all + "; " + &next).unwrap_or_else(|| "no other member is known".into());
         let is_any_final = refusals.iter().any(|(_, why)| matches!(why, Refusal::Never(_)));
         let can_none = !refusals.is_empty() && refusals.iter().all(|(_, why)| matches!(why, Refusal::NotHere(_)));
         if is_any_final || can_none {
-            return Err(answers);
+            return Err(responses);
         }
         if self.gives_up_at.is_some_and(|at| rt.mono_now() >= at) {
-            return Err(format!("no majority has helped within {PATIENCE:?} ({answers})"));
+            return Err(format!("no majority has helped within {PATIENCE:?} ({responses})"));
         }
         if rt.mono_now() >= self.logs_at {
             self.logs_at = rt.mono_now() + LOG_INTERVAL;
             tracing::warn!(
-                answers,
+                answers = responses,
                 advice = self.advice,
                 "waiting for a majority of the cluster, or for all initial members"
             );

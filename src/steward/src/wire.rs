@@ -254,17 +254,17 @@ pub async fn standing(rt: &Rt, url: &str, limit: Duration) -> Response {
 
 /// Asks at all `urls` of one process. Returns the first answer with its URL, or else the first refusal.
 pub async fn standing_at(rt: &Rt, urls: &[String], limit: Duration) -> (String, Response) {
-    let answers = futures_util::future::join_all(urls.iter().map(|url| standing(rt, url, limit))).await;
-    let first = urls.iter().cloned().zip(answers).min_by_key(|(_, answer)| answer.is_err());
+    let responses = futures_util::future::join_all(urls.iter().map(|url| standing(rt, url, limit))).await;
+    let first = urls.iter().cloned().zip(responses).min_by_key(|(_, response)| response.is_err());
     first.unwrap_or_else(|| (String::new(), Err(Refusal::NotNow("it has no peer URL".to_owned()))))
 }
 
 /// Asks the processes at `urls` what they are. Returns those that run as members.
 pub async fn running<'a>(rt: &Rt, urls: &'a [String], limit: Duration) -> Vec<(&'a String, Running)> {
-    let answers = futures_util::future::join_all(urls.iter().map(|url| standing(rt, url, limit))).await;
+    let responses = futures_util::future::join_all(urls.iter().map(|url| standing(rt, url, limit))).await;
     let running =
-        |(url, answer)| if let Ok(Standing::Running(running)) = answer { Some((url, *running)) } else { None };
-    urls.iter().zip(answers).filter_map(running).collect()
+        |(url, response)| if let Ok(Standing::Running(running)) = response { Some((url, *running)) } else { None };
+    urls.iter().zip(responses).filter_map(running).collect()
 }
 
 /// Asks the member at `url` for admission.
@@ -294,10 +294,10 @@ pub async fn call_back(
     limit: Duration,
     is_it: impl Fn(&Standing) -> bool,
 ) -> Result<(), Refusal> {
-    let answers = futures_util::future::join_all(urls.iter().map(|url| standing(rt, url, limit))).await;
+    let responses = futures_util::future::join_all(urls.iter().map(|url| standing(rt, url, limit))).await;
     let mut found = Err(Refusal::NotNow("the member has no peer URL".to_owned()));
-    for (url, answer) in urls.iter().zip(answers) {
-        match answer {
+    for (url, response) in urls.iter().zip(responses) {
+        match response {
             Ok(standing) if is_it(&standing) => found = Ok(()),
             Ok(_) | Err(Refusal::NotHere(_)) => {
                 return Err(Refusal::NotNow(format!("another process answers at {url}")));

@@ -39,7 +39,7 @@ fn used_flag(own: Own<'_>) -> &'static str {
 
 /// The sentences for `reason`. `archive` is what the archive has answered.
 pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way: WayOut) -> String {
-    let (url, way_out) = (|index: usize| &around.answers[index].0, way_out(own, way));
+    let (url, way_out) = (|index: usize| &around.responses[index].0, way_out(own, way));
     let compared = |index: usize| match around.history(index) {
         Some(theirs) => {
             let why = own.history.conflict(&theirs).map_or_else(String::new, |why| format!(", and {why}"));

@@ -25,7 +25,7 @@ use quorate_proto::raftpb::{ConfChange, ConfChangeType, ConfState};
 use quorate_runtime::{bug, mark, tunable};
 use quorate_types::{Error, LeaseId, Revision};
 
-use crate::auth::{self, AuthAnswer};
+use crate::auth::{self, AuthOutcome};
 use crate::error::StoreError;
 use crate::membership::DowngradeInfo;
 use crate::mvcc::limits::{ReadLimits, SLICE_ROWS};
@@ -38,7 +38,7 @@ use crate::quota;
 use crate::response::Response;
 use crate::state::StoreState;
 use crate::sync::Arc;
-use crate::v2::{self, V2Answer, V2Progress};
+use crate::v2::{self, V2Outcome, V2Progress};
 
 /// The content of one log entry.
 #[derive(Clone, Debug, PartialEq)]
@@ -130,7 +130,7 @@ pub(crate) enum SliceOutcome {
 }
 
 impl SliceOutcome {
-    fn answer(result: Result<Response, Error>) -> Self {
+    fn done(result: Result<Response, Error>) -> Self {
         Self::Done(ApplyOutcome { result, over_quota: false })
     }
 }
@@ -146,12 +146,12 @@ pub(crate) fn start(
     show: &dyn Fn(&StoreState),
 ) -> Result<SliceOutcome, StoreError> {
     match command {
-        Command::Empty => Ok(SliceOutcome::answer(Ok(Response::Empty))),
+        Command::Empty => Ok(SliceOutcome::done(Ok(Response::Empty))),
         Command::SkipTo(revision) => {
             skip_to(state, revision.0);
-            Ok(SliceOutcome::answer(Ok(Response::Empty)))
+            Ok(SliceOutcome::done(Ok(Response::Empty)))
         }
-        Command::RefusedConfChange(error) => Ok(SliceOutcome::answer(Err(error))),
+        Command::RefusedConfChange(error) => Ok(SliceOutcome::done(Err(error))),
         Command::ConfChange { change, conf_state } => {
             state.conf_state = Arc::new(conf_state);
             let membership = Arc::make_mut(&mut state.membership);
@@ -160,16 +160,16 @@ pub(crate) fn start(
                 let is_removal = change.r#type() == ConfChangeType::ConfChangeRemoveNode;
                 state.v2.membership_changed(if is_removal { 2 } else { 1 });
             }
-            Ok(SliceOutcome::answer(result.map(|()| Response::Members(membership.members().to_vec()))))
+            Ok(SliceOutcome::done(result.map(|()| Response::Members(membership.members().to_vec()))))
         }
         Command::V2(request) => start_v2(state, options, request, show),
         Command::Request(request) => {
             if let Some(error) = state.alarms.refusal(&request) {
-                return Ok(SliceOutcome::answer(Err(error)));
+                return Ok(SliceOutcome::done(Err(error)));
             }
             if let Err(error) = auth::check_entry(&state.auth, &request, &state.leases) {
                 mark!("entry_refused_for_lack_of_rights");
-                return Ok(SliceOutcome::answer(Err(error)));
+                return Ok(SliceOutcome::done(Err(error)));
             }
             let fits = entry_fits(state, options, quota::cost_bytes(&request));
             if !fits && bug!("entry-refused-by-own-size") {
@@ -237,8 +237,8 @@ fn step(
     }))
 }
 
-fn v2_outcome(answer: V2Answer) -> ApplyOutcome {
-    ApplyOutcome { result: Ok(Response::V2(answer)), over_quota: false }
+fn v2_outcome(response: V2Outcome) -> ApplyOutcome {
+    ApplyOutcome { result: Ok(Response::V2(response)), over_quota: false }
 }
 
 /// The error for a request of the v2 API that an alarm forbids. Such a request does not reach the v2 store.
@@ -257,7 +257,7 @@ fn start_v2(
     show: &dyn Fn(&StoreState),
 ) -> Result<SliceOutcome, StoreError> {
     if let Some(error) = v2_refusal_by_alarm(state, &request) {
-        return Ok(SliceOutcome::answer(Err(error)));
+        return Ok(SliceOutcome::done(Err(error)));
     }
     let fits = entry_fits(state, options, v2::cost_bytes(&request));
     if v2::may_stop_halfway(&request) {
@@ -265,9 +265,9 @@ fn start_v2(
     }
     let StoreState { v2, membership, .. } = state;
     Ok(match v2.start(membership, &request)? {
-        V2Progress::Done(answer) => {
-            let has_written = matches!(answer, V2Answer::Event(_));
-            let mut outcome = v2_outcome(answer);
+        V2Progress::Done(response) => {
+            let has_written = matches!(response, V2Outcome::Event(_));
+            let mut outcome = v2_outcome(response);
             report_quota(&mut outcome, fits || !has_written);
             SliceOutcome::Done(outcome)
         }
@@ -353,9 +353,9 @@ fn start_request(
         // Reads used to go through the log; now the member that receives a read answers it. A `downgrade_version_test`
         // changes nothing.
         Ok(Response::Empty)
-    } else if let Some(answered) = auth::apply(&mut state.auth, &mut request, state.applied_index.next()) {
-        state.is_auth_dirty |= matches!(answered, Ok(AuthAnswer::Done));
-        answered.map(|answer| Response::Auth { revision: Revision(state.revision), answer })
+    } else if let Some(changed) = auth::apply(&mut state.auth, &mut request, state.applied_index.next()) {
+        state.is_auth_dirty |= matches!(changed, Ok(AuthOutcome::Done));
+        changed.map(|response| Response::Auth { revision: Revision(state.revision), response })
     } else {
         // Parsing has dropped the field of the request, because this version does not know it.
         let what = format!("entry {} of the log is a request of an unknown kind", state.applied_index.next());

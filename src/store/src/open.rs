@@ -134,7 +134,7 @@ pub(crate) fn open(disk: &(dyn Disk + '_), path: &Path, options: &StoreOptions) 
         let index = reader.index(&record)?;
         attach(&index, &mut leases);
         let state = StoreState {
-            unread: crate::UnreadAnswer::default(),
+            unread: crate::UnreadResponse::default(),
             applied_index: record.applied_index,
             applied_term: record.applied_term,
             conf_state: Arc::new(conf_state),

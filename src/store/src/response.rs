@@ -6,9 +6,9 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_types::Revision;
 
-use crate::auth::AuthAnswer;
+use crate::auth::AuthOutcome;
 use crate::membership::Member;
-use crate::v2::V2Answer;
+use crate::v2::V2Outcome;
 
 /// The answer to a successful entry.
 #[derive(Clone, Debug, PartialEq)]
@@ -36,8 +36,8 @@ pub enum Response {
         /// The current revision of the keys.
         revision: Revision,
         /// The result of the request.
-        answer: AuthAnswer,
+        response: AuthOutcome,
     },
     /// The answer to a request of the v2 API, also if the v2 store has refused it.
-    V2(V2Answer),
+    V2(V2Outcome),
 }

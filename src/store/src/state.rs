@@ -10,7 +10,7 @@ use crate::lease::LeaseTable;
 use crate::membership::Membership;
 use crate::mvcc::KeySnapshot;
 use crate::mvcc::index::KeyIndex;
-use crate::mvcc::unread::UnreadAnswer;
+use crate::mvcc::unread::UnreadResponse;
 use crate::operations::Operations;
 use crate::quota;
 use crate::rows::{DurableRows, Rows};
@@ -48,7 +48,7 @@ pub(crate) struct StoreState {
     /// not replicated.
     pub(crate) operations: Operations,
     /// What the answer to the present entry lacks so far.
-    pub(crate) unread: UnreadAnswer,
+    pub(crate) unread: UnreadResponse,
 }
 
 /// A number of rows and their size in bytes.

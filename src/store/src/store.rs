@@ -26,7 +26,7 @@ use crate::error::{FileName, StoreError};
 use crate::format::StateRecord;
 use crate::lease::Grant;
 use crate::membership::Membership;
-use crate::mvcc::unread::UnreadAnswer;
+use crate::mvcc::unread::UnreadResponse;
 use crate::notes::{Comparison, Notes};
 use crate::open;
 use crate::operations::Operations;
@@ -63,7 +63,7 @@ pub struct Store {
     under_way: Option<(LogIndex, Term, Box<SlicedEntry>)>,
     /// See [`Store::leave_answers_unread`].
     leaves_unread: bool,
-    unread: Option<Box<UnreadAnswer>>,
+    unread: Option<Box<UnreadResponse>>,
     pub(crate) database: Arc<OpenDatabase>,
     cache: Arc<RowCache>,
     file: FileName,
@@ -402,12 +402,12 @@ impl Store {
 
     /// From now on an answer lacks the rows that are not in memory, and the caller must call [`Store::take_unread`]
     /// after each entry.
-    pub fn leave_answers_unread(&mut self) {
+    pub fn leave_responses_unread(&mut self) {
         self.leaves_unread = true;
     }
 
     /// What the answer to the last entry lacks.
-    pub fn take_unread(&mut self) -> Option<Box<UnreadAnswer>> {
+    pub fn take_unread(&mut self) -> Option<Box<UnreadResponse>> {
         self.unread.take()
     }
 

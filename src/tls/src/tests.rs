@@ -90,21 +90,21 @@ impl Echo {
     async fn call(&self, rt: &Rt, settings: &TlsSettings, host: &str) -> Result<String, String> {
         let dialer = TlsDialer::load(rt, &rt.worker("files"), &Arc::new(settings.clone()))?;
         let stream = dialer.secure(self.dial(rt).await, host.to_owned()).await;
-        answer(stream.map_err(|error| error.to_string())?, b"ping").await
+        response(stream.map_err(|error| error.to_string())?, b"ping").await
     }
 }
 
-async fn answer(mut stream: BoxStream, request: &[u8]) -> Result<String, String> {
-    let mut answer = Vec::new();
+async fn response(mut stream: BoxStream, request: &[u8]) -> Result<String, String> {
+    let mut response = Vec::new();
     stream.write_all(request).await.map_err(|error| error.to_string())?;
-    stream.read_to_end(&mut answer).await.map_err(|error| error.to_string())?;
-    Ok(String::from_utf8(answer).unwrap())
+    stream.read_to_end(&mut response).await.map_err(|error| error.to_string())?;
+    Ok(String::from_utf8(response).unwrap())
 }
 
 /// Checks that the server refused a connection with this TLS alert. The server closes the connection without reading
 /// the request, so the client may see only that. Some systems report it as a reset.
-fn assert_refused(answer: &Result<String, String>, alert: &str) {
-    let why = answer.as_ref().unwrap_err();
+fn assert_refused(response: &Result<String, String>, alert: &str) {
+    let why = response.as_ref().unwrap_err();
     let expected = [alert, "closed connection", "reset by peer", "Broken pipe"];
     assert!(expected.iter().any(|text| why.contains(text)), "{why}");
 }
@@ -291,15 +291,15 @@ fn the_first_byte_tells_whether_a_client_speaks_tls() {
         let server = authority.issue(TestSubject::named("s").valid_for(&["127.0.0.1"]));
         let settings = files.settings("s", &server, None);
         let mut both = Echo::start(&rt, settings.clone(), Port::Clients, true).await;
-        assert_eq!(answer(both.dial(&rt).await, b"PRI * HTTP/2.0").await, Ok("PRI * HTTP/2.0".into()));
+        assert_eq!(response(both.dial(&rt).await, b"PRI * HTTP/2.0").await, Ok("PRI * HTTP/2.0".into()));
         assert!(!both.clients.recv().await.unwrap().is_secure());
         assert_eq!(both.call(&rt, &verifying(&files, &authority), "127.0.0.1").await, Ok("ping".into()));
         assert!(both.clients.recv().await.unwrap().is_secure());
 
         let secure = Echo::start(&rt, settings, Port::Clients, false).await;
-        let told = answer(secure.dial(&rt).await, b"GET /health HTTP/1.1\r\n\r\n").await.unwrap();
+        let told = response(secure.dial(&rt).await, b"GET /health HTTP/1.1\r\n\r\n").await.unwrap();
         assert_eq!(told, "HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n");
-        assert_eq!(answer(secure.dial(&rt).await, b"PRI * HTTP/2.0").await, Ok(String::new()));
+        assert_eq!(response(secure.dial(&rt).await, b"PRI * HTTP/2.0").await, Ok(String::new()));
     });
 }
 

@@ -147,8 +147,8 @@ impl Exporter {
         let rt = Rt::clone(&self.rt);
         let sent = clock::timeout(&*rt, EXPORT_TIME_MAX, Box::pin(self.export())).await;
         match sent.unwrap_or_else(|_| Err(Status::deadline_exceeded("the collector does not answer"))) {
-            Ok(answer) => {
-                let refused = answer.partial_success.unwrap_or_default();
+            Ok(response) => {
+                let refused = response.partial_success.unwrap_or_default();
                 let count = u64::try_from(refused.rejected_spans).unwrap_or(0).min(self.batch.len() as u64);
                 if self.dropped.fetch_add(count, Ordering::Relaxed) > 0 || count > 0 {
                     self.warn(if count > 0 { &refused.error_message } else { "the queue was full" });

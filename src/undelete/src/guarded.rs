@@ -86,13 +86,13 @@ impl<'a, S: Server> Writer<'a, S> {
         let (cluster, mut rest) = (self.cluster, changes.peekable());
         let mut batches: Vec<Vec<Guarded>> = Vec::new();
         while let Some(mut batch) = batches.pop().or_else(|| next_batch(&mut rest)) {
-            let answer = match cluster.txn(&transaction(&batch, is_vacant)).await {
+            let response = match cluster.txn(&transaction(&batch, is_vacant)).await {
                 Err(error) if is_too_large(&error) && batch.len() == 1 && batch[0].value.is_some() => {
                     Box::pin(put_alone(cluster, &batch[0])).await
                 }
-                answer => answer,
+                response => response,
             };
-            let answer = match answer {
+            let response = match response {
                 Err(error) if is_too_large(&error) && batch.len() == 1 => {
                     self.too_large.borrow_mut().get_or_insert((batch.remove(0).key, 0)).1 += 1;
                     continue;
@@ -106,16 +106,16 @@ impl<'a, S: Server> Writer<'a, S> {
                     batches.extend(Some(self.without_ended_leases(batch).await?).filter(|kept| !kept.is_empty()));
                     continue;
                 }
-                answer => answer?,
+                response => response?,
             };
-            let mut written = Written { revision: answer.header.unwrap_or_default().revision, ..Written::default() };
-            if answer.succeeded {
+            let mut written = Written { revision: response.header.unwrap_or_default().revision, ..Written::default() };
+            if response.succeeded {
                 written.keys = batch.len();
             } else if std::mem::take(&mut is_vacant) {
                 batches.push(batch);
             } else {
                 // A client has changed a key, or this transaction was sent twice.
-                let (present, mut again) = (present_pairs(&answer, batch.len())?, Vec::new());
+                let (present, mut again) = (present_pairs(&response, batch.len())?, Vec::new());
                 for (change, present) in batch.into_iter().zip(present) {
                     if present.as_ref().map_or(0, |present| present.mod_revision) == change.seen {
                         again.push(change);
@@ -174,14 +174,14 @@ async fn put_alone<S: Server>(cluster: &Live<S>, change: &Guarded) -> Result<Txn
     // One call, so that the guard is checked again before the put is repeated.
     let check_and_put = async |connection| {
         let mut kv = kv(connection);
-        let mut answer = kv.txn(guard.clone()).await?;
-        if answer.get_ref().succeeded {
-            answer.get_mut().header = kv.put(put_request(change)).await?.into_inner().header;
+        let mut response = kv.txn(guard.clone()).await?;
+        if response.get_ref().succeeded {
+            response.get_mut().header = kv.put(put_request(change)).await?.into_inner().header;
         }
-        Ok(answer)
+        Ok(response)
     };
-    let answer = cluster.call(check_and_put).await?;
-    if let Some(header) = answer.header.filter(|header| answer.succeeded && header.revision > 1)
+    let response = cluster.call(check_and_put).await?;
+    if let Some(header) = response.header.filter(|header| response.succeeded && header.revision > 1)
         && let Some(replaced) = pair_at(cluster, &change.key, header.revision - 1).await?
         && replaced.mod_revision != change.seen
         && Some(&replaced.value) != change.value.as_ref()
@@ -193,7 +193,7 @@ async fn put_alone<S: Server>(cluster: &Live<S>, change: &Guarded) -> Result<Txn
             replaced.mod_revision
         )));
     }
-    Ok(answer)
+    Ok(response)
 }
 
 /// What a write of this key takes of a quota. A deletion has an empty value.
@@ -237,7 +237,7 @@ pub(crate) async fn rehearse<S: Server>(
     match cluster.txn(&padded(bytes.saturating_sub(overhead))).await {
         // With `--max-txn-ops=1` nothing can be learned.
         Err(error) if is_too_large(&error) => Ok(error.is(Error::TooManyOps)),
-        answer => answer.map(|_| true),
+        response => response.map(|_| true),
     }
 }
 

@@ -53,9 +53,9 @@ impl Raise {
         let repeat = async || {
             while reached.get() + pending.get() < wanted {
                 pending.update(|count| count + 1);
-                let answer = cluster.call(async |connection| kv(connection).put(put.clone()).await).await?;
+                let response = cluster.call(async |connection| kv(connection).put(put.clone()).await).await?;
                 pending.update(|count| count - 1);
-                let revision = answer.header.unwrap_or_default().revision.max(reached.get());
+                let revision = response.header.unwrap_or_default().revision.max(reached.get());
                 progress.advance(revision.abs_diff(reached.replace(revision)));
             }
             Ok::<_, UndeleteError>(())

@@ -69,7 +69,7 @@ impl<S: Server> Live<S> {
         loop {
             match self.0.call(&call).await.map_err(UndeleteError::from) {
                 Err(error) if error.is(Error::TooManyRequests) => self.0.note_rate_limit(),
-                answer => return answer,
+                response => return response,
             }
             self.0.rt().sleep(RATE_PAUSE).await;
         }
@@ -80,7 +80,7 @@ impl<S: Server> Live<S> {
         let request = LeaseTimeToLiveRequest { id, keys };
         match self.call(async |connection| leases(connection).lease_time_to_live(request).await).await {
             Err(error) if error.is(Error::LeaseNotFound) => Ok(None),
-            answer => Ok(Some(answer?).filter(|lease| lease.ttl >= 0)),
+            response => Ok(Some(response?).filter(|lease| lease.ttl >= 0)),
         }
     }
 
@@ -191,7 +191,7 @@ impl<S: Server> Past for Live<S> {
                 {
                     request.limit = (request.limit / 8).max(1);
                 }
-                answer => return answer,
+                response => return response,
             }
         }
     }

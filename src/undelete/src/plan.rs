@@ -265,8 +265,8 @@ pub(crate) fn get(key: &Bytes, shape: &RangeRequest) -> RequestOp {
 }
 
 /// The results of a transaction with `count` operations of [`get`].
-pub(crate) fn present_pairs(answer: &TxnResponse, count: usize) -> Result<Vec<Option<KeyValue>>, UndeleteError> {
-    let ranges = answer.responses.iter().filter_map(|op| match &op.response {
+pub(crate) fn present_pairs(response: &TxnResponse, count: usize) -> Result<Vec<Option<KeyValue>>, UndeleteError> {
+    let ranges = response.responses.iter().filter_map(|op| match &op.response {
         Some(response_op::Response::ResponseRange(range)) => Some(range),
         _ => None,
     });
@@ -300,8 +300,8 @@ impl<S: Server> Live<S> {
             let success = batch.iter().map(|key| get(key, shape)).collect();
             match self.txn(&TxnRequest { success, ..TxnRequest::default() }).await {
                 Err(error) if error.is(Error::TooManyOps) && batch_keys > 1 => batch_keys /= 2,
-                answer => {
-                    for found in present_pairs(&answer?, batch.len())? {
+                response => {
+                    for found in present_pairs(&response?, batch.len())? {
                         visit(done, found);
                         done += 1;
                     }

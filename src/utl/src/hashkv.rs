@@ -63,8 +63,8 @@ pub async fn run(
         of_file(rt, &database, revision)?
     };
     let HashKv { hash, hash_revision, compact_revision, .. } = hash;
-    let answer = HashOutput { hash, hash_revision: hash_revision.0, compact_revision: compact_revision.0 };
-    output::print(&answer, format, out)
+    let output = HashOutput { hash, hash_revision: hash_revision.0, compact_revision: compact_revision.0 };
+    output::print(&output, format, out)
 }
 
 /// The hash of a database or a snapshot.

@@ -163,14 +163,14 @@ pub fn restore(rt: &Rt, member: MemberConfig, from: Restore) -> BoxFuture<'stati
 ///
 /// # Errors
 /// As [`run_on`].
-pub fn answer_on<'a>(rt: &'a Rt, words: &'a [&'a str]) -> LocalBoxFuture<'a, Result<String, String>> {
+pub fn stdout_on<'a>(rt: &'a Rt, words: &'a [&'a str]) -> LocalBoxFuture<'a, Result<String, String>> {
     Box::pin(async move {
-        let answer = std::cell::RefCell::new(String::new());
+        let output = std::cell::RefCell::new(String::new());
         let out = |text: &str| {
-            answer.borrow_mut().push_str(text);
+            output.borrow_mut().push_str(text);
             Ok(())
         };
-        run_saying(rt, words, &convert::say_in_log, &out).await.map(|()| answer.take())
+        run_saying(rt, words, &convert::say_in_log, &out).await.map(|()| output.take())
     })
 }
 

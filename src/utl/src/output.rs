@@ -44,15 +44,15 @@ pub trait CommandOutput: Serialize {
 pub type Out<'a> = &'a dyn Fn(&str) -> Outcome;
 
 /// Prints an answer with etcdutl's layout.
-pub fn print(answer: &impl CommandOutput, format: Format, out: Out<'_>) -> Outcome {
+pub fn print(output: &impl CommandOutput, format: Format, out: Out<'_>) -> Outcome {
     let text = match format {
         Format::Simple => {
-            let values: Vec<String> = answer.columns().into_iter().map(|(_, value)| value).collect();
+            let values: Vec<String> = output.columns().into_iter().map(|(_, value)| value).collect();
             values.join(", ") + "\n"
         }
-        Format::Json => json_line(answer),
-        Format::Fields => answer.fields().into_iter().map(|(name, value)| format!("\"{name}\" : {value}\n")).collect(),
-        Format::Table => table(&answer.columns()),
+        Format::Json => json_line(output),
+        Format::Fields => output.fields().into_iter().map(|(name, value)| format!("\"{name}\" : {value}\n")).collect(),
+        Format::Table => table(&output.columns()),
         Format::Protobuf => {
             return Err(Failure::with_status(ExitStatus::BadFeature, "protobuf not supported as output format"));
         }

@@ -43,7 +43,7 @@ pub async fn persist<T>(call: impl AsyncFn() -> Result<T, Error>) -> T {
     let deadline = Instant::now() + PATIENCE;
     loop {
         match in_time(call()).await {
-            Ok(answer) => return answer,
+            Ok(response) => return response,
             Err(error) if is_unreachable(&error) && Instant::now() < deadline => {
                 sleep(Duration::from_millis(100)).await
             }
@@ -57,7 +57,7 @@ pub async fn persist<T>(call: impl AsyncFn() -> Result<T, Error>) -> T {
 
 pub async fn in_time<T>(call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     match timeout(CALL_TIMEOUT, call).await {
-        Ok(answer) => answer,
+        Ok(response) => response,
         Err(_) => Err(Error::IoError(std::io::ErrorKind::TimedOut.into())),
     }
 }
@@ -74,7 +74,7 @@ pub fn is_unreachable(error: &Error) -> bool {
 /// Returns once the leader is dead.
 pub async fn have_leader_killed() {
     say("kill leader");
-    let answer =
+    let response =
         tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await.expect("the reader does not panic");
-    check("the harness kills the leader", answer.and_then(Result::ok).as_deref(), Some("killed"));
+    check("the harness kills the leader", response.and_then(Result::ok).as_deref(), Some("killed"));
 }

@@ -188,6 +188,6 @@ async fn soon<T>(call: impl AsyncFn() -> Result<T, Error>) -> bool {
 }
 
 async fn elected_value(client: &Client) -> String {
-    let answer = persist(async || client.election_client().leader(ELECTION).await).await;
-    answer.kv().and_then(|row| row.value_str().ok()).unwrap_or("nobody").to_owned()
+    let response = persist(async || client.election_client().leader(ELECTION).await).await;
+    response.kv().and_then(|row| row.value_str().ok()).unwrap_or("nobody").to_owned()
 }

@@ -51,10 +51,10 @@ impl Orders {
         };
         let txn = Txn::new().when([expected]).and_then([TxnOp::put(ORDERS, new.to_string(), None)]);
         match in_time(client.kv_client().txn(txn)).await {
-            Ok(answer) if answer.succeeded() => {
+            Ok(response) if response.succeeded() => {
                 let mut counted = self.counted.lock().unwrap();
                 counted.count = new;
-                counted.acknowledged.insert(new, answer.header().expect("answers have a header").revision());
+                counted.acknowledged.insert(new, response.header().expect("answers have a header").revision());
             }
             Ok(_) => fail("orders are counted", &format!("{old} is not what was counted last")),
             Err(error) if is_unreachable(&error) => self.look_up(client).await,
@@ -65,9 +65,9 @@ impl Orders {
     async fn look_up(&self, client: &Client) {
         while !self.stop.load(Ordering::Relaxed) {
             match in_time(client.kv_client().get(ORDERS, None)).await {
-                Ok(answer) => {
+                Ok(response) => {
                     let found =
-                        answer.kvs().first().map_or(0, |row| row.value_str().unwrap_or("").parse().unwrap_or(0));
+                        response.kvs().first().map_or(0, |row| row.value_str().unwrap_or("").parse().unwrap_or(0));
                     let old = std::mem::replace(&mut self.counted.lock().unwrap().count, found);
                     if found != old && found != old + 1 {
                         fail("orders are counted", &format!("{found} after {old}"));
@@ -107,14 +107,14 @@ pub fn keep_alive(client: Client, lease: i64) -> JoinHandle<()> {
 
 /// Returns when the stream ends.
 async fn renew(client: &Client, lease: i64) -> Result<(), Error> {
-    let (mut keeper, mut answers) = in_time(client.lease_client().keep_alive(lease)).await?;
+    let (mut keeper, mut responses) = in_time(client.lease_client().keep_alive(lease)).await?;
     loop {
         sleep(RENEW_EVERY).await;
         if keeper.keep_alive().await.is_err() {
             return Ok(());
         }
-        match in_time(answers.message()).await? {
-            Some(answer) if answer.ttl() <= 0 => return Err(Error::LeaseKeepAliveError("it ended".into())),
+        match in_time(responses.message()).await? {
+            Some(response) if response.ttl() <= 0 => return Err(Error::LeaseKeepAliveError("it ended".into())),
             Some(_) => {}
             None => return Ok(()),
         }
@@ -153,11 +153,11 @@ impl Audit {
     async fn watch(&self, client: &Client, next_revision: &mut i64) -> Result<(), Error> {
         let options = WatchOptions::new().with_prefix().with_start_revision(*next_revision);
         let mut stream = in_time(client.watch_client().watch(PREFIX, Some(options))).await?;
-        while let Some(answer) = stream.message().await? {
-            if answer.canceled() {
-                return Err(Error::WatchError(answer.cancel_reason().into()));
+        while let Some(response) = stream.message().await? {
+            if response.canceled() {
+                return Err(Error::WatchError(response.cancel_reason().into()));
             }
-            for event in answer.events() {
+            for event in response.events() {
                 let row = event.kv().expect("an event has a row");
                 let value = (event.event_type() == EventType::Put).then(|| row.value_str().unwrap_or("?").to_owned());
                 let change =

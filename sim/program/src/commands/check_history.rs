@@ -23,7 +23,7 @@ pub fn execute(matches: &ArgMatches) -> Ending {
     let count = |of: fn(&Outcome) -> bool| operations.iter().filter(|operation| of(&operation.outcome)).count();
     let counts = serde_json::json!({
         "operations": operations.len(),
-        "answered": count(|outcome| matches!(outcome, Outcome::Answered(_))),
+        "answered": count(|outcome| matches!(outcome, Outcome::Served(_))),
         "refused": count(|outcome| matches!(outcome, Outcome::Refused { .. })),
         "unknown": count(|outcome| *outcome == Outcome::Unknown),
         "writes": operations.iter().filter(|operation| operation.written_revision().is_some()).count(),

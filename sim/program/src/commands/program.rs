@@ -167,17 +167,17 @@ fn judge(scenario: &Scenario, report: &Report, visit: &Visit, mistakes: &[Mistak
 }
 
 fn is_failed(call: &Call) -> bool {
-    matches!(call.end, End::Failed(_) | End::AnswerLost)
+    matches!(call.end, End::Failed(_) | End::ResponseLost)
 }
 
 fn result(call: &Call) -> String {
     match &call.end {
         End::Open => "open at the end".to_owned(),
-        End::Answered if call.method == "LeaseKeepAlive" && call.lease != 0 && call.ttl <= 0 => {
+        End::Served if call.method == "LeaseKeepAlive" && call.lease != 0 && call.ttl <= 0 => {
             "no such lease".to_owned()
         }
-        End::Answered => "answered".to_owned(),
-        End::AnswerLost => "took effect, and the answer was lost".to_owned(),
+        End::Served => "answered".to_owned(),
+        End::ResponseLost => "took effect, and the answer was lost".to_owned(),
         End::Failed(error) => cut(error, 120),
         End::Abandoned => "cancelled by the program".to_owned(),
     }

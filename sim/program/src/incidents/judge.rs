@@ -69,7 +69,7 @@ fn harm(record: &Record, struck: &Struck) -> Micros {
 
 /// Marks the answer of `explain`.
 pub fn mark(record: &Record, night: &Night) -> Mark {
-    let answer: Value = serde_json::from_str(&night.json()).expect("explain writes JSON");
+    let response: Value = serde_json::from_str(&night.json()).expect("explain writes JSON");
     let time = |value: &Value| Some(value.as_str()?.parse::<jiff::Timestamp>().ok()?.as_microsecond());
     let is_true = |cause: &Value, (from, until): (Option<Micros>, Option<Micros>)| {
         let is_near = |struck: &&Struck| {
@@ -83,13 +83,13 @@ pub fn mark(record: &Record, night: &Night) -> Mark {
             || record.faults.iter().filter(is_near).any(is_named)
     };
     let shown = |cause: &Value| format!("{} of {}", cause["kind"], cause["members"]);
-    let main = &answer["cause"];
+    let main = &response["cause"];
     if !is_true(main, (None, None)) {
         return Mark::Wrong(format!("the cause is given as {}", shown(main)));
     }
     // If the logs are moved to a wrong clock, their times cannot be compared.
     let has_skew = record.faults.iter().any(|struck| struck.name == SKEW.name);
-    for harm in answer["harm"].as_array().into_iter().flatten() {
+    for harm in response["harm"].as_array().into_iter().flatten() {
         let times = if has_skew { (None, None) } else { (time(&harm["from"]), time(&harm["until"])) };
         if !is_true(&harm["cause"], times) {
             return Mark::Wrong(format!("the harm from {} is blamed on {}", harm["from"], shown(&harm["cause"])));

@@ -140,7 +140,7 @@ impl DiskCalls {
 /// Lets the kernel make a call that it has reported. Nothing happens if the caller has died.
 fn go_on(listener: &OwnedFd, id: u64) {
     let flags = libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32;
-    let mut answer = libc::seccomp_notif_resp { id, val: 0, error: 0, flags };
+    let mut response = libc::seccomp_notif_resp { id, val: 0, error: 0, flags };
     // SAFETY: the descriptor is open, and the structure has the type that this request reads.
-    unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &raw mut answer) };
+    unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &raw mut response) };
 }

@@ -152,8 +152,8 @@ impl Links {
         let mut target = TcpStream::connect(port.listening).await?;
         opener.set_nodelay(true)?;
         target.set_nodelay(true)?;
-        let ((requests, to_opener), (answers, to_target)) = (opener.split(), target.split());
-        let (there, back) = (self.pump(requests, to_target, (from, to)), self.pump(answers, to_opener, (to, from)));
+        let ((requests, to_opener), (responses, to_target)) = (opener.split(), target.split());
+        let (there, back) = (self.pump(requests, to_target, (from, to)), self.pump(responses, to_opener, (to, from)));
         let resets = self.resets_of(to);
         quorate_runtime::select! {
             biased;

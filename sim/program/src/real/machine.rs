@@ -83,7 +83,7 @@ impl Machine {
     /// so the times of a timeline leave none for a real one.
     pub async fn has_started(&self) {
         let Some(process) = self.process() else { return };
-        let answers = async {
+        let responses = async {
             while self.observer.members().await.is_err() {
                 sleep(ASK_EVERY).await;
             }
@@ -91,7 +91,7 @@ impl Machine {
         quorate_runtime::select! {
             biased;
             _ = process.ended() => {}
-            _ = timeout(STARTS_WITHIN, answers) => {}
+            _ = timeout(STARTS_WITHIN, responses) => {}
         }
     }
 

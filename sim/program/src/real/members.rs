@@ -340,12 +340,12 @@ impl Processes for Members {
     fn number<'a>(&'a self, quantity: &'a Quantity, number: MachineId) -> BoxFuture<'a, Result<u64, String>> {
         let machine = self.machine(number);
         Box::pin(async move {
-            let answer = match quantity {
+            let response = match quantity {
                 Quantity::Files => machine.files().map_err(|error| error.to_string()),
                 _ if machine.process().is_none() => return Err(format!("{} does not run", machine.name)),
                 _ => machine.observer.number(quantity).await,
             };
-            answer.map_err(|why| format!("cannot get the {quantity} of {}: {why}", machine.name))
+            response.map_err(|why| format!("cannot get the {quantity} of {}: {why}", machine.name))
         })
     }
 

@@ -135,23 +135,23 @@ impl Observer {
             stream.write_all(b"GET /members HTTP/1.0\r\n\r\n").await?;
             // Otherwise etcd sometimes waits five seconds for more before it closes the connection.
             stream.shutdown().await?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await.map(|_| answer)
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await.map(|_| response)
         };
-        let answer = timeout(PATIENCE, asking).await.map_err(|_| NO_ANSWER)?.map_err(|error| error.to_string())?;
-        let (_, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
-        serde_json::from_str(body).map_err(|_| format!("its list of members is {answer:?}"))
+        let response = timeout(PATIENCE, asking).await.map_err(|_| NO_RESPONSE)?.map_err(|error| error.to_string())?;
+        let (_, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+        serde_json::from_str(body).map_err(|_| format!("its list of members is {response:?}"))
     }
 
     async fn ask<T>(&self, question: Question<'_, T>) -> Result<T, String> {
         let asking = self.session.ask(&self.rt, Address::Tcp(self.ports.clients.listening), question);
-        let answer = timeout(PATIENCE, asking).await.map_err(|_| NO_ANSWER.to_owned());
-        let answer = answer.and_then(|answer| answer.map_err(|status| status.message().to_owned()));
-        answer.inspect_err(|_| self.session.forget())
+        let response = timeout(PATIENCE, asking).await.map_err(|_| NO_RESPONSE.to_owned());
+        let response = response.and_then(|response| response.map_err(|status| status.message().to_owned()));
+        response.inspect_err(|_| self.session.forget())
     }
 }
 
-const NO_ANSWER: &str = "no answer in time";
+const NO_RESPONSE: &str = "no answer in time";
 
 fn everything() -> pb::RangeRequest {
     let zero = Bytes::from_static(b"\0");

@@ -15,10 +15,10 @@ use quorate_sim::world::units::Span;
 pub const SEEDED_BUG: &str = "QUORATE_SEEDED_BUG";
 
 /// How long a program may take to print its version or its help.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
+const EXITS_WITHIN: Duration = Duration::from_secs(30);
 
 /// No more bytes of a program's version or help are read.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
 /// A `quorate` or an `etcd`.
 pub struct Program {
@@ -83,12 +83,12 @@ impl Programs {
 
 impl Program {
     fn examine(path: &str) -> Result<Self, String> {
-        let version = answer(path, "--version")?;
+        let version = output_of(path, "--version")?;
         let minor = version.lines().find_map(|line| line.strip_prefix("etcd Version: 3.")?.split('.').next());
         let minor = minor.and_then(|minor| minor.parse().ok()).filter(|&minor| minor >= 4).ok_or_else(|| {
             format!("{path} is neither a quorate nor an etcd of 3.4 or later: see what its --version prints")
         })?;
-        let help = answer(path, "--help")?;
+        let help = output_of(path, "--help")?;
         let flag = |line: &str| Some(line.trim_start().strip_prefix("--")?.split([' ', '=']).next()?.to_owned());
         Ok(Self {
             path: path.to_owned(),
@@ -141,7 +141,7 @@ fn command(path: &str) -> Command {
 }
 
 /// What the program prints for `option`, on stdout and stderr.
-fn answer(path: &str, option: &str) -> Result<String, String> {
+fn output_of(path: &str, option: &str) -> Result<String, String> {
     let failed = |error: std::io::Error| format!("cannot run {path}: {error}");
     let (reader, writer) = std::io::pipe().map_err(failed)?;
     let mut command = command(path);
@@ -153,10 +153,10 @@ fn answer(path: &str, option: &str) -> Result<String, String> {
     let (sender, printed) = mpsc::channel();
     std::thread::spawn(move || {
         let mut bytes = Vec::new();
-        sender.send(reader.take(ANSWER_BYTES_MAX).read_to_end(&mut bytes).map(|_| bytes))
+        sender.send(reader.take(RESPONSE_BYTES_MAX).read_to_end(&mut bytes).map(|_| bytes))
     });
-    let printed = printed.recv_timeout(ANSWERS_WITHIN);
+    let printed = printed.recv_timeout(EXITS_WITHIN);
     child.kill().and_then(|()| child.wait()).map_err(failed)?;
-    let bytes = printed.map_err(|_| format!("{path} {option} has not ended after {ANSWERS_WITHIN:?}"))?;
+    let bytes = printed.map_err(|_| format!("{path} {option} has not ended after {EXITS_WITHIN:?}"))?;
     Ok(String::from_utf8_lossy(&bytes.map_err(failed)?).into_owned())
 }

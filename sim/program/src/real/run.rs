@@ -182,7 +182,7 @@ async fn play(
         return Ok((report, Some(visit)));
     }
     let (unmet_line, impact) = timeline.await;
-    let acked = recorder.answered();
+    let acked = recorder.served();
     let files = members.machines.iter().filter(|_| options.keep_logs).map(|it| (it.name.clone(), it.log_from(0)));
     let logs = Logs {
         began: jiff::Timestamp::try_from(began).map_err(io::Error::other)?.as_microsecond(),
@@ -332,9 +332,9 @@ async fn hashes(members: &Members, cluster: &Cluster) -> Vec<MemberHash> {
         let status = machine.observer.status().await.ok()?;
         let revision = revision_of(status.header.as_ref());
         match machine.observer.hash(revision).await {
-            Ok(answer) => {
-                let (member, compact_revision) = (machine.name.clone(), answer.compact_revision);
-                Some((revision, Some(MemberHash { member, revision, compact_revision, hash: answer.hash })))
+            Ok(response) => {
+                let (member, compact_revision) = (machine.name.clone(), response.compact_revision);
+                Some((revision, Some(MemberHash { member, revision, compact_revision, hash: response.hash })))
             }
             // A learner refuses this call.
             Err(_) => status.is_learner.then_some((revision, None)),

@@ -99,7 +99,7 @@ fn drawn_incidents_are_explained_and_reproduced() {
 }
 
 #[test]
-fn a_timeline_may_compact_after_a_write_without_an_answer() {
+fn a_timeline_may_compact_after_a_write_without_a_response() {
     let directory = tempfile::tempdir().unwrap();
     let (_, said) = program(directory.path(), "incidents --from 501376 --seeds 1 --no-import");
     assert!(said.contains("| all | 1 |") && !said.contains("NOT JUDGED"), "{said}");

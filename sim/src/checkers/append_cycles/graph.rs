@@ -156,7 +156,7 @@ impl DependencyGraph {
 
     fn add_time(&mut self, operations: &[Operation], involved: &[bool]) {
         let mut ended: Vec<usize> = (0..operations.len())
-            .filter(|&index| involved[index] && matches!(operations[index].outcome, Outcome::Answered(_)))
+            .filter(|&index| involved[index] && matches!(operations[index].outcome, Outcome::Served(_)))
             .collect();
         ended.sort_by_key(|&index| operations[index].end);
         let first_gate = self.edges.len();

@@ -8,7 +8,7 @@ use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::response_op::Response;
 
 use crate::checkers::{decode_row, judges};
-use crate::history::{KvAnswer, KvOp, KvRequest, Operation, Outcome, contains};
+use crate::history::{KvOp, KvRequest, KvResponse, Operation, Outcome, contains};
 use crate::lists::{decode, is_list};
 use crate::model::shows_all;
 
@@ -72,28 +72,28 @@ impl<'a> ListEvidence<'a> {
         let mut lists = Self { operations, keys: keys_of(operations), ..Self::default() };
         for (index, operation) in operations.iter().enumerate() {
             let fate = match operation.outcome {
-                Outcome::Answered(_) => AppendFate::Happened,
+                Outcome::Served(_) => AppendFate::Happened,
                 Outcome::Unknown => AppendFate::Unknown,
                 Outcome::Refused { .. } => AppendFate::Never,
             };
-            match (&operation.request, operation.answer()) {
+            match (&operation.request, operation.response()) {
                 (KvRequest::Put(put), _) => {
                     let group = lists.new_group();
                     lists.note_put(index, put, group, fate)?;
                 }
                 (KvRequest::Delete(delete), _) => lists.note_delete(delete, fate),
-                (KvRequest::Txn(txn), answer) => {
-                    let answer = answer.and_then(|answer| match answer {
-                        KvAnswer::Txn(answer) => Some(answer),
+                (KvRequest::Txn(txn), response) => {
+                    let response = response.and_then(|response| match response {
+                        KvResponse::Txn(response) => Some(response),
                         _ => None,
                     });
-                    lists.note_txn(index, txn, answer, fate)?;
-                    if let Some(answer) = answer {
-                        lists.note_txn_reads(index, txn, answer, &mut BTreeMap::new())?;
+                    lists.note_txn(index, txn, response, fate)?;
+                    if let Some(response) = response {
+                        lists.note_txn_reads(index, txn, response, &mut BTreeMap::new())?;
                     }
                 }
-                (KvRequest::Range(range), Some(KvAnswer::Range(answer))) => {
-                    lists.note_range(index, range, answer, &BTreeMap::new())?;
+                (KvRequest::Range(range), Some(KvResponse::Range(response))) => {
+                    lists.note_range(index, range, response, &BTreeMap::new())?;
                 }
                 (KvRequest::Range(_) | KvRequest::Compact(_), _) => {}
             }
@@ -156,11 +156,11 @@ impl<'a> ListEvidence<'a> {
         &mut self,
         operation: usize,
         txn: &pb::TxnRequest,
-        answer: Option<&pb::TxnResponse>,
+        response: Option<&pb::TxnResponse>,
         fate: AppendFate,
     ) -> Result<(), String> {
         for (branch, success) in [(&txn.success, true), (&txn.failure, false)] {
-            let taken = answer.is_none_or(|answer| answer.succeeded == success);
+            let taken = response.is_none_or(|response| response.succeeded == success);
             let fate = if taken { fate } else { AppendFate::Never };
             let group = self.new_group();
             for (at, op) in branch.iter().enumerate() {
@@ -168,13 +168,13 @@ impl<'a> ListEvidence<'a> {
                     Some(Op::RequestPut(put)) => self.note_put(operation, put, group, fate)?,
                     Some(Op::RequestDeleteRange(delete)) => self.note_delete(delete, fate),
                     Some(Op::RequestTxn(inner)) => {
-                        let answer = answer.filter(|_| taken).and_then(|answer| {
-                            match answer.responses.get(at)?.response.as_ref()? {
-                                Response::ResponseTxn(answer) => Some(answer),
+                        let response = response.filter(|_| taken).and_then(|response| {
+                            match response.responses.get(at)?.response.as_ref()? {
+                                Response::ResponseTxn(response) => Some(response),
                                 _ => None,
                             }
                         });
-                        self.note_txn(operation, inner, answer, fate)?;
+                        self.note_txn(operation, inner, response, fate)?;
                     }
                     Some(Op::RequestRange(_)) | None => {}
                 }
@@ -188,21 +188,21 @@ impl<'a> ListEvidence<'a> {
         &mut self,
         operation: usize,
         txn: &pb::TxnRequest,
-        answer: &pb::TxnResponse,
+        response: &pb::TxnResponse,
         own: &mut BTreeMap<Bytes, Bytes>,
     ) -> Result<(), String> {
-        let branch = if answer.succeeded { &txn.success } else { &txn.failure };
-        for (op, response) in branch.iter().zip(&answer.responses) {
+        let branch = if response.succeeded { &txn.success } else { &txn.failure };
+        for (op, response) in branch.iter().zip(&response.responses) {
             match (&op.request, &response.response) {
                 (Some(Op::RequestPut(put)), _) => {
                     own.insert(put.key.clone(), put.value.clone());
                 }
                 // A read of an older revision does not see the transaction's own writes.
-                (Some(Op::RequestRange(range)), Some(Response::ResponseRange(answer))) if range.revision == 0 => {
-                    self.note_range(operation, range, answer, own)?;
+                (Some(Op::RequestRange(range)), Some(Response::ResponseRange(response))) if range.revision == 0 => {
+                    self.note_range(operation, range, response, own)?;
                 }
-                (Some(Op::RequestTxn(inner)), Some(Response::ResponseTxn(answer))) => {
-                    self.note_txn_reads(operation, inner, answer, own)?;
+                (Some(Op::RequestTxn(inner)), Some(Response::ResponseTxn(response))) => {
+                    self.note_txn_reads(operation, inner, response, own)?;
                 }
                 _ => {}
             }
@@ -214,14 +214,14 @@ impl<'a> ListEvidence<'a> {
         &mut self,
         operation: usize,
         range: &pb::RangeRequest,
-        answer: &pb::RangeResponse,
+        response: &pb::RangeResponse,
         own: &BTreeMap<Bytes, Bytes>,
     ) -> Result<(), String> {
         if range.keys_only || range.count_only || self.keys.is_empty() {
             return Ok(());
         }
         let mut shown = BTreeSet::new();
-        for row in &answer.kvs {
+        for row in &response.kvs {
             let row = decode_row(row).map_err(|error| format!("{error}: {}", self.describe(operation)))?;
             let Some(key) = self.key(&row.key) else { continue };
             shown.insert(key);

@@ -9,7 +9,7 @@ use quorate_proto::mvccpb::KeyValue;
 
 use super::*;
 use crate::checkers::doctored::{DoctoredHistory, everything};
-use crate::history::{KvAnswer, KvRequest, Operation, Outcome};
+use crate::history::{KvRequest, KvResponse, Operation, Outcome};
 use crate::lists::{decode, encode};
 use crate::world::clock::SimTime;
 
@@ -49,10 +49,10 @@ fn txn(start_ms: u64, end_ms: u64, pieces: &[ListOp]) -> Operation {
         }
     };
     let responses = pieces.iter().map(|piece| pb::ResponseOp { response: Some(response(piece)) }).collect();
-    let answer = KvAnswer::Txn(pb::TxnResponse { succeeded: true, responses, ..Default::default() });
+    let response = KvResponse::Txn(pb::TxnResponse { succeeded: true, responses, ..Default::default() });
     let at = |ms: u64| SimTime::from_nanos(ms * 1_000_000);
     let (start, end) = (at(start_ms), at(end_ms));
-    Operation { client: 1, start, end, request: request(pieces), outcome: Outcome::Answered(answer) }
+    Operation { client: 1, start, end, request: request(pieces), outcome: Outcome::Served(response) }
 }
 
 /// Transactions that all run at the same time.
@@ -119,10 +119,10 @@ fn lost_doubled_swapped_and_made_up_elements_are_reported() {
     must_say(with("a x"), "no call ever appended");
     must_say(at_once(&[base[0], base[1], &[Read("l001", "a"), Append("l001", "z")]]), "no call ever appended");
     let mut torn = with("a b");
-    if let Outcome::Answered(KvAnswer::Txn(answer)) = &mut torn[2].outcome {
+    if let Outcome::Served(KvResponse::Txn(response)) = &mut torn[2].outcome {
         let row = KeyValue { key: "l000".into(), value: "[a b".into(), ..Default::default() };
         let kvs = vec![row.encode_to_vec().into()];
-        answer.responses[0].response = Some(Response::ResponseRange(pb::RangeResponse { kvs, ..Default::default() }));
+        response.responses[0].response = Some(Response::ResponseRange(pb::RangeResponse { kvs, ..Default::default() }));
     }
     must_say(torn, "holds no list");
 }
@@ -141,14 +141,14 @@ fn an_aborted_read_is_reported() {
     operations[0].outcome = Outcome::Refused { code: 9, message: "no".to_owned() };
     must_say(operations.clone(), "G1a");
     operations[0] = at_once(&[&[Append("l000", "a")]]).remove(0);
-    if let Outcome::Answered(KvAnswer::Txn(answer)) = &mut operations[0].outcome {
-        (answer.succeeded, answer.responses) = (false, Vec::new());
+    if let Outcome::Served(KvResponse::Txn(response)) = &mut operations[0].outcome {
+        (response.succeeded, response.responses) = (false, Vec::new());
     }
     must_say(operations, "G1a");
 }
 
 #[test]
-fn an_unanswered_append_happened_completely_or_not_at_all() {
+fn an_append_without_a_response_happened_completely_or_not_at_all() {
     let mut operations = at_once(&[
         &[Append("l000", "a"), Append("l001", "b")],
         &[Append("l002", "never"), Read("l001", "")],
@@ -208,10 +208,10 @@ fn linearizable_calls_must_agree_with_real_time() {
 }
 
 #[test]
-fn a_list_that_is_missing_in_an_answer_is_reported() {
-    let read_all = |answer: pb::RangeResponse| Operation {
+fn a_list_that_is_missing_in_a_response_is_reported() {
+    let read_all = |response: pb::RangeResponse| Operation {
         request: KvRequest::Range(everything()),
-        outcome: Outcome::Answered(KvAnswer::Range(answer)),
+        outcome: Outcome::Served(KvResponse::Range(response)),
         ..txn(20, 30, &[])
     };
     let mut operations: Vec<Operation> = [("l000", "a"), ("l001", "b"), ("l002", "c"), ("l005", "d"), ("l007", "e")]

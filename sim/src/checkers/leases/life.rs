@@ -8,7 +8,7 @@ use bytes::Bytes;
 use crate::checkers::Evidence;
 use crate::checkers::replay::{Replay, RevisionMaker};
 use crate::history::Outcome;
-use crate::history::lease::{LeaseAnswer, LeaseCall, LeaseRequest};
+use crate::history::lease::{LeaseCall, LeaseRequest, LeaseResponse};
 
 /// The calls and revisions that concern one lease id.
 #[derive(Default)]
@@ -44,8 +44,8 @@ impl<'a> LeaseLife<'a> {
 
     /// The granted time in seconds. Unknown if no answer tells it, or if there were several grants.
     pub(super) fn granted_ttl(&self) -> Option<i64> {
-        match self.only_grant()?.answer() {
-            Some(LeaseAnswer::Grant(answer)) => Some(answer.ttl),
+        match self.only_grant()?.response() {
+            Some(LeaseResponse::Grant(response)) => Some(response.ttl),
             _ => None,
         }
     }
@@ -53,8 +53,8 @@ impl<'a> LeaseLife<'a> {
     /// How long the TTL really lasts if the clock that counts it runs `rate_ppm` too fast. With several grants the
     /// shortest TTL is used.
     pub(super) fn ttl_ns(&self, rate_ppm: i64) -> u64 {
-        let ttl = |grant: &&LeaseCall| match (&grant.request, grant.answer()) {
-            (_, Some(LeaseAnswer::Grant(answer))) => answer.ttl,
+        let ttl = |grant: &&LeaseCall| match (&grant.request, grant.response()) {
+            (_, Some(LeaseResponse::Grant(response))) => response.ttl,
             (LeaseRequest::Grant(asked), _) => asked.ttl,
             _ => 0,
         };
@@ -71,15 +71,15 @@ pub(super) fn all<'a>(evidence: &'a Evidence, replay: &Replay) -> BTreeMap<i64, 
         let Some(lease) = call.lease() else { continue };
         let life = lives.entry(lease).or_insert_with(|| LeaseLife { lease, ..LeaseLife::default() });
         let refused = matches!(call.outcome, Outcome::Refused { .. });
-        match (&call.request, call.answer()) {
+        match (&call.request, call.response()) {
             (LeaseRequest::Grant(_), _) if !refused => life.grants.push(call),
             (LeaseRequest::Revoke(_), _) if !refused => life.revokes.push(call),
-            (LeaseRequest::KeepAlive(_), Some(LeaseAnswer::KeepAlive(answer))) if answer.ttl > 0 => {
+            (LeaseRequest::KeepAlive(_), Some(LeaseResponse::KeepAlive(response))) if response.ttl > 0 => {
                 life.renewals.push(call);
             }
             (LeaseRequest::KeepAlive(_), None) if !refused => life.lost_renewals.push(call),
-            (LeaseRequest::TimeToLive(_), Some(LeaseAnswer::TimeToLive(answer))) => {
-                life.times_to_live.push((call, answer.ttl));
+            (LeaseRequest::TimeToLive(_), Some(LeaseResponse::TimeToLive(response))) => {
+                life.times_to_live.push((call, response.ttl));
             }
             _ => {}
         }

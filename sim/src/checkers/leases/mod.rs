@@ -28,8 +28,8 @@ use quorate_types::Error;
 use super::case::Truth;
 use super::replay::RevisionMaker;
 use super::{Case, Checker, Evidence, judges};
-use crate::history::lease::{LeaseAnswer, LeaseCall, LeaseRequest, attached_to};
-use crate::history::{KvAnswer, Operation, Outcome, is_filled, revision_of};
+use crate::history::lease::{LeaseCall, LeaseRequest, LeaseResponse, attached_to};
+use crate::history::{KvResponse, Operation, Outcome, is_filled, revision_of};
 use crate::world::clock::SimTime;
 use life::LeaseLife;
 
@@ -63,7 +63,7 @@ impl Checker for LeasesChecker {
 fn latest_reads(evidence: &Evidence) -> BTreeMap<i64, &Operation> {
     let mut latest = BTreeMap::new();
     for operation in evidence.operations.iter().filter(|operation| !operation.request.is_serializable()) {
-        if let Some(revision) = operation.answer().map(KvAnswer::revision)
+        if let Some(revision) = operation.response().map(KvResponse::revision)
             && latest.get(&revision).is_none_or(|latest: &&Operation| latest.start < operation.start)
         {
             latest.insert(revision, operation);
@@ -82,8 +82,8 @@ impl LeaseJudge<'_> {
     fn check_call(&self, call: &LeaseCall) -> Result<(), String> {
         let wrong = |what: &str| Err(format!("{what}: {}", call.describe()));
         let life = call.lease().and_then(|lease| self.lives.get(&lease));
-        let answer = match &call.outcome {
-            Outcome::Answered(answer) => answer,
+        let response = match &call.outcome {
+            Outcome::Served(response) => response,
             Outcome::Refused { message, .. } => {
                 let not_found = message == Error::LeaseNotFound.message();
                 if not_found && life.is_some_and(|life| !self.may_be_gone(life, call.start, call.end)) {
@@ -98,60 +98,60 @@ impl LeaseJudge<'_> {
             }
             Outcome::Unknown => return Ok(()),
         };
-        if !header(answer).is_some_and(is_filled) {
+        if !header(response).is_some_and(is_filled) {
             return wrong("a header is not filled");
         }
         let granted = life.is_some_and(|life| life.grants.iter().any(|grant| grant.start <= call.end));
-        match (&call.request, answer) {
-            (LeaseRequest::Grant(asked), LeaseAnswer::Grant(answer)) => {
-                let other_id = asked.id != 0 && asked.id != answer.id;
-                if other_id || answer.id == 0 || answer.ttl < asked.ttl.max(1) || !answer.error.is_empty() {
+        match (&call.request, response) {
+            (LeaseRequest::Grant(asked), LeaseResponse::Grant(response)) => {
+                let other_id = asked.id != 0 && asked.id != response.id;
+                if other_id || response.id == 0 || response.ttl < asked.ttl.max(1) || !response.error.is_empty() {
                     return wrong("another lease than was asked for");
                 }
                 self.check_granted_once(call)
             }
-            (LeaseRequest::KeepAlive(asked), LeaseAnswer::KeepAlive(answer)) => {
-                if asked.id != answer.id || answer.ttl < 0 {
+            (LeaseRequest::KeepAlive(asked), LeaseResponse::KeepAlive(response)) => {
+                if asked.id != response.id || response.ttl < 0 {
                     return wrong("an answer about another lease, or a negative TTL");
                 }
-                if answer.ttl == 0 {
+                if response.ttl == 0 {
                     let must_be_there = life.is_some_and(|life| !self.may_be_gone(life, call.start, call.end));
                     return if must_be_there { wrong("a lease is not found though it must be there") } else { Ok(()) };
                 }
                 self.check_usable(life, granted, call)?;
-                match life.and_then(LeaseLife::granted_ttl).filter(|&ttl| ttl != answer.ttl) {
+                match life.and_then(LeaseLife::granted_ttl).filter(|&ttl| ttl != response.ttl) {
                     Some(ttl) => wrong(&format!("renewed for another time than the {ttl} s granted")),
                     None => Ok(()),
                 }
             }
-            (LeaseRequest::Revoke(_), LeaseAnswer::Revoke(answer)) => {
+            (LeaseRequest::Revoke(_), LeaseResponse::Revoke(response)) => {
                 self.check_usable(life, granted, call)?;
-                let (lease, revision) = (call.lease().unwrap_or(0), revision_of(answer.header.as_ref()));
+                let (lease, revision) = (call.lease().unwrap_or(0), revision_of(response.header.as_ref()));
                 let left = self.truth.replay.model.keys_of_lease(lease, revision);
                 if left.is_empty() { Ok(()) } else { wrong(&format!("revoked, and it still has the keys {left:?}")) }
             }
-            (LeaseRequest::TimeToLive(asked), LeaseAnswer::TimeToLive(answer)) => {
+            (LeaseRequest::TimeToLive(asked), LeaseResponse::TimeToLive(response)) => {
                 // A new leader extends each lease by an election timeout.
                 let extension_secs = self.evidence.election_timeout_ms.div_ceil(1000) as i64;
-                let ttl_max = (answer.granted_ttl + extension_secs).max(-1);
-                if asked.id != answer.id || !(-1..=ttl_max).contains(&answer.ttl) {
+                let ttl_max = (response.granted_ttl + extension_secs).max(-1);
+                if asked.id != response.id || !(-1..=ttl_max).contains(&response.ttl) {
                     return wrong("an answer about another lease, or a TTL that cannot be");
                 }
-                if answer.ttl == -1 {
+                if response.ttl == -1 {
                     return Ok(());
                 }
                 let Some(life) = life.filter(|_| granted) else { return wrong("this lease was never granted") };
-                if life.granted_ttl().is_some_and(|ttl| ttl != answer.granted_ttl) {
+                if life.granted_ttl().is_some_and(|ttl| ttl != response.granted_ttl) {
                     return wrong("another TTL than was granted");
                 }
                 // The history lacks the puts that a declared loss has taken back.
                 let may_be_lost = self.evidence.meets_a_loss(call);
-                match answer.keys.iter().find(|key| !life.attached.contains(&key[..]) && !may_be_lost) {
+                match response.keys.iter().find(|key| !life.attached.contains(&key[..]) && !may_be_lost) {
                     Some(key) => wrong(&format!("{key:?} was never attached to it")),
                     None => Ok(()),
                 }
             }
-            (LeaseRequest::Leases(_), LeaseAnswer::Leases(answer)) => {
+            (LeaseRequest::Leases(_), LeaseResponse::Leases(response)) => {
                 let known = |id: &i64| {
                     let life = self.lives.get(id);
                     life.is_some_and(|life| life.grants.iter().any(|grant| grant.start <= call.end))
@@ -160,7 +160,7 @@ impl LeaseJudge<'_> {
                 let is_nameless =
                     |grant: &&LeaseCall| grant.may_have_granted() && grant.lease().is_none() && grant.start <= call.end;
                 let nameless = self.evidence.leases.iter().filter(is_nameless).count();
-                match answer.leases.iter().map(|lease| lease.id).filter(|id| !known(id)).nth(nameless) {
+                match response.leases.iter().map(|lease| lease.id).filter(|id| !known(id)).nth(nameless) {
                     Some(id) => wrong(&format!("lease {id} was never granted")),
                     None => Ok(()),
                 }
@@ -183,7 +183,7 @@ impl LeaseJudge<'_> {
     /// Checks that an id is not granted again while the lease exists.
     fn check_granted_once(&self, call: &LeaseCall) -> Result<(), String> {
         let Some(life) = call.lease().and_then(|lease| self.lives.get(&lease)) else { return Ok(()) };
-        let mut before = life.grants.iter().filter(|other| other.answer().is_some() && other.end < call.start);
+        let mut before = life.grants.iter().filter(|other| other.response().is_some() && other.end < call.start);
         let in_use = before.find(|other| {
             let ended = self.may_have_expired(life, other.start, call.end);
             !ended && life.revokes.iter().all(|revoke| revoke.start > call.end)
@@ -203,7 +203,7 @@ impl LeaseJudge<'_> {
 
     /// False if the lease must have existed all the time between `from` and `to`.
     fn may_be_gone(&self, life: &LeaseLife, from: SimTime, to: SimTime) -> bool {
-        let Some(grant) = life.only_grant().filter(|grant| grant.answer().is_some() && grant.end < from) else {
+        let Some(grant) = life.only_grant().filter(|grant| grant.response().is_some() && grant.end < from) else {
             return true;
         };
         let renewals = life.renewals.iter().filter(|renewal| renewal.end < from);
@@ -214,7 +214,7 @@ impl LeaseJudge<'_> {
     /// If the lease had certainly ended before `from`, describes the proof for a report.
     fn surely_gone(&self, life: &LeaseLife, from: SimTime) -> Option<String> {
         life.only_grant()?;
-        let revoke = life.revokes.iter().find(|revoke| revoke.answer().is_some() && revoke.end < from);
+        let revoke = life.revokes.iter().find(|revoke| revoke.response().is_some() && revoke.end < from);
         if let Some(revoke) = revoke {
             return Some(format!("by {}", revoke.describe()));
         }
@@ -236,7 +236,7 @@ impl LeaseJudge<'_> {
                     return Err(format!("a key is attached to lease {lease} after its end: {}", made.describe()));
                 }
                 let began = match made.by {
-                    RevisionMaker::Answered(operation) => operation.start,
+                    RevisionMaker::Served(operation) => operation.start,
                     _ => SimTime::default(),
                 };
                 if let Some(why) = self.surely_gone(life, began) {
@@ -312,12 +312,12 @@ impl LeaseJudge<'_> {
     }
 }
 
-fn header(answer: &LeaseAnswer) -> Option<&pb::ResponseHeader> {
-    match answer {
-        LeaseAnswer::Grant(answer) => answer.header.as_ref(),
-        LeaseAnswer::KeepAlive(answer) => answer.header.as_ref(),
-        LeaseAnswer::Revoke(answer) => answer.header.as_ref(),
-        LeaseAnswer::TimeToLive(answer) => answer.header.as_ref(),
-        LeaseAnswer::Leases(answer) => answer.header.as_ref(),
+fn header(response: &LeaseResponse) -> Option<&pb::ResponseHeader> {
+    match response {
+        LeaseResponse::Grant(response) => response.header.as_ref(),
+        LeaseResponse::KeepAlive(response) => response.header.as_ref(),
+        LeaseResponse::Revoke(response) => response.header.as_ref(),
+        LeaseResponse::TimeToLive(response) => response.header.as_ref(),
+        LeaseResponse::Leases(response) => response.header.as_ref(),
     }
 }

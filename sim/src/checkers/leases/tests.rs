@@ -47,7 +47,9 @@ fn ms(number: u64) -> SimTime {
 #[test]
 fn a_true_history_passes_every_checker() {
     assert_eq!(checkers::judge(&history().evidence()), []);
-    assert!(matches!(history().leases[RENEWED].answer(), Some(LeaseAnswer::KeepAlive(answer)) if answer.ttl == 10));
+    assert!(
+        matches!(history().leases[RENEWED].response(), Some(LeaseResponse::KeepAlive(response)) if response.ttl == 10)
+    );
 }
 
 #[test]
@@ -72,7 +74,7 @@ fn a_lease_that_ends_early_is_reported_unless_a_clock_excuses_it() {
 }
 
 #[test]
-fn an_unanswered_revoke_may_have_ended_the_lease() {
+fn a_revoke_without_a_response_may_have_ended_the_lease() {
     let mut history = DoctoredHistory::default();
     history.grant(ONE, 10).put_with_lease("a", ONE).revoke(ONE).read_all();
     assert_eq!(verdict(&history.evidence()), Ok(()));
@@ -123,8 +125,8 @@ fn use_of_an_ended_lease_is_reported() {
             LeaseCall { start: history.leases[6].start, end: history.leases[6].end, ..history.leases[7].clone() };
         let mut renewal = renewal;
         renewal.request = LeaseRequest::KeepAlive(pb::LeaseKeepAliveRequest { id: OTHER });
-        if let Outcome::Answered(LeaseAnswer::KeepAlive(answer)) = &mut renewal.outcome {
-            (answer.id, answer.ttl) = (OTHER, 3);
+        if let Outcome::Served(LeaseResponse::KeepAlive(response)) = &mut renewal.outcome {
+            (response.id, response.ttl) = (OTHER, 3);
         }
         history.leases.push(renewal);
     });
@@ -152,8 +154,8 @@ fn an_existing_lease_that_is_not_found_is_reported() {
     });
     must_say("not found though it must be there", |history| {
         let at = &mut history.leases[RENEWED];
-        if let Outcome::Answered(LeaseAnswer::KeepAlive(answer)) = &mut at.outcome {
-            answer.ttl = 0;
+        if let Outcome::Served(LeaseResponse::KeepAlive(response)) = &mut at.outcome {
+            response.ttl = 0;
         }
     });
     // Without the renewal the lease could have ended that early.
@@ -171,14 +173,14 @@ fn an_existing_lease_that_is_not_found_is_reported() {
 }
 
 #[test]
-fn wrong_answers_are_reported() {
-    fn doctor(call: &mut LeaseCall, change: impl FnOnce(&mut LeaseAnswer)) {
-        let Outcome::Answered(answer) = &mut call.outcome else { panic!("it was answered") };
-        change(answer);
+fn wrong_responses_are_reported() {
+    fn doctor(call: &mut LeaseCall, change: impl FnOnce(&mut LeaseResponse)) {
+        let Outcome::Served(response) = &mut call.outcome else { panic!("it was answered") };
+        change(response);
     }
     must_say("another lease than was asked for", |history| {
-        doctor(&mut history.leases[0], |answer| {
-            *answer = LeaseAnswer::Grant(pb::LeaseGrantResponse {
+        doctor(&mut history.leases[0], |response| {
+            *response = LeaseResponse::Grant(pb::LeaseGrantResponse {
                 header: story_header(),
                 id: ONE,
                 ttl: 9,
@@ -187,8 +189,8 @@ fn wrong_answers_are_reported() {
         });
     });
     must_say("a header is not filled", |history| {
-        doctor(&mut history.leases[0], |answer| {
-            *answer = LeaseAnswer::Grant(pb::LeaseGrantResponse { id: ONE, ttl: 10, ..Default::default() })
+        doctor(&mut history.leases[0], |response| {
+            *response = LeaseResponse::Grant(pb::LeaseGrantResponse { id: ONE, ttl: 10, ..Default::default() })
         });
     });
     must_say("was never attached", |history| {
@@ -210,16 +212,16 @@ fn wrong_answers_are_reported() {
         history.list_leases(&[ONE, 5]);
     });
     must_say("renewed for another time", |history| {
-        doctor(&mut history.leases[RENEWED], |answer| {
-            if let LeaseAnswer::KeepAlive(answer) = answer {
-                answer.ttl = 9;
+        doctor(&mut history.leases[RENEWED], |response| {
+            if let LeaseResponse::KeepAlive(response) = response {
+                response.ttl = 9;
             }
         });
     });
     must_say("it still has the keys", |history| {
-        doctor(&mut history.leases[4], |answer| {
-            if let LeaseAnswer::Revoke(answer) = answer {
-                answer.header.as_mut().unwrap().revision -= 1;
+        doctor(&mut history.leases[4], |response| {
+            if let LeaseResponse::Revoke(response) = response {
+                response.header.as_mut().unwrap().revision -= 1;
             }
         });
     });
@@ -240,7 +242,7 @@ fn story_header() -> Option<pb::ResponseHeader> {
 }
 
 #[test]
-fn an_unanswered_grant_explains_one_unknown_lease() {
+fn a_grant_without_a_response_explains_one_unknown_lease() {
     let listed = |ids: &[i64]| {
         let mut history = history();
         history.grant(0, 5);

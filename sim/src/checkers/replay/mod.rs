@@ -31,7 +31,7 @@ use super::{Evidence, judges};
 use crate::history::election::ElectionCall;
 use crate::history::lease;
 use crate::history::lock::LockCall;
-use crate::history::{KvAnswer, KvRequest, Operation, Outcome, RevisionDiff};
+use crate::history::{KvRequest, KvResponse, Operation, Outcome, RevisionDiff};
 use crate::model::{KeyChanges, Model};
 use crate::world::clock::SimTime;
 
@@ -66,7 +66,7 @@ pub(super) struct MadeRevision<'a> {
 #[derive(Clone, Copy)]
 pub(super) enum RevisionMaker<'a> {
     /// A write whose answer claims the revision.
-    Answered(&'a Operation),
+    Served(&'a Operation),
     /// A write with an unknown outcome. Another write with the same effect may be the true maker.
     Unknown(&'a Operation),
     /// A call of the lock service or the election service.
@@ -111,7 +111,7 @@ impl MadeRevision<'_> {
     /// The time by which the revision certainly existed: when its maker was answered, or else `SimTime::NEVER`.
     pub(super) fn effective_end(&self) -> SimTime {
         match self.by {
-            RevisionMaker::Answered(operation) => operation.end,
+            RevisionMaker::Served(operation) => operation.end,
             RevisionMaker::Unknown(_)
             | RevisionMaker::Service(_)
             | RevisionMaker::LeaseEnd { .. }
@@ -122,7 +122,7 @@ impl MadeRevision<'_> {
     /// A description for a report.
     pub(super) fn describe(&self) -> String {
         match self.by {
-            RevisionMaker::Answered(operation) | RevisionMaker::Unknown(operation) => operation.describe(),
+            RevisionMaker::Served(operation) | RevisionMaker::Unknown(operation) => operation.describe(),
             RevisionMaker::Service(call) => call.describe(),
             RevisionMaker::LeaseEnd { lease, .. } => format!("the end of lease {lease}"),
             RevisionMaker::Raise => "the raise after a loss".to_owned(),
@@ -171,7 +171,7 @@ impl<'a> Replay<'a> {
                         check_tap(&model, revision, &changes, diff)?;
                     }
                     Some(MadeRevision {
-                        by: RevisionMaker::Answered(write),
+                        by: RevisionMaker::Served(write),
                         start: write.start,
                         changes,
                         is_in_order: true,
@@ -230,12 +230,12 @@ impl<'a> Replay<'a> {
 }
 
 /// The answer without the parts that depend on the member.
-pub(super) fn bare(answer: &KvAnswer) -> KvAnswer {
-    let mut answer = answer.clone();
-    if let Some(header) = answer.header_mut() {
+pub(super) fn bare(response: &KvResponse) -> KvResponse {
+    let mut response = response.clone();
+    if let Some(header) = response.header_mut() {
         (header.cluster_id, header.member_id, header.raft_term) = (0, 0, 0);
     }
-    answer
+    response
 }
 
 /// Executes an answered write on the model. Fails unless the model gives the same revision and the same answer.
@@ -247,8 +247,8 @@ fn replay_claimed(model: &mut Model, revision: i64, write: &Operation) -> Result
             write.describe()
         ));
     }
-    match (&expected, write.answer()) {
-        (Ok(expected), Some(answer)) if *expected != bare(answer) => Err(wrong_answer(write, expected)),
+    match (&expected, write.response()) {
+        (Ok(expected), Some(response)) if *expected != bare(response) => Err(wrong_response(write, expected)),
         _ => Ok(changes),
     }
 }
@@ -459,6 +459,6 @@ pub(super) fn show(diff: &RevisionDiff) -> String {
 }
 
 /// The error text for an operation whose answer differs from the model's answer `expected`.
-pub(super) fn wrong_answer(operation: &Operation, expected: &KvAnswer) -> String {
+pub(super) fn wrong_response(operation: &Operation, expected: &KvResponse) -> String {
     format!("a wrong answer: {}\n  the model answers {expected:?}", operation.describe())
 }

@@ -28,7 +28,9 @@ impl Fact<'_> {
     /// True if the fact may have been true at some moment between `from` and `to`.
     pub(crate) fn may_hold(&self, from: SimTime, to: SimTime) -> bool {
         let is_over = |made: &AuthCall| {
-            self.ended.iter().any(|end| end.answer().is_some() && end.start >= made.effective_end() && end.end <= from)
+            self.ended
+                .iter()
+                .any(|end| end.response().is_some() && end.start >= made.effective_end() && end.end <= from)
         };
         self.made.iter().any(|made| made.start < to && !is_over(made))
     }
@@ -38,7 +40,7 @@ impl Fact<'_> {
         let may_be_over = |made: &AuthCall| {
             self.ended.iter().chain(&self.doubted).any(|end| end.start < to && end.effective_end() > made.start)
         };
-        self.made.iter().any(|made| made.answer().is_some() && made.end <= from && !may_be_over(made))
+        self.made.iter().any(|made| made.response().is_some() && made.end <= from && !may_be_over(made))
     }
 }
 

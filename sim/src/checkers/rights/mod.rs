@@ -33,7 +33,7 @@ use super::case::Truth;
 use super::replay::RevisionMaker;
 use super::{Case, Checker, Evidence, decode_row, judges};
 use crate::history::access::{Access, Caller, KeyRange, Need, Verdict, is_about_rights};
-use crate::history::auth::{AuthAnswer, AuthCall, AuthRequest};
+use crate::history::auth::{AuthCall, AuthRequest, AuthResponse};
 use crate::history::watch::{WatchHistory, ZERO};
 use crate::history::{Operation, Outcome, revision_of};
 use crate::world::clock::SimTime;
@@ -150,7 +150,7 @@ impl RightsJudge<'_> {
     fn login_began(&self, caller: &Caller) -> Option<SimTime> {
         let is_its = |call: &&AuthCall| match &call.request {
             AuthRequest::Authenticate(asked) => {
-                *asked.name == *caller.user && call.answer().is_some() && call.end <= caller.since
+                *asked.name == *caller.user && call.response().is_some() && call.end <= caller.since
             }
             _ => false,
         };
@@ -167,7 +167,7 @@ impl RightsJudge<'_> {
                 AuthRequest::ChangePassword(asked) => *asked.name == *caller.user,
                 _ => false,
             };
-            withdraws && call.answer().is_some() && call.start >= caller.since && call.end <= by
+            withdraws && call.response().is_some() && call.start >= caller.since && call.end <= by
         })
     }
 
@@ -303,7 +303,7 @@ impl RightsJudge<'_> {
         let rights = &self.rights;
         let may = |fact: Option<&Fact>| fact.is_some_and(|fact| fact.may_hold(call.start, call.end));
         let must = |fact: Option<&Fact>| fact.is_some_and(|fact| fact.must_hold(call.start, call.end));
-        let answer = match &call.outcome {
+        let response = match &call.outcome {
             Outcome::Unknown => return Ok(()),
             Outcome::Refused { message, .. } => {
                 return if self.is_groundless(call, message) {
@@ -312,7 +312,7 @@ impl RightsJudge<'_> {
                     Ok(())
                 };
             }
-            Outcome::Answered(answer) => answer,
+            Outcome::Served(response) => response,
         };
         let is_listed = |names: &BTreeSet<&str>, name: &str, fact: &Fact| {
             let listed = names.contains(name);
@@ -321,8 +321,8 @@ impl RightsJudge<'_> {
             }
             if !listed && must(Some(fact)) { Err(format!("it should list {name}")) } else { Ok(()) }
         };
-        match (&call.request, answer) {
-            (AuthRequest::Status, AuthAnswer::Status { is_enabled, .. }) => {
+        match (&call.request, response) {
+            (AuthRequest::Status, AuthResponse::Status { is_enabled, .. }) => {
                 let is_wrong = if *is_enabled { !may(Some(&rights.enabled)) } else { must(Some(&rights.enabled)) };
                 if is_wrong { Err("authentication is not as it says".to_owned()) } else { Ok(()) }
             }
@@ -330,20 +330,20 @@ impl RightsJudge<'_> {
                 let is_right = may(rights.passwords.get(&(asked.name.as_str(), asked.password.as_str())));
                 if is_right { Ok(()) } else { Err("a wrong password was taken".to_owned()) }
             }
-            (AuthRequest::UserList, AuthAnswer::Names(names)) => {
+            (AuthRequest::UserList, AuthResponse::Names(names)) => {
                 let names = names.iter().map(String::as_str).collect();
                 rights.users.iter().try_for_each(|(user, fact)| is_listed(&names, user, fact))
             }
-            (AuthRequest::RoleList, AuthAnswer::Names(names)) => {
+            (AuthRequest::RoleList, AuthResponse::Names(names)) => {
                 let names = names.iter().map(String::as_str).collect();
                 rights.roles.iter().try_for_each(|(role, fact)| is_listed(&names, role, fact))
             }
-            (AuthRequest::UserGet(asked), AuthAnswer::Names(names)) => {
+            (AuthRequest::UserGet(asked), AuthResponse::Names(names)) => {
                 let names = names.iter().map(String::as_str).collect();
                 let mut granted = rights.granted.iter().filter(|((user, _), _)| *user == asked.name);
                 granted.try_for_each(|((_, role), fact)| is_listed(&names, role, fact))
             }
-            (AuthRequest::RoleGet(asked), AuthAnswer::Permissions(listed)) => {
+            (AuthRequest::RoleGet(asked), AuthResponse::Permissions(listed)) => {
                 let permissions = rights.permissions.get(asked.role.as_str()).into_iter().flatten();
                 for ((key, range_end, kind), fact) in permissions {
                     let permission =
@@ -390,8 +390,8 @@ impl RightsJudge<'_> {
 
     /// Checks that the auth revision rises by one with each change, and never without one.
     fn check_auth_revisions(&self) -> Result<(), String> {
-        let status = |call: &'_ AuthCall| match call.answer() {
-            Some(AuthAnswer::Status { revision, .. }) => Some(*revision),
+        let status = |call: &'_ AuthCall| match call.response() {
+            Some(AuthResponse::Status { revision, .. }) => Some(*revision),
             _ => None,
         };
         let mut before: Option<(&AuthCall, u64)> = None;
@@ -404,7 +404,7 @@ impl RightsJudge<'_> {
                 change.start < call.end && change.effective_end() > earlier.start && may_count(change)
             });
             let certain = between.clone().filter(|change| {
-                change.answer().is_some() && change.start >= earlier.end && change.end <= call.start && counts(change)
+                change.response().is_some() && change.start >= earlier.end && change.end <= call.start && counts(change)
             });
             let (least, most) = (certain.count() as u64, between.count() as u64);
             if !(known + least..=known + most).contains(&revision) {

@@ -146,7 +146,7 @@ fn a_refusal_despite_all_rights_is_reported() {
 fn a_read_from_an_old_state_is_judged_by_its_revision() {
     let mut history = history();
     history.call_as(ROOT, put("b")).change(revoke_role("ann", "b"));
-    let old = history.last_answer().revision();
+    let old = history.last_response().revision();
     history.call_as("ann", local_get("b"));
     assert_eq!(verdict(&history), Ok(()), "the member may not know of the change yet");
     history.call_as(ROOT, put("b")).call_as("ann", local_get("b"));
@@ -257,7 +257,7 @@ fn a_watch_is_told_only_of_keys_that_its_user_may_read() {
 
 #[test]
 fn the_auth_service_tells_the_truth() {
-    let names = |names: &[&str]| AuthAnswer::Names(names.iter().map(|&name| name.to_owned()).collect());
+    let names = |names: &[&str]| AuthResponse::Names(names.iter().map(|&name| name.to_owned()).collect());
     let users = || AuthRequest::UserList;
     let of_ann = || AuthRequest::UserGet(pb::AuthUserGetRequest { name: "ann".to_owned() });
     let log_in = |password: &str| {
@@ -265,7 +265,7 @@ fn the_auth_service_tells_the_truth() {
     };
     let mut true_history = history();
     true_history.auth(users(), names(&["ann", "everyone", "root"])).auth(of_ann(), names(&["b"]));
-    true_history.auth(log_in("1"), AuthAnswer::Token("t".to_owned()));
+    true_history.auth(log_in("1"), AuthResponse::Token("t".to_owned()));
     assert_eq!(verdict(&true_history), Ok(()));
     must_say("it should list ann", |history| {
         history.auth(users(), names(&["everyone", "root"]));
@@ -274,10 +274,10 @@ fn the_auth_service_tells_the_truth() {
         history.change(revoke_role("ann", "b")).auth(of_ann(), names(&["b"]));
     });
     must_say("a wrong password was taken", |history| {
-        history.change(change_password("ann", "2")).auth(log_in("1"), AuthAnswer::Token("t".to_owned()));
+        history.change(change_password("ann", "2")).auth(log_in("1"), AuthResponse::Token("t".to_owned()));
     });
     must_say("refused without a reason", |history| {
-        history.auth(log_in("1"), AuthAnswer::Changed);
+        history.auth(log_in("1"), AuthResponse::Changed);
         let message = Error::AuthFailed.message().to_owned();
         history.auth.last_mut().unwrap().outcome = Outcome::Refused { code: 3, message };
     });
@@ -286,7 +286,7 @@ fn the_auth_service_tells_the_truth() {
 #[test]
 fn the_auth_revision_counts_each_change_once() {
     let told = |revision| {
-        let status = |revision| AuthAnswer::Status { is_enabled: true, revision };
+        let status = |revision| AuthResponse::Status { is_enabled: true, revision };
         let mut history = history();
         history.auth(AuthRequest::Status, status(9)).change(add_role("c")).change(delete_role("c"));
         history.auth(AuthRequest::Status, status(revision));

@@ -27,7 +27,7 @@ use quorate_proto::etcdserverpb::Request;
 use quorate_store::v2::{Action, ErrorCode, Event, Node, READERS_PATH};
 
 use super::{Case, Checker, Evidence};
-use crate::history::v2::{V2Answer, V2Call, V2Request, V2Told};
+use crate::history::v2::{V2Call, V2Request, V2Response, V2Told};
 use crate::model::v2::{Change, ModelNode, V2Model};
 use crate::world::clock::SimTime;
 
@@ -53,17 +53,17 @@ impl Checker for V2Checker {
 }
 
 /// The calls with an answer, and the index that it names. Watches are left out, because `watches` judges them.
-fn told(evidence: &Evidence) -> impl Iterator<Item = (&V2Call, &V2Answer, u64)> {
+fn told(evidence: &Evidence) -> impl Iterator<Item = (&V2Call, &V2Response, u64)> {
     evidence.v2.iter().filter_map(|call| {
-        let answer = call.answer().filter(|_| !matches!(call.request, V2Request::Watch { .. }))?;
-        let index = match &answer.told {
+        let response = call.response().filter(|_| !matches!(call.request, V2Request::Watch { .. }))?;
+        let index = match &response.told {
             V2Told::Event(event) => event.index,
             // The request has not reached the store.
             V2Told::Refused(error) if error.code == ErrorCode::RaftInternal => return None,
             V2Told::Refused(error) => error.index,
             V2Told::Watched { .. } => return None,
         };
-        Some((call, answer, index))
+        Some((call, response, index))
     })
 }
 
@@ -72,15 +72,15 @@ type Changes = BTreeMap<u64, Change>;
 
 /// Replays all requests, and compares each answer with the state at its index.
 fn replay(evidence: &Evidence) -> Result<Changes, String> {
-    let mut answers: BTreeMap<u64, Vec<(&V2Call, &V2Answer)>> = BTreeMap::new();
-    for (call, answer, index) in told(evidence) {
-        answers.entry(index).or_default().push((call, answer));
+    let mut responses: BTreeMap<u64, Vec<(&V2Call, &V2Response)>> = BTreeMap::new();
+    for (call, response, index) in told(evidence) {
+        responses.entry(index).or_default().push((call, response));
     }
     let (mut model, mut changes) = (V2Model::default(), Changes::new());
     let mut judge = |model: &V2Model, changes: &Changes, until: u64| {
-        let later = answers.split_off(&(until.saturating_add(1)));
-        for (call, answer) in std::mem::replace(&mut answers, later).into_values().flatten() {
-            judge(model, changes, call, answer).map_err(|what| format!("{what}: {}", call.describe()))?;
+        let later = responses.split_off(&(until.saturating_add(1)));
+        for (call, response) in std::mem::replace(&mut responses, later).into_values().flatten() {
+            judge(model, changes, call, response).map_err(|what| format!("{what}: {}", call.describe()))?;
         }
         Ok::<(), String>(())
     };
@@ -103,8 +103,8 @@ fn replay(evidence: &Evidence) -> Result<Changes, String> {
     Ok(changes)
 }
 
-fn judge(model: &V2Model, changes: &Changes, call: &V2Call, answer: &V2Answer) -> Result<(), String> {
-    match (&call.request, &answer.told) {
+fn judge(model: &V2Model, changes: &Changes, call: &V2Call, response: &V2Response) -> Result<(), String> {
+    match (&call.request, &response.told) {
         (V2Request::Do { request, .. }, V2Told::Event(event)) if request.method != "QGET" => {
             let change = changes.get(&event.index).ok_or("no request has made this change")?;
             let wants_key = match request.method.as_str() {
@@ -199,7 +199,7 @@ impl Sightings {
         let mut seen: Vec<_> = evidence
             .v2
             .iter()
-            .filter_map(|call| call.answer()?.seen(call.end))
+            .filter_map(|call| call.response()?.seen(call.end))
             .map(|(index, at)| (at, index))
             .collect();
         seen.sort_unstable();
@@ -226,19 +226,19 @@ impl Sightings {
 /// Compares the indexes of all answers with real time.
 fn check_order(evidence: &Evidence, sightings: &Sightings) -> Result<(), String> {
     let mut of_process: BTreeMap<_, Vec<(SimTime, u64)>> = BTreeMap::new();
-    for (call, answer, index) in told(evidence) {
+    for (call, response, index) in told(evidence) {
         if call.request.is_linearizable() {
             let known = sightings.before(call.start);
             let is_write = matches!(&call.request, V2Request::Do { request, .. } if request.method != "QGET")
-                && matches!(answer.told, V2Told::Event(_));
+                && matches!(response.told, V2Told::Event(_));
             if index < known + u64::from(is_write) {
                 return Err(format!("an old answer: index {known} was known before: {}", call.describe()));
             }
         }
-        of_process.entry(answer.process).or_default().push((call.end, index));
+        of_process.entry(response.process).or_default().push((call.end, index));
     }
-    for (call, answer, index) in told(evidence) {
-        let before = of_process[&answer.process].iter().filter(|(end, _)| *end < call.start).map(|(_, index)| *index);
+    for (call, response, index) in told(evidence) {
+        let before = of_process[&response.process].iter().filter(|(end, _)| *end < call.start).map(|(_, index)| *index);
         if let Some(before) = before.max().filter(|before| *before > index) {
             return Err(format!("a member goes back from index {before}: {}", call.describe()));
         }

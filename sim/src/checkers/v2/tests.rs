@@ -43,7 +43,7 @@ impl V2History {
     fn call(&mut self, request: V2Request, told: V2Told) -> &mut V2Call {
         let (start, end) = (at_ms(self.now_ms), at_ms(self.now_ms + 1));
         self.now_ms += 2;
-        let outcome = crate::history::Outcome::Answered(V2Answer { process: (1, 1), told });
+        let outcome = crate::history::Outcome::Served(V2Response { process: (1, 1), told });
         self.evidence.v2.push(V2Call { client: 7, start, end, request, outcome });
         self.evidence.v2.last_mut().expect("it was just added")
     }
@@ -104,7 +104,7 @@ fn history() -> V2History {
 
 fn event_of(call: &mut V2Call) -> &mut Event {
     match &mut call.outcome {
-        crate::history::Outcome::Answered(V2Answer { told: V2Told::Event(event), .. }) => event,
+        crate::history::Outcome::Served(V2Response { told: V2Told::Event(event), .. }) => event,
         other => panic!("{other:?}"),
     }
 }
@@ -123,7 +123,7 @@ fn a_true_history_passes() {
 }
 
 #[test]
-fn answers_that_differ_from_the_model_are_reported() {
+fn responses_that_differ_from_the_model_are_reported() {
     let mut wrong_value = history();
     event_of(&mut wrong_value.evidence.v2[3]).node.value = Some("1".to_owned());
     assert_found(&wrong_value, "told Node");
@@ -136,7 +136,7 @@ fn answers_that_differ_from_the_model_are_reported() {
 }
 
 #[test]
-fn old_answers_are_reported() {
+fn old_responses_are_reported() {
     let mut stale = history();
     let quorum_read = Request { method: "QGET".into(), path: "/1/a/b".into(), ..Request::default() };
     let old = event_of(&mut stale.evidence.v2[3]).clone();
@@ -145,8 +145,8 @@ fn old_answers_are_reported() {
     let mut back = history();
     back.call(V2Request::Get { path: "/1/a/b".into(), is_recursive: false }, V2Told::Event(Box::new(old.clone())));
     assert_found(&back, "a member goes back");
-    if let crate::history::Outcome::Answered(answer) = &mut back.evidence.v2.last_mut().unwrap().outcome {
-        answer.process = (2, 1);
+    if let crate::history::Outcome::Served(response) = &mut back.evidence.v2.last_mut().unwrap().outcome {
+        response.process = (2, 1);
     }
     assert_eq!(back.judged(), Ok(()), "another member may be behind");
 }

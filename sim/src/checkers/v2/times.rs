@@ -49,8 +49,8 @@ pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sighting
         }
     }
     let is_quiet = is_quiet(evidence);
-    for (call, answer, index) in told(evidence).filter(|(call, _, _)| call.request.is_linearizable()) {
-        let V2Told::Event(event) = &answer.told else { continue };
+    for (call, response, index) in told(evidence).filter(|(call, _, _)| call.request.is_linearizable()) {
+        let V2Told::Event(event) = &response.told else { continue };
         let Event { node, prev_node, .. } = &**event;
         let nodes = [(Some(node), index), (prev_node.as_ref(), index.saturating_sub(1))];
         for (node, index) in nodes.into_iter().filter_map(|(node, index)| node.map(|node| (node, index))) {
@@ -84,7 +84,7 @@ pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sighting
 /// An answered write with a time to live, by its index.
 fn written(call: &V2Call) -> Option<(u64, (&V2Call, Duration))> {
     let V2Request::Do { ttl_secs: Some(ttl_secs), .. } = &call.request else { return None };
-    let V2Told::Event(event) = &call.answer()?.told else { return None };
+    let V2Told::Event(event) = &call.response()?.told else { return None };
     Some((event.node.modified_index, (call, Duration::from_secs(*ttl_secs))))
 }
 
@@ -101,7 +101,7 @@ fn has_just_started(evidence: &Evidence, call: &V2Call) -> bool {
 fn steady_since(evidence: &Evidence, call: &V2Call) -> SimTime {
     let changes = evidence.installed.iter().map(|start| start.at).chain(evidence.crashes.iter().copied());
     let writes = told(evidence)
-        .filter(|(_, answer, _)| matches!(&answer.told, V2Told::Event(event) if event.action != Action::Get));
+        .filter(|(_, response, _)| matches!(&response.told, V2Told::Event(event) if event.action != Action::Get));
     let mut times = Vec::from_iter(writes.map(|(other, ..)| other.end).filter(|end| *end < call.end));
     times.push(call.end);
     times.sort_unstable();

@@ -20,7 +20,7 @@ pub(super) fn check(evidence: &Evidence, changes: &Changes) -> Result<(), String
 
 fn check_watch(call: &V2Call, changes: &Changes, history_len: u64) -> Result<(), String> {
     let V2Request::Watch { path, is_recursive, is_stream, since } = &call.request else { return Ok(()) };
-    let (index, events) = match call.answer().map(|answer| &answer.told) {
+    let (index, events) = match call.response().map(|response| &response.told) {
         Some(V2Told::Watched { index, events, .. }) => (*index, events),
         Some(V2Told::Refused(error)) => {
             let is_old = *since > 0 && since + history_len <= error.index;

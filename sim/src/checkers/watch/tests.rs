@@ -400,12 +400,12 @@ fn put_and_deleted(key: &str, value: &str) -> Vec<pb::RequestOp> {
 }
 
 #[test]
-fn two_changes_of_a_key_in_one_revision_are_two_events_even_without_an_answer() {
-    for answered in [true, false] {
+fn two_changes_of_a_key_in_one_revision_are_two_events_even_without_a_response() {
+    for served in [true, false] {
         let mut history = history();
         let success = [put_and_deleted("n", "t/0"), put_and_deleted("b", "t/1"), vec![put_op("c", "t/2")]].concat();
         history.put("b", "5").call(KvRequest::Txn(pb::TxnRequest { success, ..Default::default() }));
-        if !answered {
+        if !served {
             history.forget_last();
         }
         let evidence = history.read_all().evidence();

@@ -52,7 +52,7 @@ impl Histories {
     }
 
     /// Notes an answer, which lists all writes of its history in their order.
-    pub fn answered(&mut self, is_nearby: bool, writes: Vec<(u64, i64)>) {
+    pub fn on_response(&mut self, is_nearby: bool, writes: Vec<(u64, i64)>) {
         judges!("raft_safety: writes of volumes runs", !self.may_differ && !is_nearby);
         self.served = writes;
         if !is_nearby {

@@ -36,7 +36,7 @@ pub struct Ledger {
 
 impl Ledger {
     /// Judges the answer of the member on `host`.
-    pub fn answered(&mut self, host: usize, is_foreign: bool, writes: &[u64]) -> Verdict {
+    pub fn on_response(&mut self, host: usize, is_foreign: bool, writes: &[u64]) -> Verdict {
         for (write, before) in writes.iter().zip([None].into_iter().chain(writes.iter().copied().map(Some))) {
             let known = *self.previous.entry(*write).or_insert(before);
             if known != before {

@@ -203,9 +203,9 @@ impl Site {
         let (end, mut good_rounds) = (clock::now().plus(Duration::from_secs(secs)), 0);
         while good_rounds < 3 && clock::now() < end {
             let known = self.ledger.held[hosts[0]].clone();
-            let answered = self.round().await?;
+            let served = self.round().await?;
             let mut is_good =
-                hosts.iter().all(|host| answered.contains(host) && self.ledger.held[*host].is_superset(&known));
+                hosts.iter().all(|host| served.contains(host) && self.ledger.held[*host].is_superset(&known));
             if is_good {
                 let client = self.client(hosts[0], USER).await.unwrap_or_else(|| self.bench.examiner(hosts[0]));
                 let listed = client.call::<pb::MemberListResponse>(Method::MemberList, &json!({})).await;
@@ -283,21 +283,21 @@ impl Site {
         } else if self.has_faults && self.bench.dice.percent(15) {
             self.bench.world.net.mend_all();
         }
-        let answers = join_all(asked.iter().map(|&(host, write)| Box::pin(self.write(host, write)))).await;
-        let mut answered = Vec::new();
-        for ((host, write), writes) in asked.into_iter().zip(answers) {
+        let responses = join_all(asked.iter().map(|&(host, write)| Box::pin(self.write(host, write)))).await;
+        let mut served = Vec::new();
+        for ((host, write), writes) in asked.into_iter().zip(responses) {
             let Some(made) = writes else { continue };
             let writes = Vec::from_iter(made.iter().map(|(write, _)| *write));
             let has_root = host == NEARBY || self.root.is_none_or(|root| writes.contains(&root));
             demand(has_root, "an empty cluster was bootstrapped beside an archive with data")?;
-            self.ledger.answered(host, host == NEARBY, &writes)?;
+            self.ledger.on_response(host, host == NEARBY, &writes)?;
             self.acknowledged.insert(write);
-            self.histories.answered(host == NEARBY, made);
-            answered.push(host);
+            self.histories.on_response(host == NEARBY, made);
+            served.push(host);
         }
         self.bucket.iter().try_for_each(|bucket| self.ledger.check_archive(&bucket.objects()))?;
         wait(self.bench.dice.between(200, 1000)).await;
-        Ok(answered)
+        Ok(served)
     }
 
     /// Cuts `host` off from the other members.
@@ -321,9 +321,9 @@ impl Site {
         let all =
             json!({"key": base64("w"), "range_end": base64("x"), "sort_target": "CREATE", "sort_order": "ASCEND"});
         let txn = json!({"success": [{"request_put": {"key": base64(ledger::key(write))}}, {"request_range": all}]});
-        let answer: pb::TxnResponse =
+        let response: pb::TxnResponse =
             within(Duration::from_millis(500), self.client(host, USER).await?.call(Method::Txn, &txn)).await?.ok()?;
-        let Some(pb::response_op::Response::ResponseRange(all)) = &answer.responses.last()?.response else {
+        let Some(pb::response_op::Response::ResponseRange(all)) = &response.responses.last()?.response else {
             return None;
         };
         let made = |row: &bytes::Bytes| {

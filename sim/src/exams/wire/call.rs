@@ -13,7 +13,7 @@ use quorate_serve::Method;
 use serde_json::Value;
 use tonic::{Code, Status};
 
-use super::{Answer, Ask, Examiner, Http, decoded, json};
+use super::{Ask, CallResult, Examiner, Http, decoded, json};
 use crate::exams::verdict::{Refusal, Verdict, demand, patiently, same};
 use crate::world::dice::Dice;
 
@@ -77,7 +77,7 @@ enum Wire {
 struct Grpc {
     requests: SendStream<Bytes>,
     response: ResponseFuture,
-    answers: Option<RecvStream>,
+    responses: Option<RecvStream>,
     buffer: BytesMut,
     packs: bool,
 }
@@ -137,7 +137,7 @@ impl Call {
     }
 
     /// The next answer, which must come.
-    pub async fn more(&mut self) -> Answer {
+    pub async fn more(&mut self) -> CallResult {
         Ok(self.next().await?.ok_or(format!("{} ended without an answer", self.method.name()))?)
     }
 
@@ -147,10 +147,10 @@ impl Call {
     }
 
     /// The only answer.
-    pub async fn only(mut self) -> Answer {
-        let answer = self.more().await?;
+    pub async fn only(mut self) -> CallResult {
+        let response = self.more().await?;
         demand(self.next().await?.is_none(), "a call has two answers")?;
-        Ok(answer)
+        Ok(response)
     }
 }
 
@@ -184,7 +184,7 @@ impl Grpc {
         let request = request.body(()).expect("the parts are valid");
         let mut sender = patiently(examiner.http2().await?.ready()).await?.map_err(|error| error.to_string())?;
         let (response, requests) = sender.send_request(request, false).map_err(|error| error.to_string())?;
-        Ok(Self { requests, response, answers: None, buffer: BytesMut::new(), packs })
+        Ok(Self { requests, response, responses: None, buffer: BytesMut::new(), packs })
     }
 
     fn send(&mut self, bytes: Bytes, is_last: bool) {
@@ -197,15 +197,15 @@ impl Grpc {
             Some(h2::Reason::ENHANCE_YOUR_CALM) => Refusal(Code::ResourceExhausted, "the stream was reset".to_owned()),
             _ => format!("the stream broke: {error}").into(),
         };
-        let answers = match &mut self.answers {
-            Some(answers) => answers,
+        let responses = match &mut self.responses {
+            Some(responses) => responses,
             None => {
                 let response = patiently(&mut self.response).await?.map_err(broken)?;
                 status_in(response.headers())?;
                 let header = |name| response.headers().get(name).and_then(|value| value.to_str().ok());
                 same("the content type", header("content-type"), Some("application/grpc"))?;
                 same("the encoding", header("grpc-encoding"), self.packs.then_some("gzip"))?;
-                self.answers.insert(response.into_body())
+                self.responses.insert(response.into_body())
             }
         };
         loop {
@@ -217,13 +217,13 @@ impl Grpc {
                     return Ok(Some(if is_packed { unpacked(&message)? } else { message }));
                 }
             }
-            let Some(data) = patiently(answers.data()).await?.transpose().map_err(broken)? else {
-                let trailers = patiently(answers.trailers()).await?.map_err(broken)?;
+            let Some(data) = patiently(responses.data()).await?.transpose().map_err(broken)? else {
+                let trailers = patiently(responses.trailers()).await?.map_err(broken)?;
                 let has_status = status_in(&trailers.unwrap_or_default())?;
                 demand(has_status && self.buffer.is_empty(), "a call ended in a message, or without a status")?;
                 return Ok(None);
             };
-            answers.flow_control().release_capacity(data.len()).map_err(broken)?;
+            responses.flow_control().release_capacity(data.len()).map_err(broken)?;
             self.buffer.extend_from_slice(&data);
         }
     }
@@ -272,12 +272,12 @@ async fn next_line(method: Method, http: &mut Http, has_head: &mut bool) -> Resu
 }
 
 /// Reads an answer or an error of the gateway.
-fn of_json(method: Method, text: &[u8]) -> Answer {
+fn of_json(method: Method, text: &[u8]) -> CallResult {
     let value: Value = serde_json::from_slice(text).map_err(|error| format!("{error} in {}", text.escape_ascii()))?;
     let is_stream = json::described(method).is_server_streaming();
-    let (answer, error) = if is_stream { (&value["result"], &value["error"]) } else { (&value, &value) };
+    let (response, error) = if is_stream { (&value["result"], &value["error"]) } else { (&value, &value) };
     match error["code"].as_i64() {
         Some(code) => Err(Refusal(Code::from_i32(code as i32), error["message"].as_str().unwrap_or("").to_owned())),
-        None => Ok(json::answer(method, answer)?),
+        None => Ok(json::response(method, response)?),
     }
 }

@@ -64,11 +64,12 @@ pub fn request(method: Method, request: Bytes) -> Verdict<Vec<u8>> {
 }
 
 /// Encodes an answer of the gateway. Fails unless etcd would write it the same way.
-pub fn answer(method: Method, answer: &Value) -> Verdict<Bytes> {
+pub fn response(method: Method, response: &Value) -> Verdict<Bytes> {
     let kind = described(method).output();
-    let message = DynamicMessage::deserialize(kind.clone(), answer).map_err(|error| format!("{error} in {answer}"))?;
+    let message =
+        DynamicMessage::deserialize(kind.clone(), response).map_err(|error| format!("{error} in {response}"))?;
     let message = Bytes::from(message.encode_to_vec());
-    same("the JSON", answer, &to_json(kind, message.clone(), true)?)?;
+    same("the JSON", response, &to_json(kind, message.clone(), true)?)?;
     Ok(message)
 }
 
@@ -78,7 +79,7 @@ pub fn request_for_story(method: Method, request: &Bytes) -> String {
     shown.and_then(Result::ok).map_or_else(|| format!("of {} bytes", request.len()), |request| format!("{{{request}}}"))
 }
 
-pub fn answer_for_report(method: Method, answer: Bytes) -> String {
-    let answer = DynamicMessage::decode(described(method).output(), answer);
-    answer.map_or_else(|error| error.to_string(), |answer| answer.to_string())
+pub fn response_for_report(method: Method, response: Bytes) -> String {
+    let response = DynamicMessage::decode(described(method).output(), response);
+    response.map_or_else(|error| error.to_string(), |response| response.to_string())
 }

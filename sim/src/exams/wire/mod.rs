@@ -27,7 +27,7 @@ use crate::world::World;
 use crate::world::cluster::{CLIENT_PORT, client_machine};
 
 /// The encoded answer to a call, or its status.
-pub type Answer = Result<Bytes, Refusal>;
+pub type CallResult = Result<Bytes, Refusal>;
 
 /// A client of one member. Clones share the connection for gRPC.
 #[derive(Clone)]
@@ -150,24 +150,24 @@ impl Examiner {
     }
 
     /// Makes a call that has one answer.
-    pub async fn answer(&self, method: Method, request: Bytes) -> Answer {
+    pub async fn response(&self, method: Method, request: Bytes) -> CallResult {
         self.begin_with(method, request).await?.only().await
     }
 
     /// Makes a call that has one answer, and decodes it.
     pub async fn call<A: Message + Default>(&self, method: Method, request: &serde_json::Value) -> Result<A, Refusal> {
-        decoded(self.answer(method, message(method, request)).await?)
+        decoded(self.response(method, message(method, request)).await?)
     }
 
     /// Makes a call that must succeed.
     pub async fn ask(&self, method: Method, request: &serde_json::Value) -> Verdict {
-        Ok(self.answer(method, message(method, request)).await.map(drop)?)
+        Ok(self.response(method, message(method, request)).await.map(drop)?)
     }
 
     /// Makes a call that must fail with `refusal`.
     pub async fn refuses(&self, method: Method, request: &serde_json::Value, refusal: impl Into<Refusal>) -> Verdict {
-        let got = self.answer(method, message(method, request)).await;
-        let got = got.map(|answer| json::answer_for_report(method, answer));
+        let got = self.response(method, message(method, request)).await;
+        let got = got.map(|response| json::response_for_report(method, response));
         same(&format!("the answer to {}", method.name()), got, Err(refusal.into()))
     }
 }
@@ -178,8 +178,8 @@ pub fn encoded(message: &impl Message) -> Bytes {
 }
 
 /// Decodes an answer.
-pub fn decoded<A: Message + Default>(answer: Bytes) -> Result<A, Refusal> {
-    Ok(A::decode(answer).map_err(|error| format!("an answer does not decode: {error}"))?)
+pub fn decoded<A: Message + Default>(response: Bytes) -> Result<A, Refusal> {
+    Ok(A::decode(response).map_err(|error| format!("an answer does not decode: {error}"))?)
 }
 
 /// Bytes as JSON has them.

@@ -8,15 +8,15 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::v3electionpb::LeaderKey;
 
 use super::{Worded, counted, keys, listed, text, value};
-use crate::history::auth::{AuthAnswer, AuthRequest};
-use crate::history::election::{ElectionAnswer, ElectionRequest};
-use crate::history::lease::{LeaseAnswer, LeaseRequest};
-use crate::history::lock::{LockAnswer, LockRequest};
-use crate::history::operator::{AddressedRequest, OperatorAnswer, OperatorRequest};
-use crate::history::v2::{V2Answer, V2Request, V2Told};
+use crate::history::auth::{AuthRequest, AuthResponse};
+use crate::history::election::{ElectionRequest, ElectionResponse};
+use crate::history::lease::{LeaseRequest, LeaseResponse};
+use crate::history::lock::{LockCallResponse, LockRequest};
+use crate::history::operator::{AddressedRequest, OperatorRequest, OperatorResponse};
+use crate::history::v2::{V2Request, V2Response, V2Told};
 use crate::world::cluster::machine_name;
 
-impl Worded<LeaseAnswer> for LeaseRequest {
+impl Worded<LeaseResponse> for LeaseRequest {
     fn role(&self) -> Option<&'static str> {
         Some("lease holder")
     }
@@ -31,19 +31,19 @@ impl Worded<LeaseAnswer> for LeaseRequest {
         }
     }
 
-    fn result(answer: &LeaseAnswer) -> String {
-        match answer {
-            LeaseAnswer::Grant(grant) => format!("gets lease {:x} for {} s", grant.id, grant.ttl),
-            LeaseAnswer::KeepAlive(renewal) if renewal.ttl > 0 => format!("keeps it for {} s", renewal.ttl),
-            LeaseAnswer::TimeToLive(told) if told.ttl >= 0 => format!("hears that {} s are left", told.ttl),
-            LeaseAnswer::KeepAlive(_) | LeaseAnswer::TimeToLive(_) => "hears that it has ended".to_owned(),
-            LeaseAnswer::Revoke(_) => "succeeds".to_owned(),
-            LeaseAnswer::Leases(list) => format!("finds {}", counted(list.leases.len(), "lease")),
+    fn result(response: &LeaseResponse) -> String {
+        match response {
+            LeaseResponse::Grant(grant) => format!("gets lease {:x} for {} s", grant.id, grant.ttl),
+            LeaseResponse::KeepAlive(renewal) if renewal.ttl > 0 => format!("keeps it for {} s", renewal.ttl),
+            LeaseResponse::TimeToLive(told) if told.ttl >= 0 => format!("hears that {} s are left", told.ttl),
+            LeaseResponse::KeepAlive(_) | LeaseResponse::TimeToLive(_) => "hears that it has ended".to_owned(),
+            LeaseResponse::Revoke(_) => "succeeds".to_owned(),
+            LeaseResponse::Leases(list) => format!("finds {}", counted(list.leases.len(), "lease")),
         }
     }
 }
 
-impl Worded<LockAnswer> for LockRequest {
+impl Worded<LockCallResponse> for LockRequest {
     fn role(&self) -> Option<&'static str> {
         Some("lock holder")
     }
@@ -55,15 +55,15 @@ impl Worded<LockAnswer> for LockRequest {
         }
     }
 
-    fn result(answer: &LockAnswer) -> String {
-        match answer {
-            LockAnswer::Lock(lock) => format!("gets it with the key {}", text(&lock.key)),
-            LockAnswer::Unlock(_) => "succeeds".to_owned(),
+    fn result(response: &LockCallResponse) -> String {
+        match response {
+            LockCallResponse::Lock(lock) => format!("gets it with the key {}", text(&lock.key)),
+            LockCallResponse::Unlock(_) => "succeeds".to_owned(),
         }
     }
 }
 
-impl Worded<ElectionAnswer> for ElectionRequest {
+impl Worded<ElectionResponse> for ElectionRequest {
     fn role(&self) -> Option<&'static str> {
         Some("campaigner")
     }
@@ -80,13 +80,13 @@ impl Worded<ElectionAnswer> for ElectionRequest {
         }
     }
 
-    fn result(answer: &ElectionAnswer) -> String {
-        match answer {
-            ElectionAnswer::Campaign(_) => "is elected".to_owned(),
-            ElectionAnswer::Leader(told) => {
+    fn result(response: &ElectionResponse) -> String {
+        match response {
+            ElectionResponse::Campaign(_) => "is elected".to_owned(),
+            ElectionResponse::Leader(told) => {
                 format!("hears \"{}\"", value(&KeyValue::decode(told.kv.clone()).unwrap_or_default().value))
             }
-            ElectionAnswer::Proclaim(_) | ElectionAnswer::Resign(_) => "succeeds".to_owned(),
+            ElectionResponse::Proclaim(_) | ElectionResponse::Resign(_) => "succeeds".to_owned(),
         }
     }
 }
@@ -105,14 +105,14 @@ impl Worded<AlarmResponse> for AlarmRequest {
         }
     }
 
-    fn result(answer: &AlarmResponse) -> String {
+    fn result(response: &AlarmResponse) -> String {
         let alarms =
-            answer.alarms.iter().map(|it| format!("{} of member {:x}", it.alarm().as_str_name(), it.member_id));
-        format!("is told of {}", if answer.alarms.is_empty() { "none".to_owned() } else { listed(alarms) })
+            response.alarms.iter().map(|it| format!("{} of member {:x}", it.alarm().as_str_name(), it.member_id));
+        format!("is told of {}", if response.alarms.is_empty() { "none".to_owned() } else { listed(alarms) })
     }
 }
 
-impl Worded<OperatorAnswer> for AddressedRequest {
+impl Worded<OperatorResponse> for AddressedRequest {
     fn role(&self) -> Option<&'static str> {
         Some("operator")
     }
@@ -142,20 +142,20 @@ impl Worded<OperatorAnswer> for AddressedRequest {
         format!("asks {} {what}", machine_name(self.machine))
     }
 
-    fn result(answer: &OperatorAnswer) -> String {
-        match answer {
-            OperatorAnswer::Status(status) if status.leader == 0 => "hears that it has no leader".to_owned(),
-            OperatorAnswer::Status(status) => {
+    fn result(response: &OperatorResponse) -> String {
+        match response {
+            OperatorResponse::Status(status) if status.leader == 0 => "hears that it has no leader".to_owned(),
+            OperatorResponse::Status(status) => {
                 format!("hears that member {:x} leads in term {}", status.leader, status.raft_term)
             }
-            OperatorAnswer::HashKv(told) => format!("gets {} for revision {}", told.hash, told.hash_revision),
-            OperatorAnswer::MoveLeader(_) | OperatorAnswer::Downgrade(_) => "succeeds".to_owned(),
-            OperatorAnswer::Members(members) => format!("gets a list of {}", counted(members.len(), "member")),
+            OperatorResponse::HashKv(told) => format!("gets {} for revision {}", told.hash, told.hash_revision),
+            OperatorResponse::MoveLeader(_) | OperatorResponse::Downgrade(_) => "succeeds".to_owned(),
+            OperatorResponse::Members(members) => format!("gets a list of {}", counted(members.len(), "member")),
         }
     }
 }
 
-impl Worded<AuthAnswer> for AuthRequest {
+impl Worded<AuthResponse> for AuthRequest {
     fn role(&self) -> Option<&'static str> {
         (!matches!(self, Self::Authenticate(_))).then_some("administrator")
     }
@@ -191,21 +191,21 @@ impl Worded<AuthAnswer> for AuthRequest {
         }
     }
 
-    fn result(answer: &AuthAnswer) -> String {
-        match answer {
-            AuthAnswer::Changed => "succeeds".to_owned(),
-            AuthAnswer::Status { is_enabled, .. } => {
+    fn result(response: &AuthResponse) -> String {
+        match response {
+            AuthResponse::Changed => "succeeds".to_owned(),
+            AuthResponse::Status { is_enabled, .. } => {
                 format!("hears that it is {}", if *is_enabled { "on" } else { "off" })
             }
-            AuthAnswer::Token(_) => "gets a token".to_owned(),
-            AuthAnswer::Names(names) if names.is_empty() => "finds none".to_owned(),
-            AuthAnswer::Names(names) => format!("finds {}", listed(names.iter().cloned())),
-            AuthAnswer::Permissions(permissions) => format!("finds {}", counted(permissions.len(), "permission")),
+            AuthResponse::Token(_) => "gets a token".to_owned(),
+            AuthResponse::Names(names) if names.is_empty() => "finds none".to_owned(),
+            AuthResponse::Names(names) => format!("finds {}", listed(names.iter().cloned())),
+            AuthResponse::Permissions(permissions) => format!("finds {}", counted(permissions.len(), "permission")),
         }
     }
 }
 
-impl Worded<V2Answer> for V2Request {
+impl Worded<V2Response> for V2Request {
     fn role(&self) -> Option<&'static str> {
         Some("v2 client")
     }
@@ -228,8 +228,8 @@ impl Worded<V2Answer> for V2Request {
         }
     }
 
-    fn result(answer: &V2Answer) -> String {
-        match &answer.told {
+    fn result(response: &V2Response) -> String {
+        match &response.told {
             V2Told::Event(event) => match &event.node.value {
                 Some(held) => format!("sees \"{}\" at index {}", value(&held.clone().into()), event.index),
                 None => format!("succeeds at index {}", event.index),

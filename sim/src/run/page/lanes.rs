@@ -90,7 +90,7 @@ fn of_clients(
     for (index, call) in observed.calls.iter().enumerate() {
         let kind = match call.outcome {
             _ if finding.is_some_and(|finding| finding.calls.contains(&index)) => Kind::Proof,
-            Outcome::Answered(()) => Kind::Answered,
+            Outcome::Served(()) => Kind::Answered,
             Outcome::Refused { .. } => Kind::Refused,
             Outcome::Unknown => Kind::Unknown,
         };

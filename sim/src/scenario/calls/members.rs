@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 
-use super::{TimelineCaller, answered};
+use super::{TimelineCaller, checked};
 use crate::workloads::connection::Connection;
 use crate::world::cluster::MemberMachine;
 use crate::world::net::MachineId;
@@ -23,7 +23,7 @@ impl TimelineCaller {
         if !is_there {
             let request = pb::MemberAddRequest { peer_ur_ls: vec![machine.peer_url.clone()], is_learner };
             let mut cluster = self.cluster(at).await?;
-            members = answered(cluster.member_add(request).await)?.members;
+            members = checked(cluster.member_add(request).await)?.members;
         }
         self.processes.assign(machine.machine, members.into_iter().map(|member| member.peer_ur_ls).collect()).await;
         Ok(())
@@ -33,7 +33,7 @@ impl TimelineCaller {
         // If the member is gone, an earlier attempt has removed it and its answer was lost.
         if let Some(id) = self.find(machine, at).await? {
             let mut cluster = self.cluster(at).await?;
-            answered(cluster.member_remove(pb::MemberRemoveRequest { id }).await)?;
+            checked(cluster.member_remove(pb::MemberRemoveRequest { id }).await)?;
         }
         self.stage.cluster.retire(machine);
         Ok(())
@@ -47,7 +47,7 @@ impl TimelineCaller {
         // Spare machines may form a cluster of their own.
         let leader = self.first_who_leads(to.is_spare()).await.ok_or("no member leads")?;
         let mut maintenance = self.maintenance(Some(leader)).await?;
-        answered(maintenance.move_leader(pb::MoveLeaderRequest { target_id }).await).map(drop)
+        checked(maintenance.move_leader(pb::MoveLeaderRequest { target_id }).await).map(drop)
     }
 
     async fn leads(&self, machine: &MemberMachine) -> bool {
@@ -75,7 +75,7 @@ impl TimelineCaller {
 
     async fn list(&mut self, at: Option<MachineId>) -> Result<Vec<pb::Member>, String> {
         let mut cluster = self.cluster(at).await?;
-        Ok(answered(cluster.member_list(pb::MemberListRequest { linearizable: true }).await)?.members)
+        Ok(checked(cluster.member_list(pb::MemberListRequest { linearizable: true }).await)?.members)
     }
 
     pub(super) async fn cluster(&mut self, at: Option<MachineId>) -> Result<ClusterClient<Connection>, String> {

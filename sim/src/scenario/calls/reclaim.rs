@@ -7,7 +7,7 @@ use quorate_client::reclaim::{self, AlarmOutcome, ClusterCalls};
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::clock::timeout;
 
-use super::{TimelineCaller, answered};
+use super::{TimelineCaller, checked};
 use crate::history::Outcome;
 use crate::workloads::tap;
 use crate::world::net::MachineId;
@@ -54,7 +54,7 @@ impl ClusterCalls for TimelineCaller {
         let mut cluster = self.cluster(None).await?;
         let listed =
             timeout(&*self.rt, CALL_LIMIT, cluster.member_list(pb::MemberListRequest { linearizable: true })).await;
-        Ok(in_time(listed.map(answered))?.members)
+        Ok(in_time(listed.map(checked))?.members)
     }
 
     async fn alarms(&mut self, request: pb::AlarmRequest) -> Result<Vec<pb::AlarmMember>, String> {
@@ -63,7 +63,7 @@ impl ClusterCalls for TimelineCaller {
 
     async fn status(&mut self, member: &pb::Member) -> Result<pb::StatusResponse, String> {
         let mut maintenance = self.maintenance(Some(self.machine_of(member)?)).await?;
-        in_time(timeout(&*self.rt, CALL_LIMIT, maintenance.status(pb::StatusRequest {})).await.map(answered))
+        in_time(timeout(&*self.rt, CALL_LIMIT, maintenance.status(pb::StatusRequest {})).await.map(checked))
     }
 
     async fn compact(&mut self, member: &pb::Member, revision: i64) -> Result<(), String> {
@@ -74,7 +74,7 @@ impl ClusterCalls for TimelineCaller {
                 return Err(client.last_error.clone());
             }
             match client.compact(revision, true).await {
-                Outcome::Answered(_) => Ok(()),
+                Outcome::Served(_) => Ok(()),
                 _ => Err(client.last_error.clone()),
             }
         });
@@ -85,6 +85,6 @@ impl ClusterCalls for TimelineCaller {
     async fn defragment(&mut self, member: &pb::Member) -> Result<(), String> {
         let mut maintenance = self.maintenance(Some(self.machine_of(member)?)).await?;
         let done = timeout(&*self.rt, CALL_LIMIT, maintenance.defragment(pb::DefragmentRequest {})).await;
-        in_time(done.map(answered)).map(drop)
+        in_time(done.map(checked)).map(drop)
     }
 }

@@ -7,9 +7,9 @@ use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::v3lockpb;
 
 use super::{TimelineCaller, UNIQUE};
-use crate::history::lease::{LeaseAnswer, LeaseRequest};
-use crate::history::lock::{LockAnswer, LockRequest};
-use crate::history::{KvAnswer, KvRequest, Outcome, queue};
+use crate::history::lease::{LeaseRequest, LeaseResponse};
+use crate::history::lock::{LockCallResponse, LockRequest};
+use crate::history::{KvRequest, KvResponse, Outcome, queue};
 use crate::timeline::PutExtra;
 use crate::world::net::MachineId;
 
@@ -41,7 +41,7 @@ impl TimelineCaller {
         };
         let success = ops.into_iter().map(|op| pb::RequestOp { request: Some(op) }).collect();
         match self.kv(KvRequest::Txn(pb::TxnRequest { compare, success, failure: Vec::new() }), at).await? {
-            KvAnswer::Txn(answer) if !answer.succeeded => Err("the lock is lost".to_owned()),
+            KvResponse::Txn(response) if !response.succeeded => Err("the lock is lost".to_owned()),
             _ => Ok(()),
         }
     }
@@ -59,7 +59,7 @@ impl TimelineCaller {
         let lease = self.lease(secs, at).await?;
         let client = self.client_for(at);
         let request = LockRequest::Lock(v3lockpb::LockRequest { name: name.to_owned().into(), lease });
-        let Outcome::Answered(LockAnswer::Lock(owned)) = client.lock(request, client.options.timeout).await else {
+        let Outcome::Served(LockCallResponse::Lock(owned)) = client.lock(request, client.options.timeout).await else {
             return Err(client.last_error.clone());
         };
         self.locks.insert(name.to_owned(), owned.key);
@@ -70,7 +70,7 @@ impl TimelineCaller {
         let client = self.client_for(at);
         let ttl = i64::try_from(secs).unwrap_or(i64::MAX);
         match client.lease(LeaseRequest::Grant(pb::LeaseGrantRequest { ttl, id: 0 })).await {
-            Outcome::Answered(LeaseAnswer::Grant(granted)) => Ok(granted.id),
+            Outcome::Served(LeaseResponse::Grant(granted)) => Ok(granted.id),
             _ => Err(client.last_error.clone()),
         }
     }

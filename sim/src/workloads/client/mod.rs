@@ -15,13 +15,13 @@ use quorate_runtime::net::Address;
 use crate::checkers::judges;
 use crate::faults::Stage;
 use crate::history::access::{self, Access, Caller, KeyRange, Need, ROOT, Verdict};
-use crate::history::auth::{AuthAnswer, AuthRequest};
-use crate::history::election::{ElectionAnswer, ElectionRequest};
-use crate::history::lease::{LeaseAnswer, LeaseRequest};
-use crate::history::lock::{LockAnswer, LockRequest};
-use crate::history::operator::{AddressedRequest, OperatorAnswer, OperatorRequest};
-use crate::history::v2::{V2Answer, V2Request};
-use crate::history::{KvAnswer, KvRequest, Outcome, Recorder, Ticket, revision_of};
+use crate::history::auth::{AuthRequest, AuthResponse};
+use crate::history::election::{ElectionRequest, ElectionResponse};
+use crate::history::lease::{LeaseRequest, LeaseResponse};
+use crate::history::lock::{LockCallResponse, LockRequest};
+use crate::history::operator::{AddressedRequest, OperatorRequest, OperatorResponse};
+use crate::history::v2::{V2Request, V2Response};
+use crate::history::{KvRequest, KvResponse, Outcome, Recorder, Ticket, revision_of};
 use crate::workloads::connection::{Connection, SharedToken};
 use crate::workloads::link::{self, MemberLink};
 use crate::workloads::manners::Manners;
@@ -213,8 +213,8 @@ impl SimClient {
         let ticket = self.recorder.begin(self.number, request.clone());
         let result = within(self.options.timeout, link.auth(request)).await;
         let outcome = self.end_call(ticket, result);
-        let is_done = self.login.answered(match &outcome {
-            Outcome::Answered(answer) => Ok(answer),
+        let is_done = self.login.on_response(match &outcome {
+            Outcome::Served(response) => Ok(response),
             _ => Err(&self.last_error),
         });
         self.token.set(self.login.token());
@@ -222,7 +222,7 @@ impl SimClient {
     }
 
     /// Calls the Auth service, and records the request and its outcome.
-    pub async fn auth(&mut self, request: AuthRequest) -> Outcome<AuthAnswer> {
+    pub async fn auth(&mut self, request: AuthRequest) -> Outcome<AuthResponse> {
         let mut link = self.connect().await;
         let access = self.begin_access(request.needs(), false);
         let ticket = self.recorder.begin(self.number, request.clone());
@@ -378,11 +378,11 @@ impl SimClient {
             link => within(patience, link.call(request, self.options.is_rude.then_some(patience))).await,
         };
         let outcome = self.finish(ticket, result);
-        self.end_access(access, &outcome, |answer| match answer {
+        self.end_access(access, &outcome, |response| match response {
             // The member checked the rights before it reached the revision in this answer, so that revision is not
             // recorded.
-            KvAnswer::Compact(_) => 0,
-            answer => answer.revision(),
+            KvResponse::Compact(_) => 0,
+            response => response.revision(),
         });
         outcome
     }
@@ -405,12 +405,12 @@ impl SimClient {
                 .complain(format!("{} ended a range stream as compacted, without a compaction", machine.name));
         }
         let outcome = self.finish(ticket, result);
-        self.end_access(access, &outcome, KvAnswer::revision);
+        self.end_access(access, &outcome, KvResponse::revision);
         outcome
     }
 
     /// Calls the lease service, and records the request and its outcome.
-    pub async fn lease(&mut self, request: LeaseRequest) -> Outcome<LeaseAnswer> {
+    pub async fn lease(&mut self, request: LeaseRequest) -> Outcome<LeaseResponse> {
         loop {
             let outcome = self.lease_once(request.clone()).await;
             if !self.retries(&outcome) {
@@ -419,25 +419,25 @@ impl SimClient {
         }
     }
 
-    async fn lease_once(&mut self, request: LeaseRequest) -> Outcome<LeaseAnswer> {
+    async fn lease_once(&mut self, request: LeaseRequest) -> Outcome<LeaseResponse> {
         let patience = self.patience();
         let mut link = self.connect().await;
         let mut access = self.begin_access(request.needs(), !matches!(request, LeaseRequest::Revoke(_)));
         let ticket = self.recorder.begin(self.number, request.clone());
         let result = within(patience, link.lease(request)).await;
         let outcome = self.end_call(ticket, result);
-        if let Outcome::Answered(answer) = &outcome {
-            access.needs.extend(answer.shown_keys().map(|key| Need::Read(KeyRange::single(key))));
+        if let Outcome::Served(response) = &outcome {
+            access.needs.extend(response.shown_keys().map(|key| Need::Read(KeyRange::single(key))));
         }
-        self.end_access(access, &outcome, |answer| match answer {
-            LeaseAnswer::TimeToLive(answer) => revision_of(answer.header.as_ref()),
+        self.end_access(access, &outcome, |response| match response {
+            LeaseResponse::TimeToLive(response) => revision_of(response.header.as_ref()),
             _ => 0,
         });
         outcome
     }
 
     /// Calls the lock service, waits at most for `patience`, and records the request and its outcome.
-    pub async fn lock(&mut self, request: LockRequest, patience: Duration) -> Outcome<LockAnswer> {
+    pub async fn lock(&mut self, request: LockRequest, patience: Duration) -> Outcome<LockCallResponse> {
         let mut link = self.connect().await;
         let ticket = self.recorder.begin(self.number, request.clone());
         let result = within(patience, link.lock(request)).await;
@@ -445,7 +445,7 @@ impl SimClient {
     }
 
     /// Calls the election service, waits at most for `patience`, and records the request and its outcome.
-    pub(crate) async fn elect(&mut self, request: ElectionRequest, patience: Duration) -> Outcome<ElectionAnswer> {
+    pub(crate) async fn elect(&mut self, request: ElectionRequest, patience: Duration) -> Outcome<ElectionResponse> {
         let mut link = self.connect().await;
         let ticket = self.recorder.begin(self.number, request.clone());
         let result = within(patience, link.elect(request)).await;
@@ -465,7 +465,7 @@ impl SimClient {
 
     /// Calls the v2 functions of a random member, and records the request and its outcome. `limit` is the time limit of
     /// a call, or the duration of a watch.
-    pub async fn v2(&mut self, request: V2Request, limit: Duration) -> Outcome<V2Answer> {
+    pub async fn v2(&mut self, request: V2Request, limit: Duration) -> Outcome<V2Response> {
         // As other calls, this one begins only when a member has accepted a connection.
         self.is_linked().await;
         let serving = Vec::from_iter(self.stage.cluster.members().into_iter().filter(|of| of.server().is_some()));
@@ -482,7 +482,7 @@ impl SimClient {
     }
 
     /// Calls a member as an operator does, and records the request and its outcome.
-    pub async fn operate(&mut self, request: OperatorRequest) -> Outcome<OperatorAnswer> {
+    pub async fn operate(&mut self, request: OperatorRequest) -> Outcome<OperatorResponse> {
         let mut link = self.connect().await;
         let machine = Arc::clone(self.stage.cluster.machine(self.linked_to));
         let asked = AddressedRequest { machine: machine.machine, request: request.clone() };
@@ -516,7 +516,7 @@ impl SimClient {
     /// Records the call with its user. `revision` reads the store's revision in an answer, or returns 0.
     fn end_access<A>(&self, access: Access, outcome: &Outcome<A>, revision: impl FnOnce(&A) -> i64) {
         let verdict = match outcome {
-            Outcome::Answered(answer) => Verdict::Admitted(revision(answer)),
+            Outcome::Served(response) => Verdict::Admitted(revision(response)),
             _ if access::is_about_rights(&self.last_error) => Verdict::Refused(self.last_error.clone()),
             _ => Verdict::Unknown,
         };

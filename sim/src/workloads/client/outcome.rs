@@ -5,7 +5,7 @@ use tonic::Code;
 
 use super::SimClient;
 use crate::history::election::{NO_LEADER, NOT_LEADER};
-use crate::history::{KvAnswer, Outcome, Service, Ticket};
+use crate::history::{KvResponse, Outcome, Service, Ticket};
 
 /// A part of the error that a connection reports if the server has ended it with `ENHANCE_YOUR_CALM`.
 const TOO_MUCH: &str = "excessive load";
@@ -32,21 +32,21 @@ impl SimClient {
     pub(in crate::workloads) fn finish(
         &mut self,
         ticket: Ticket,
-        result: Option<Result<KvAnswer, tonic::Status>>,
+        result: Option<Result<KvResponse, tonic::Status>>,
     ) -> Outcome {
-        if let Some(Ok(answer)) = &result {
-            self.recorder.saw_revision(answer.revision());
+        if let Some(Ok(response)) = &result {
+            self.recorder.saw_revision(response.revision());
         }
         self.end_call(ticket, result)
     }
 
-    pub(super) fn end_call<Q: Service<Answer: Clone + PartialEq>>(
+    pub(super) fn end_call<Q: Service<Response: Clone + PartialEq>>(
         &mut self,
         ticket: Ticket<Q>,
-        result: Option<Result<Q::Answer, tonic::Status>>,
-    ) -> Outcome<Q::Answer> {
+        result: Option<Result<Q::Response, tonic::Status>>,
+    ) -> Outcome<Q::Response> {
         let outcome = match result {
-            Some(Ok(answer)) => Outcome::Answered(answer),
+            Some(Ok(response)) => Outcome::Served(response),
             Some(Err(status)) => {
                 self.heard(&status);
                 self.classify::<Q>(&status)
@@ -77,7 +77,7 @@ impl SimClient {
         self.token.set(self.login.token());
     }
 
-    fn classify<Q: Service>(&self, status: &tonic::Status) -> Outcome<Q::Answer> {
+    fn classify<Q: Service>(&self, status: &tonic::Status) -> Outcome<Q::Response> {
         // The same reason on a single stream only drops a response that was read too slowly.
         if status.message().contains(TOO_MUCH) && !status.message().contains("stream error received") {
             self.stage
@@ -90,7 +90,7 @@ impl SimClient {
             && self.stage.cluster.machines.iter().any(|it| it.machine == self.linked_to && it.is_spare());
         let is_called = |machine| [Some(self.linked_to), self.also_linked_to].contains(&Some(machine));
         let mut called = self.stage.cluster.machines.iter().filter(|it| is_called(it.machine));
-        if alarming && !is_staged && !called.any(|it| it.is_excused() || it.has_excused_answers()) {
+        if alarming && !is_staged && !called.any(|it| it.is_excused() || it.has_excused_responses()) {
             self.stage.cluster.complain(format!("client {} was told {status:?}", self.number));
         }
         let promises_nothing_was_done = REFUSALS

@@ -7,7 +7,7 @@ use quorate_client::{KeepAliveStream, WatchStream};
 use quorate_proto::etcdserverpb as pb;
 
 use super::{SimClient, Watched, within};
-use crate::history::lease::{LeaseAnswer, LeaseRequest};
+use crate::history::lease::{LeaseRequest, LeaseResponse};
 use crate::history::{Outcome, Ticket};
 use crate::workloads::fields;
 use crate::workloads::watch::OpenStream;
@@ -100,11 +100,11 @@ impl SimClient {
         stream: &mut KeepAliveStream,
         ticket: Ticket<LeaseRequest>,
         is_broken: bool,
-    ) -> Outcome<LeaseAnswer> {
+    ) -> Outcome<LeaseResponse> {
         let result = if is_broken { None } else { within(self.options.timeout, stream.next()).await };
         let ended = || tonic::Status::unavailable("the stream ended without an answer");
-        let answer =
-            result.map(|answer| answer.and_then(|answer| answer.ok_or_else(ended)).map(LeaseAnswer::KeepAlive));
-        self.end_call(ticket, answer)
+        let response = result
+            .map(|response| response.and_then(|response| response.ok_or_else(ended)).map(LeaseResponse::KeepAlive));
+        self.end_call(ticket, response)
     }
 }

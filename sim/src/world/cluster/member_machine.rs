@@ -111,7 +111,7 @@ impl MemberMachine {
     }
 
     /// True if the last answers of an excused process may still be on their way.
-    pub(crate) fn has_excused_answers(&self) -> bool {
+    pub(crate) fn has_excused_responses(&self) -> bool {
         lock(&self.state).excused_end.is_some_and(|end| clock::now().since(end) < self.request_timeout())
     }
 

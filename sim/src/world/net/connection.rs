@@ -381,8 +381,8 @@ impl AsyncWrite for SimStream {
         if connection.ends[towards as usize] == EndState::Closed {
             // No process reads there. The answer is a reset, which arrives one latency after the segment.
             if arrives < SimTime::NEVER {
-                let answered = arrives.plus_nanos(state.knobs.latency.base_ns);
-                connection.reset_end(self.end, answered);
+                let returns = arrives.plus_nanos(state.knobs.latency.base_ns);
+                connection.reset_end(self.end, returns);
             }
             return Poll::Ready(Ok(take));
         }
@@ -395,8 +395,8 @@ impl AsyncWrite for SimStream {
         let is_silent = connection.ends[towards as usize] == EndState::Silent;
         if is_silent && state.machines[&connection.machines[towards as usize]].powered {
             // The machine is back and does not know this connection.
-            let answered = arrives.plus_nanos(state.knobs.latency.base_ns);
-            connection.reset_end(self.end, answered);
+            let returns = arrives.plus_nanos(state.knobs.latency.base_ns);
+            connection.reset_end(self.end, returns);
         } else if !is_silent {
             connection.pipes[towards as usize].arm();
         }

@@ -426,7 +426,7 @@ impl SimNet {
                     clock::sleep(back).await;
                     return Err(io::ErrorKind::ConnectionRefused.into());
                 }
-                ConnectAttempt::NoAnswer => {
+                ConnectAttempt::NoResponse => {
                     let next = clock::now().plus_nanos(pause_ns);
                     if next > gives_up {
                         clock::sleep_until(gives_up).await;
@@ -491,7 +491,7 @@ fn news_arrive(
 enum ConnectAttempt {
     Connected(u64),
     Refused,
-    NoAnswer,
+    NoResponse,
 }
 
 impl NetState {
@@ -526,11 +526,11 @@ impl NetState {
                 self.machines.iter().find(|(_, machine)| machine.address == address.ip()).map(|(&id, _)| id)
             }
         };
-        let Some(to) = target else { return ConnectAttempt::NoAnswer };
+        let Some(to) = target else { return ConnectAttempt::NoResponse };
         let is_cut = self.cut.contains_key(&(from, to)) || self.cut.contains_key(&(to, from));
         let is_spared = matches!(key, ListenKey::Tcp(address) if self.spared_port(from, to) == Some(address.port()));
         if (is_cut && !is_spared) || !self.machines[&to].powered {
-            return ConnectAttempt::NoAnswer;
+            return ConnectAttempt::NoResponse;
         }
         let opener_address = {
             let opener = self.machines.get_mut(&from).expect("a known machine");

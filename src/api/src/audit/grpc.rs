@@ -44,7 +44,7 @@ impl AuditedCall {
     }
 
     /// Notes the response, which has its prefix and may lack rows.
-    pub fn answered(&mut self, framed: &Bytes) {
+    pub fn on_response(&mut self, framed: &Bytes) {
         self.response = framed.slice(PREFIX_BYTES..);
     }
 
@@ -208,16 +208,16 @@ impl<'a> Lines<'a> {
         let branches = [(true, &txn.success), (false, &txn.failure)].into_iter();
         let ran = branches.filter(|(holds, _)| response.is_none_or(|response| response.succeeded == *holds));
         for (at, op) in ran.flat_map(|(_, ops)| ops.iter().enumerate()) {
-            let answer = response.and_then(|response| response.responses.get(at)?.response.as_ref());
-            match (&op.request, answer) {
+            let response = response.and_then(|response| response.responses.get(at)?.response.as_ref());
+            match (&op.request, response) {
                 (Some(Request::RequestPut(put)), _) => self.put(put, "put"),
                 (Some(Request::RequestRange(range)), _) => self.read(&range.key, &range.range_end, "get"),
-                (Some(Request::RequestDeleteRange(delete)), Some(Response::ResponseDeleteRange(answer))) => {
-                    self.delete(delete, answer, "delete");
+                (Some(Request::RequestDeleteRange(delete)), Some(Response::ResponseDeleteRange(response))) => {
+                    self.delete(delete, response, "delete");
                 }
                 (Some(Request::RequestDeleteRange(delete)), _) => self.delete(delete, &Default::default(), "delete"),
-                (Some(Request::RequestTxn(inner)), Some(Response::ResponseTxn(answer))) => {
-                    self.txn(inner, Some(answer))
+                (Some(Request::RequestTxn(inner)), Some(Response::ResponseTxn(response))) => {
+                    self.txn(inner, Some(response))
                 }
                 (Some(Request::RequestTxn(inner)), _) => self.txn(inner, None),
                 (None, _) => {}

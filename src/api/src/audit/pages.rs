@@ -22,7 +22,7 @@ pub struct AuditedPage {
     /// The name with which the client tries to log in.
     claimed: Option<String>,
     /// The status, and the index of the v2 keys.
-    answer: Option<(StatusCode, i64)>,
+    response: Option<(StatusCode, i64)>,
 }
 
 impl AuditedPage {
@@ -40,21 +40,21 @@ impl AuditedPage {
             method: parts.method.clone(),
             path: path.to_owned(),
             claimed: basic(&parts.headers).map(|(name, _)| name),
-            answer: None,
+            response: None,
         }
     }
 
     /// Records the request.
     pub fn end<B>(mut self, response: &Response<B>) {
         let index = response.headers().get("x-etcd-index").and_then(|index| index.to_str().ok()?.parse().ok());
-        self.answer = Some((response.status(), index.unwrap_or(0)));
+        self.response = Some((response.status(), index.unwrap_or(0)));
     }
 }
 
 impl Drop for AuditedPage {
     fn drop(&mut self) {
         let Some(log) = self.api.audit_log() else { return };
-        let (status, key) = (self.answer.map(|(status, _)| status), self.path.strip_prefix("/v2/keys"));
+        let (status, key) = (self.response.map(|(status, _)| status), self.path.strip_prefix("/v2/keys"));
         let is_unauthorized = status == Some(StatusCode::UNAUTHORIZED);
         let is_wanted = match key.map(|key| key.trim_end_matches('/')) {
             _ if ![Method::GET, Method::HEAD].contains(&self.method) => true,
@@ -82,7 +82,7 @@ impl Drop for AuditedPage {
             operation: &format!("{} {}", if key.is_some() { "v2" } else { "HTTP" }, self.method),
             key: key.unwrap_or_default().as_bytes(),
             request: if key.is_some() { "" } else { &self.path },
-            revision: self.answer.map_or(0, |(_, index)| index),
+            revision: self.response.map_or(0, |(_, index)| index),
             failure,
             ..caller
         };

@@ -36,10 +36,10 @@ use crate::calls::request_stats::LoggedCall;
 use crate::calls::request_stream::RequestStream;
 use crate::grpc::parts::{self, InParts};
 use crate::grpc::receive::receive;
-use crate::limits::large_answer::Content;
+use crate::limits::large_response::Content;
 use crate::limits::memory_budget::{Reservation, Reserved};
 use crate::limits::turns::Asker;
-use crate::limits::{elements, large_answer};
+use crate::limits::{elements, large_response};
 use crate::metrics::MeteredCall;
 use crate::state::{Api, ClientAddress};
 
@@ -105,7 +105,7 @@ impl Reply {
     fn of<M: Message + 'static>(api: &Api, reserved: Reserved<M>) -> Result<Self, Status> {
         let is_long = reserved.encoded_len() > tunable!("encode-at-once-bytes", ENCODE_AT_ONCE_BYTES, 100..=64 << 10);
         if !is_long && reserved.listed.is_none() {
-            return api.answers.encode(reserved).map(|(framed, reservation)| Self::Encoded(framed, reservation));
+            return api.responses.encode(reserved).map(|(framed, reservation)| Self::Encoded(framed, reservation));
         }
         let encoder = reserved.map(|message| -> PartsEncoder { Box::new(|rows| parts::encode(message, rows)) });
         Ok(Self::InParts { encoder, is_long })
@@ -138,9 +138,9 @@ fn run_unary(call: GrpcCall, decoder: Decoder<Reply>) -> ResponseFuture {
         let GrpcCall { api, method, remote, deadline, request } = call;
         let api = api.for_call(request.headers());
         let mut audited = AuditedCall::begin(&api, method, &remote);
-        let answered = {
+        let outcome = {
             // Pinned here, or `in_time` would have a second copy of it.
-            let answering = pin!(async {
+            let handling = pin!(async {
                 let AdmittedCall { handled, encoded, metered, reservation } =
                     receive_and_admit(&api, method, &remote, request, decoder, &mut audited).await?;
                 // These calls may wait for days, and must not keep other requests waiting.
@@ -148,35 +148,35 @@ fn run_unary(call: GrpcCall, decoder: Decoder<Reply>) -> ResponseFuture {
                 // If the deadline passes, `metered` and `logged` are dropped. Then they record that the call was given up.
                 let mut metered = metered.with_deadline(deadline.clone());
                 let logged = LoggedCall::begin(Arc::clone(&api), method, remote, encoded);
-                let answered = match handled.await {
+                let outcome = match handled.await {
                     Ok(Reply::InParts { encoder, is_long }) => {
                         Box::pin(encode_in_parts(&api, encoder, is_long, logged, &mut audited)).await
                     }
                     Ok(Reply::Encoded(framed, reservation)) => {
                         let size_bytes = framed.len() - PREFIX_BYTES;
-                        audited.iter_mut().for_each(|call| call.answered(&framed));
+                        audited.iter_mut().for_each(|call| call.on_response(&framed));
                         logged.end(Some(&framed), size_bytes);
-                        Ok((size_bytes, large_answer::message(&api.answers, framed, reservation)))
+                        Ok((size_bytes, large_response::message(&api.responses, framed, reservation)))
                     }
                     Err(status) => {
                         logged.end(None, 0);
                         Err(status)
                     }
                 };
-                match &answered {
+                match &outcome {
                     Ok((size_bytes, _)) => {
                         metered.sent(*size_bytes);
                         metered.finish(Code::Ok);
                     }
                     Err(status) => metered.finish(status.code()),
                 }
-                answered
+                outcome
             });
-            deadline::in_time(deadline.as_ref(), answering).await.unwrap_or_else(|| Err(deadline::time_is_over()))
+            deadline::in_time(deadline.as_ref(), handling).await.unwrap_or_else(|| Err(deadline::time_is_over()))
         };
-        AuditedCall::end(audited, answered.as_ref().err());
-        Ok(match answered {
-            Ok((_, body)) => respond::answer(body),
+        AuditedCall::end(audited, outcome.as_ref().err());
+        Ok(match outcome {
+            Ok((_, body)) => respond::response(body),
             Err(status) => respond::refuse(status),
         })
     })
@@ -205,19 +205,19 @@ async fn encode_in_parts(
     logged: LoggedCall,
     audited: &mut Audited,
 ) -> Result<(usize, ApiBody), Status> {
-    let Reserved { answer: encode, reservation, listed } = encoder;
+    let Reserved { response: encode, reservation, listed } = encoder;
     let encode = move || encode(listed.as_ref().map(|it| &it.rows)).map(|message| (message, listed));
     let begun = async {
         let encoded = if is_long { api.member.on_reader(ReadLength::Long, encode).await } else { Ok(encode()) };
         let (InParts { parts, size_bytes, outline }, listed) = encoded.map_err(grpc::status)??;
-        Ok::<_, Status>((Content::of(&api.answers, parts, listed.map(|it| *it)).await?, size_bytes, outline))
+        Ok::<_, Status>((Content::of(&api.responses, parts, listed.map(|it| *it)).await?, size_bytes, outline))
     };
     let begun = begun.await;
     if let (Some(call), Ok((.., outline))) = (audited, &begun) {
-        call.answered(outline);
+        call.on_response(outline);
     }
     logged.end(begun.as_ref().ok().map(|(.., outline)| outline), begun.as_ref().map_or(0, |(_, bytes, _)| *bytes));
-    begun.map(|(content, size_bytes, _)| (size_bytes, large_answer::in_parts(&api.answers, content, reservation)))
+    begun.map(|(content, size_bytes, _)| (size_bytes, large_response::in_parts(&api.responses, content, reservation)))
 }
 
 /// Runs a call with one request and many responses. `learner_may` says whether a learner may answer the request.
@@ -255,7 +255,7 @@ fn run_server_stream(call: GrpcCall, decoder: Decoder<Messages>) -> ResponseFutu
                 let messages = api.count_stream(remote, method, &encoded, messages);
                 let messages = until_deadline(deadline, until_leader_lost(messages, leader_lost));
                 let messages = AuditedCall::at_first(audited, messages);
-                respond::answer(ApiBody::stream(messages, metered))
+                respond::response(ApiBody::stream(messages, metered))
             }
             Err(status) => {
                 metered.finish(status.code());
@@ -295,7 +295,7 @@ pub fn bidi(call: GrpcCall, handler: fn(Arc<Api>, RequestStream, LeaderLost) -> 
         let incoming = RequestStream { requests, counter: metered.received_counter(), remote, is_resumed };
         let leader_lost = api.leader_watch.lost(admission::wants_leader(&parts.headers));
         let messages = until_deadline(deadline, handler(api, incoming, leader_lost));
-        Ok(respond::answer(ApiBody::stream(messages, metered)))
+        Ok(respond::response(ApiBody::stream(messages, metered)))
     })
 }
 

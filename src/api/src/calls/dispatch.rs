@@ -27,7 +27,7 @@ use crate::state::{Api, ClientAddress};
 const ERASE: HeaderName = HeaderName::from_static("quorate-erase");
 
 /// Answers a gRPC call from a listener.
-pub fn answer(api: Arc<Api>, remote: ClientAddress, request: Request<RequestBody>) -> ResponseFuture {
+pub fn handle(api: Arc<Api>, remote: ClientAddress, request: Request<RequestBody>) -> ResponseFuture {
     if request.method() != http::Method::POST {
         return now(respond::refuse_method(request.method()));
     }
@@ -45,10 +45,10 @@ pub fn answer(api: Arc<Api>, remote: ClientAddress, request: Request<RequestBody
     let streams = (method.kind() != CallKind::Unary).then(|| api.streams.clone());
     let call = GrpcCall { api, method, remote, deadline, request };
     let response = match encoding {
-        Encoding::Identity => answer_traced(call),
+        Encoding::Identity => handle_traced(call),
         Encoding::Gzip => {
-            let (budget, answer) = (call.api.answers.clone(), answer_traced(call));
-            Box::pin(async move { Ok(pack_within(&budget, answer.await?).await) })
+            let (budget, response) = (call.api.responses.clone(), handle_traced(call));
+            Box::pin(async move { Ok(pack_within(&budget, response.await?).await) })
         }
     };
     let Some(streams) = streams else { return response };
@@ -57,19 +57,19 @@ pub fn answer(api: Arc<Api>, remote: ClientAddress, request: Request<RequestBody
 
 /// Answers a call from the JSON gateway.
 pub async fn dispatch(call: GrpcCall) -> Response<ApiBody> {
-    match answer_traced(call).await {
+    match handle_traced(call).await {
         Ok(response) => response,
         Err(never) => match never {},
     }
 }
 
 /// Runs a call, in a span if it is traced. The span of a stream ends with the stream.
-fn answer_traced(mut call: GrpcCall) -> ResponseFuture {
-    let Some(span) = call.api.begin_span(call.method.path(), &call.request) else { return answer_method(call) };
+fn handle_traced(mut call: GrpcCall) -> ResponseFuture {
+    let Some(span) = call.api.begin_span(call.method.path(), &call.request) else { return handle_method(call) };
     call.api = call.api.with_span(span.clone());
-    let (span, answer) = (CallSpan(span), answer_method(call));
+    let (span, response) = (CallSpan(span), handle_method(call));
     Box::pin(async move {
-        let mut response = answer.await?;
+        let mut response = response.await?;
         if let ApiBody::Stream(stream) = response.body_mut() {
             stream.span = Some(span);
         } else {
@@ -81,9 +81,9 @@ fn answer_traced(mut call: GrpcCall) -> ResponseFuture {
 
 /// A learner erases too, because it has the same values.
 fn erase(call: GrpcCall) -> ResponseFuture {
-    let answer = unary(call, |_| true, |api, _: DefragmentRequest| api.defragment_or_erase(true));
+    let response = unary(call, |_| true, |api, _: DefragmentRequest| api.defragment_or_erase(true));
     Box::pin(async move {
-        let mut response = answer.await?;
+        let mut response = response.await?;
         response.headers_mut().insert(ERASE, HeaderValue::from_static("true"));
         Ok(response)
     })
@@ -93,16 +93,16 @@ fn erase(call: GrpcCall) -> ResponseFuture {
 fn snapshot(call: GrpcCall) -> ResponseFuture {
     let wanted = WantedState::of(call.request.headers());
     let history = (wanted != WantedState::Unsaid).then(|| format!("{:x}", call.api.member.history_id()));
-    let answer = server_stream(call, |_| true, move |api, _: SnapshotRequest| api.snapshot(wanted));
+    let response = server_stream(call, |_| true, move |api, _: SnapshotRequest| api.snapshot(wanted));
     Box::pin(async move {
-        let mut response = answer.await?;
+        let mut response = response.await?;
         response.headers_mut().extend(history.and_then(|id| HeaderValue::try_from(id).ok()).map(|id| (SNAPSHOT, id)));
         Ok(response)
     })
 }
 
 /// Runs the handler of the method that is called.
-fn answer_method(mut call: GrpcCall) -> ResponseFuture {
+fn handle_method(mut call: GrpcCall) -> ResponseFuture {
     // A standby answers what `etcdctl endpoint health` asks.
     let is_standby = call.api.member.config().is_standby;
     match call.method {

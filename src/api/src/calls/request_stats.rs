@@ -39,7 +39,7 @@ impl Drop for LoggedCall {
         }
         if let Some(operation) = operation(self.method) {
             let took = self.api.rt.mono_now() - self.begun_at;
-            self.api.member.metrics().times.answered(operation, false, took);
+            self.api.member.metrics().times.on_response(operation, false, took);
         }
         self.tell(None, 0);
     }
@@ -138,8 +138,8 @@ impl Stats {
                 (0, size(request), DeleteRangeResponse::decode(response).map_or(0, |deleted| deleted.deleted))
             }
             Method::Txn => {
-                let answer = frame::decode::<TxnResponse>(response);
-                let succeeded = answer.is_ok_and(|txn| txn.succeeded);
+                let response = frame::decode::<TxnResponse>(response);
+                let succeeded = response.is_ok_and(|txn| txn.succeeded);
                 let txn = frame::decode::<TxnRequest>(request.clone()).unwrap_or_default();
                 // Only the branch that ran counts.
                 let done = if succeeded { txn.success } else { txn.failure };

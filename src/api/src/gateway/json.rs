@@ -321,8 +321,8 @@ mod tests {
     #[test]
     fn zero_and_empty_fields_are_left_out_of_responses() {
         let header = ResponseHeader { cluster_id: u64::MAX, member_id: 1, revision: 0, raft_term: 2 };
-        let answer = StatusResponse { header: Some(header), version: "3.7.1".into(), ..Default::default() };
-        let text = MessageTypes::of(Method::Status, 0).show(answer.encode_to_vec().into()).unwrap();
+        let response = StatusResponse { header: Some(header), version: "3.7.1".into(), ..Default::default() };
+        let text = MessageTypes::of(Method::Status, 0).show(response.encode_to_vec().into()).unwrap();
         let told: Value = serde_json::from_slice(&text).unwrap();
         let header = json!({"cluster_id": "18446744073709551615", "member_id": "1", "raft_term": "2"});
         assert_eq!(told, json!({"header": header, "version": "3.7.1"}));

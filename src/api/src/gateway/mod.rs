@@ -45,7 +45,7 @@ use crate::calls::deadline;
 use crate::calls::dispatch::dispatch;
 use crate::calls::request_body::RequestBody;
 use crate::limits::arrival::{self, ArrivalError};
-use crate::limits::large_answer::{self, LargeAnswer};
+use crate::limits::large_response::{self, LargeResponse};
 use crate::limits::memory_budget::Reservation;
 use crate::state::{Api, ClientAddress};
 
@@ -88,7 +88,7 @@ pub fn is_or_was_its_path(path: &str) -> bool {
 }
 
 /// Answers a request whose path [is the gateway's](is_its_path).
-pub async fn answer(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: RequestBody) -> Response<ApiBody> {
+pub async fn handle(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: RequestBody) -> Response<ApiBody> {
     let Some(method) = routes::find(parts.uri.path()) else {
         return refuse(&Status::not_found("Not Found"));
     };
@@ -119,7 +119,7 @@ pub async fn answer(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: Re
         let (frames, failure) = streams::frames(body, types.clone(), limit_bytes);
         let request = request.map(|()| RequestBody::new(frames));
         let response = dispatch(GrpcCall { api: Arc::clone(&api), method, remote, deadline, request }).await;
-        return streams::answer(&api.streams, response, types, failure, place).await;
+        return streams::handle(&api.streams, response, types, failure, place).await;
     }
     let framed = match receive(&api, body, limit_bytes).await.and_then(|(text, _reservation)| types.frame(&text)) {
         Ok(framed) => framed,
@@ -133,7 +133,7 @@ pub async fn answer(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: Re
     let response = dispatch(GrpcCall { api: Arc::clone(&api), method, remote, deadline, request }).await;
     match method.kind() {
         CallKind::Unary => unary_response(&api, response, types).await,
-        _ => streams::answer(&api.streams, response, types, streams::RequestFailure::default(), place).await,
+        _ => streams::handle(&api.streams, response, types, streams::RequestFailure::default(), place).await,
     }
 }
 
@@ -195,25 +195,25 @@ async fn unary_response(api: &Api, response: Response<ApiBody>, types: MessageTy
     }
     let message = match response.into_body() {
         ApiBody::Message(framed) => Ok((framed, Reservation::default())),
-        ApiBody::LargeMessage(answer) if types.has_rows() && answer.left_bytes() > api.answers.read_bytes() => {
-            let body = shown_as_it_is_read(api.member.clone(), answer, &types);
+        ApiBody::LargeMessage(response) if types.has_rows() && response.left_bytes() > api.responses.read_bytes() => {
+            let body = shown_as_it_is_read(api.member.clone(), response, &types);
             return came_over_grpc(response::respond(StatusCode::OK, JSON, Bytes::new()).map(|_: Bytes| body));
         }
-        ApiBody::LargeMessage(answer) => answer.into_rest().await,
+        ApiBody::LargeMessage(response) => response.into_rest().await,
         _ => return refuse(&Status::internal("a unary call has the response of a stream")),
     };
     let (framed, mut reservation) = match message {
         Ok(message) => message,
         Err(failure) => return refuse(&failure),
     };
-    let (budget, is_small) = (&api.answers, api.answers.is_small(framed.len()));
+    let (budget, is_small) = (&api.responses, api.responses.is_small(framed.len()));
     let show = move || types.show(framed.slice(PREFIX_BYTES..));
     let shown = if is_small { Ok(show()) } else { api.member.on_reader(ReadLength::Long, show).await };
     match shown.map_err(grpc::status).flatten() {
         Ok(text) => {
             // The text takes the place of the message. It is sent even if no further memory is free.
             budget.try_grow(&mut reservation, text.len());
-            let body = large_answer::plain(budget, text.into(), reservation);
+            let body = large_response::plain(budget, text.into(), reservation);
             came_over_grpc(response::respond(StatusCode::OK, JSON, Bytes::new()).map(|_: Bytes| body))
         }
         Err(status) => refuse(&status),
@@ -221,13 +221,13 @@ async fn unary_response(api: &Api, response: Response<ApiBody>, types: MessageTy
 }
 
 /// Converts a large response piece by piece, as the client takes the text.
-fn shown_as_it_is_read(member: Member, answer: LargeAnswer, types: &MessageTypes) -> ApiBody {
-    let showing = types.show_in_pieces(answer.left_bytes() - PREFIX_BYTES);
-    let text = stream::try_unfold((member, answer, showing), |(member, mut answer, mut showing)| async move {
-        let Some(piece) = answer.next().await.transpose()? else { return Ok(None) };
+fn shown_as_it_is_read(member: Member, response: LargeResponse, types: &MessageTypes) -> ApiBody {
+    let showing = types.show_in_pieces(response.left_bytes() - PREFIX_BYTES);
+    let text = stream::try_unfold((member, response, showing), |(member, mut response, mut showing)| async move {
+        let Some(piece) = response.next().await.transpose()? else { return Ok(None) };
         let show = move || showing.push(&piece).map(|text| (text, showing));
         let (text, showing) = member.on_reader(ReadLength::Long, show).await.map_err(grpc::status)??;
-        Ok(Some((Bytes::from(text), (member, answer, showing))))
+        Ok(Some((Bytes::from(text), (member, response, showing))))
     });
     ApiBody::LongPlain(Box::pin(text.try_filter(|text| std::future::ready(!text.is_empty()))))
 }

@@ -144,7 +144,7 @@ impl ObjectScanner {
 
 /// The HTTP response of a streaming call, one line for each gRPC response. The call counts against the limit for calls
 /// in flight (`place`) until the last line.
-pub async fn answer(
+pub async fn handle(
     budget: &MemoryBudget,
     response: Response<ApiBody>,
     types: MessageTypes,
@@ -152,9 +152,9 @@ pub async fn answer(
     place: OwnedSemaphorePermit,
 ) -> Response<ApiBody> {
     let refused = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok);
-    let mut answers =
+    let mut responses =
         ResponseReader { body: response.into_body(), buffer: BytesMut::new(), types, failure, refused, _place: place };
-    let first = answers.next().await;
+    let first = responses.next().await;
     if first.is_none() {
         // The call has succeeded without a message. grpc-gateway sends an empty response in this case, too.
         return Response::new(ApiBody::Empty);
@@ -163,13 +163,13 @@ pub async fn answer(
         Some(Err(status)) => (http_status(status.code()), true),
         Some(Ok(_)) | None => (StatusCode::OK, false),
     };
-    let rest = stream::unfold((answers, is_over), |(mut answers, is_over)| async move {
+    let rest = stream::unfold((responses, is_over), |(mut responses, is_over)| async move {
         if is_over {
             return None;
         }
-        let answer = answers.next().await?;
-        let is_over = answer.is_err();
-        Some((line(answer), (answers, is_over)))
+        let response = responses.next().await?;
+        let is_over = response.is_err();
+        Some((line(response), (responses, is_over)))
     });
     let lines = stream::iter(first.map(line)).chain(rest);
     let mut response = response::respond(status, JSON, Bytes::new());
@@ -177,9 +177,9 @@ pub async fn answer(
     if status == StatusCode::OK { came_over_grpc(response) } else { response }
 }
 
-fn line(answer: Result<Vec<u8>, Status>) -> Bytes {
+fn line(response: Result<Vec<u8>, Status>) -> Bytes {
     let mut line = BytesMut::new();
-    match answer {
+    match response {
         Ok(message) => {
             line.extend_from_slice(br#"{"result":"#);
             line.extend_from_slice(&message);

@@ -217,7 +217,7 @@ async fn serve(
     });
     let body = StreamBody::new(body.flatten().map(|data| Ok::<_, Infallible>(Frame::data(data))));
     let call = async {
-        let response = super::answer(Arc::clone(api), remote, parts, RequestBody::new(body)).await;
+        let response = super::handle(Arc::clone(api), remote, parts, RequestBody::new(body)).await;
         send(response.into_body(), sink).await
     };
     select! {
@@ -263,14 +263,14 @@ async fn receive(incoming: &mut SplitStream<Socket>, mut sender: Option<mpsc::Se
 
 /// Sends each line of `body` as a text message. Returns the code with which to close the WebSocket.
 async fn send(mut body: ApiBody, sink: &mut SplitSink<Socket, Message>) -> Result<CloseCode, SocketError> {
-    if let ApiBody::LargePlain(mut answer) = body {
+    if let ApiBody::LargePlain(mut response) = body {
         // One message in many frames, so that the memory budget keeps the rest, and can drop it.
         let mut kind = Data::Text;
-        while let Some(Ok(piece)) = answer.next().await {
+        while let Some(Ok(piece)) = response.next().await {
             let kind = OpCode::Data(std::mem::replace(&mut kind, Data::Continue));
-            sink.send(Message::Frame(SocketFrame::message(piece, kind, answer.left_bytes() == 0))).await?;
+            sink.send(Message::Frame(SocketFrame::message(piece, kind, response.left_bytes() == 0))).await?;
         }
-        return Ok(if answer.left_bytes() == 0 { CloseCode::Normal } else { CloseCode::Policy });
+        return Ok(if response.left_bytes() == 0 { CloseCode::Normal } else { CloseCode::Policy });
     }
     if let ApiBody::LongPlain(mut text) = body {
         let mut kind = Data::Text;
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_websocket_key_gets_the_standards_answer() {
+    fn a_websocket_key_gets_the_standards_response() {
         let accepted = |key| accept_key(&HeaderValue::from_static(key));
         assert_eq!(accepted("dGhlIHNhbXBsZSBub25jZQ==").unwrap(), "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=");
         assert!(accepted("dGhlIHNhbXBsZSBub25jZR==").is_some(), "Go takes it");

@@ -6,25 +6,25 @@ use quorate_serve::grpc::compression::{CompressedBody, Encoding, GRPC_ENCODING, 
 use quorate_serve::grpc::respond::refuse;
 
 use crate::body::ApiBody;
-use crate::limits::large_answer;
+use crate::limits::large_response;
 use crate::limits::memory_budget::MemoryBudget;
 
 /// Compresses the messages of a response. A large message keeps its place in `budget` until it is sent.
 pub(crate) async fn pack_within(budget: &MemoryBudget, response: Response<ApiBody>) -> Response<ApiBody> {
     let (mut head, body) = response.into_parts();
-    let ApiBody::LargeMessage(answer) = body else { return pack(Encoding::Gzip, Response::from_parts(head, body)) };
+    let ApiBody::LargeMessage(response) = body else { return pack(Encoding::Gzip, Response::from_parts(head, body)) };
     head.headers.insert(GRPC_ENCODING, HeaderValue::from_static("gzip"));
     // A compressed message must be whole before its length can be sent. gRPC lets each message be uncompressed.
-    if !answer.reserve_whole(budget) {
-        return Response::from_parts(head, ApiBody::LargeMessage(answer));
+    if !response.reserve_whole(budget) {
+        return Response::from_parts(head, ApiBody::LargeMessage(response));
     }
-    let (message, mut reservation) = match answer.into_rest().await {
+    let (message, mut reservation) = match response.into_rest().await {
         Ok(whole) => whole,
         Err(failure) => return refuse(failure),
     };
     let message = compressed(message).await;
     reservation.shrink_to(message.len());
-    Response::from_parts(head, large_answer::message(budget, message, reservation))
+    Response::from_parts(head, large_response::message(budget, message, reservation))
 }
 
 /// Compresses the messages of a response if the client has named a compression.

@@ -12,7 +12,7 @@ use prost::encoding::{encode_varint, encoded_len_varint};
 use quorate_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeResponse, RangeStreamResponse, TxnResponse};
 use quorate_runtime::tunable;
 use quorate_serve::grpc::frame;
-use quorate_store::{AnswerMut, KeyAnswer as _, RowList};
+use quorate_store::{KeyResponse as _, ResponseMut, RowList};
 use tonic::Status;
 
 /// A shorter row is copied: a part of its own would cost more than that.
@@ -123,13 +123,13 @@ pub struct InParts {
 /// Encodes `response`, with places for the rows that it lacks.
 pub fn encode<M: Message + 'static>(mut response: M, listed: Option<&RowList>) -> Result<InParts, Status> {
     let is_of_stream = (&response as &dyn Any).is::<RangeStreamResponse>();
-    let Some(answer) = key_answer(&mut response) else {
+    let Some(keyed) = key_response(&mut response) else {
         let whole = frame::encode(&response)?;
         let size_bytes = whole.len() - frame::PREFIX_BYTES;
         return Ok(InParts { outline: whole.clone(), parts: [Part::Bytes(whole)].into(), size_bytes });
     };
     let mut lengths = listed.into_iter().flat_map(RowList::lengths);
-    let mut message = Encoder { listed, lengths: &mut lengths, operation: 0 }.encode(answer);
+    let mut message = Encoder { listed, lengths: &mut lengths, operation: 0 }.encode(keyed);
     if is_of_stream {
         let range = std::mem::take(&mut message);
         message.nest(tag(1), range);
@@ -140,17 +140,17 @@ pub fn encode<M: Message + 'static>(mut response: M, listed: Option<&RowList>) -
     Ok(InParts { parts, size_bytes, outline: frame::encode(&response)? })
 }
 
-fn key_answer(response: &mut dyn Any) -> Option<AnswerMut<'_>> {
+fn key_response(response: &mut dyn Any) -> Option<ResponseMut<'_>> {
     if response.is::<RangeResponse>() {
-        response.downcast_mut().map(AnswerMut::Range)
+        response.downcast_mut().map(ResponseMut::Range)
     } else if response.is::<RangeStreamResponse>() {
-        response.downcast_mut::<RangeStreamResponse>()?.range_response.as_mut().map(AnswerMut::Range)
+        response.downcast_mut::<RangeStreamResponse>()?.range_response.as_mut().map(ResponseMut::Range)
     } else if response.is::<PutResponse>() {
-        response.downcast_mut().map(AnswerMut::Put)
+        response.downcast_mut().map(ResponseMut::Put)
     } else if response.is::<DeleteRangeResponse>() {
-        response.downcast_mut().map(AnswerMut::Delete)
+        response.downcast_mut().map(ResponseMut::Delete)
     } else {
-        response.downcast_mut().map(AnswerMut::Txn)
+        response.downcast_mut().map(ResponseMut::Txn)
     }
 }
 
@@ -163,39 +163,39 @@ struct Encoder<'a> {
 
 impl Encoder<'_> {
     /// Takes the rows out of `answer`. Fields are written in the order of their numbers.
-    fn encode(&mut self, answer: AnswerMut<'_>) -> Parts {
+    fn encode(&mut self, keyed: ResponseMut<'_>) -> Parts {
         let mut parts = Parts::default();
-        match answer {
-            AnswerMut::Range(range) => {
+        match keyed {
+            ResponseMut::Range(range) => {
                 let rows = std::mem::take(&mut range.kvs);
                 RangeResponse { header: range.header, ..Default::default() }.encode_raw(&mut parts.copied);
                 self.rows(&mut parts, tag(2), rows);
                 RangeResponse { header: None, ..range.clone() }.encode_raw(&mut parts.copied);
             }
-            AnswerMut::Put(put) => {
+            ResponseMut::Put(put) => {
                 let row = Some(std::mem::take(&mut put.prev_kv)).filter(|row| !row.is_empty());
                 put.encode_raw(&mut parts.copied);
                 self.rows(&mut parts, tag(2), Vec::from_iter(row));
             }
-            AnswerMut::Delete(delete) => {
+            ResponseMut::Delete(delete) => {
                 let rows = std::mem::take(&mut delete.prev_kvs);
                 delete.encode_raw(&mut parts.copied);
                 self.rows(&mut parts, tag(3), rows);
             }
-            AnswerMut::Txn(txn) => {
+            ResponseMut::Txn(txn) => {
                 let mut operations = std::mem::take(&mut txn.responses);
                 TxnResponse::encode_raw(txn, &mut parts.copied);
                 for operation in &mut operations {
                     let mut outer = Parts::default();
                     if let Some(response) = &mut operation.response {
-                        let answer = response.as_answer();
-                        let number = match answer {
-                            AnswerMut::Range(_) => 1,
-                            AnswerMut::Put(_) => 2,
-                            AnswerMut::Delete(_) => 3,
-                            AnswerMut::Txn(_) => 4,
+                        let keyed = response.as_response();
+                        let number = match keyed {
+                            ResponseMut::Range(_) => 1,
+                            ResponseMut::Put(_) => 2,
+                            ResponseMut::Delete(_) => 3,
+                            ResponseMut::Txn(_) => 4,
                         };
-                        outer.nest(tag(number), self.encode(answer));
+                        outer.nest(tag(number), self.encode(keyed));
                     }
                     parts.nest(tag(3), outer);
                 }

@@ -159,9 +159,9 @@ impl MemoryBudget {
 
     /// Encodes a response with its prefix. It does not wait for memory, because it may belong to an applied write.
     pub fn encode(&self, reserved: Reserved<impl Message>) -> Result<(Bytes, Reservation), Status> {
-        let Reserved { answer, mut reservation, listed } = reserved;
+        let Reserved { response, mut reservation, listed } = reserved;
         assert!(listed.is_none(), "the response has all its rows");
-        let message = frame::encode(&answer)?;
+        let message = frame::encode(&response)?;
         self.try_grow(&mut reservation, message.len());
         Ok((message, reservation))
     }
@@ -198,7 +198,7 @@ impl Reservation {
 
 /// A response, the memory that is reserved for it, and the rows that it still lacks.
 pub struct Reserved<A> {
-    pub answer: A,
+    pub response: A,
     pub reservation: Reservation,
     pub listed: Option<Box<Listed>>,
 }
@@ -206,13 +206,13 @@ pub struct Reserved<A> {
 impl<A> Reserved<A> {
     /// The response that `change` makes of this one, with the same memory.
     pub fn map<B>(self, change: impl FnOnce(A) -> B) -> Reserved<B> {
-        Reserved { answer: change(self.answer), reservation: self.reservation, listed: self.listed }
+        Reserved { response: change(self.response), reservation: self.reservation, listed: self.listed }
     }
 }
 
 impl<A> From<A> for Reserved<A> {
-    fn from(answer: A) -> Self {
-        Self { answer, reservation: Reservation::default(), listed: None }
+    fn from(response: A) -> Self {
+        Self { response, reservation: Reservation::default(), listed: None }
     }
 }
 
@@ -220,12 +220,12 @@ impl<A> std::ops::Deref for Reserved<A> {
     type Target = A;
 
     fn deref(&self) -> &A {
-        &self.answer
+        &self.response
     }
 }
 
 impl<A> std::ops::DerefMut for Reserved<A> {
     fn deref_mut(&mut self) -> &mut A {
-        &mut self.answer
+        &mut self.response
     }
 }

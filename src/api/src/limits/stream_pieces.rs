@@ -17,7 +17,7 @@ use tonic::Status;
 use crate::body::ApiBody;
 use crate::calls::messages::Chunk;
 use crate::grpc::parts::{self, Part};
-use crate::limits::large_answer::{Content, LargeAnswer};
+use crate::limits::large_response::{Content, LargeResponse};
 use crate::limits::memory_budget::{MemoryBudget, Reserved};
 use crate::limits::unread::Listed;
 
@@ -26,7 +26,7 @@ pub enum Pieces {
     /// Too few bytes to count.
     Small(VecDeque<Chunk>),
     /// The first piece counts all `messages`.
-    Large { answer: LargeAnswer, messages: u64 },
+    Large { response: LargeResponse, messages: u64 },
 }
 
 impl Default for Pieces {
@@ -43,7 +43,7 @@ impl Pieces {
         }
         let messages = chunks.iter().map(|chunk| chunk.messages).sum();
         let data: VecDeque<Bytes> = chunks.into_iter().map(|chunk| chunk.data).collect();
-        Self::Large { answer: LargeAnswer::of_stream(budget, data.into()), messages }
+        Self::Large { response: LargeResponse::of_stream(budget, data.into()), messages }
     }
 
     /// So many `messages` that cannot wait for memory, and lack the listed rows.
@@ -54,14 +54,14 @@ impl Pieces {
         listed: Listed,
     ) -> Result<Self, Status> {
         let content = Content::of(budget, parts, Some(listed)).await?;
-        Ok(Self::Large { answer: LargeAnswer::of_stream(budget, content), messages })
+        Ok(Self::Large { response: LargeResponse::of_stream(budget, content), messages })
     }
 
     /// One message, whose listed rows are read now within its reservation.
     pub async fn of_read<M: Message + 'static>(budget: &MemoryBudget, mut read: Reserved<M>) -> Result<Self, Status> {
         let (content, reservation) = match read.listed.take() {
             Some(listed) => {
-                let parts = parts::encode(read.answer, Some(&listed.rows))?.parts;
+                let parts = parts::encode(read.response, Some(&listed.rows))?.parts;
                 (Content::whole(budget, parts, *listed).await?, read.reservation)
             }
             None => match budget.encode(read)? {
@@ -71,15 +71,15 @@ impl Pieces {
                 (data, reservation) => (VecDeque::from([data]).into(), reservation),
             },
         };
-        Ok(Self::Large { answer: LargeAnswer::new(budget, content, reservation), messages: 1 })
+        Ok(Self::Large { response: LargeResponse::new(budget, content, reservation), messages: 1 })
     }
 
     /// The next piece. `None` after the last one.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Chunk, Status>>> {
         match self {
             Self::Small(chunks) => Poll::Ready(chunks.pop_front().map(Ok)),
-            Self::Large { answer, messages } => {
-                answer.poll_next(context).map_ok(|data| Chunk { data, messages: std::mem::take(messages) })
+            Self::Large { response, messages } => {
+                response.poll_next(context).map_ok(|data| Chunk { data, messages: std::mem::take(messages) })
             }
         }
     }
@@ -90,7 +90,7 @@ impl Pieces {
 pub struct BodyInPieces {
     budget: MemoryBudget,
     body: ApiBody,
-    frame: Option<LargeAnswer>,
+    frame: Option<LargeResponse>,
 }
 
 impl BodyInPieces {
@@ -122,7 +122,7 @@ impl BodyInPieces {
             };
             match frame.into_data() {
                 Ok(data) if self.budget.is_small(data.len()) => return Poll::Ready(Some(Frame::data(data))),
-                Ok(data) => self.frame = Some(LargeAnswer::of_stream(&self.budget, VecDeque::from([data]).into())),
+                Ok(data) => self.frame = Some(LargeResponse::of_stream(&self.budget, VecDeque::from([data]).into())),
                 Err(trailers) => return Poll::Ready(Some(trailers)),
             }
         }

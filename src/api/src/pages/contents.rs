@@ -22,7 +22,7 @@ pub const USAGE: &str = "/debug/usage";
 pub const HASH: &str = "/debug/hashkv";
 
 /// Answers a request for one of these pages.
-pub async fn answer(api: &Api, certificate: &ClientCertificate, parts: &Parts) -> Response<ApiBody> {
+pub async fn handle(api: &Api, certificate: &ClientCertificate, parts: &Parts) -> Response<ApiBody> {
     if parts.method != Method::GET {
         return response::refuse_method("GET");
     }

@@ -81,13 +81,13 @@ pub async fn set_log_level(
     if parts.method != Method::PUT {
         return response::refuse_method("PUT");
     }
-    let answer = |status, message: &str| {
+    let respond = |status, message: &str| {
         response::respond(status, response::JSON, Bytes::from(json!({ "message": message }).to_string()))
     };
     if api.root_of_page(&parts.headers, api.name_in(certificate)).await.is_none() {
-        return answer(StatusCode::UNAUTHORIZED, "Insufficient credentials: the level of the log needs the role root");
+        return respond(StatusCode::UNAUTHORIZED, "Insufficient credentials: the level of the log needs the role root");
     }
-    let refuse = |message: String| answer(StatusCode::BAD_REQUEST, &message);
+    let refuse = |message: String| respond(StatusCode::BAD_REQUEST, &message);
     let (body, _) = arrival::whole(&api.requests, body, LEVEL_BYTES_MAX).await.unwrap_or_default();
     let Ok(LogLevelRequest { level }) = serde_json::from_slice(&body) else {
         return refuse("Invalid json body".to_owned());

@@ -15,7 +15,7 @@ use crate::state::Api;
 
 /// Answers `/health`. `exclude=NOSPACE` or `exclude=CORRUPT` ignores that alarm. With `serializable=true` only this
 /// member is checked, not the cluster.
-pub async fn answer(api: &Api, uri: &Uri) -> Response<ApiBody> {
+pub async fn handle(api: &Api, uri: &Uri) -> Response<ApiBody> {
     let excluded: BTreeSet<String> = query::values(uri, "exclude").collect();
     let serializable = query::values(uri, "serializable").next().as_deref() == Some("true");
     match check(api, &excluded, serializable).await {

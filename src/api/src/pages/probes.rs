@@ -86,7 +86,7 @@ const PROBES: [Probe; 2] = [
 ];
 
 /// Answers a request for a probe or one of its checks. `None` if `uri` is neither.
-pub async fn answer(api: &Api, method: &Method, uri: &Uri) -> Option<Response<ApiBody>> {
+pub async fn handle(api: &Api, method: &Method, uri: &Uri) -> Option<Response<ApiBody>> {
     let mut parts = uri.path().strip_prefix('/')?.split('/');
     let (name, check, None) = (parts.next()?, parts.next(), parts.next()) else { return None };
     let probe = PROBES.iter().find(|probe| probe.name == name)?;

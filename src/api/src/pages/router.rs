@@ -37,7 +37,7 @@ const VARIABLES: &str = "/debug/vars";
 ///
 /// This future is as large as its largest branch, and it is copied for each request. So the futures of the large
 /// branches are boxed.
-pub async fn answer(
+pub async fn handle(
     api: Arc<Api>,
     remote: ClientAddress,
     certificate: ClientCertificate,
@@ -74,33 +74,33 @@ pub async fn answer(
         // all paths.
         Response::new(ApiBody::Empty)
     } else if let Some(path) = v2_path {
-        v2::answer(&api, remote, &certificate, path, parts, body).await
+        v2::handle(&api, remote, &certificate, path, parts, body).await
     } else if let Some(elsewhere) = clean_path::redirect(&parts.method, &parts.uri, &folders(&api)) {
         elsewhere
     } else if api.has_gateway && gateway::is_its_path(parts.uri.path()) {
         if websocket::is_asked_for(&parts.headers) {
             websocket::accept(api.clone(), remote, parts)
         } else {
-            Box::pin(gateway::answer(api.clone(), remote, parts, body)).await
+            Box::pin(gateway::handle(api.clone(), remote, parts, body)).await
         }
     } else if parts.uri.path() == debug::LOG_LEVEL {
         Box::pin(debug::set_log_level(&api, &certificate, &parts, body)).await
     } else if parts.uri.path() == top::page::PATH {
-        Box::pin(top::page::answer(&api, &certificate, &parts)).await
+        Box::pin(top::page::handle(&api, &certificate, &parts)).await
     } else if matches!(parts.uri.path(), contents::USAGE | contents::HASH) {
-        Box::pin(contents::answer(&api, &certificate, &parts)).await
+        Box::pin(contents::handle(&api, &certificate, &parts)).await
     } else if parts.uri.path() == scrape::PATH {
-        Box::pin(scrape::answer_client(&api, &remote, &certificate, &parts)).await
+        Box::pin(scrape::handle_client(&api, &remote, &certificate, &parts)).await
     } else if let Some(refused) = debug::refuse_all_but_root(&api, &certificate, &parts).await {
         refused
     } else if api.process.profiler.is_some() && parts.uri.path().starts_with(pprof::PREFIX) {
-        Box::pin(pprof::answer(&api.rt, &api.process, api.draining(), &parts, body)).await.map(ApiBody::Plain)
+        Box::pin(pprof::handle(&api.rt, &api.process, api.draining(), &parts, body)).await.map(ApiBody::Plain)
     } else if let Some(calls) = &api.recent_calls
         && parts.uri.path() == recent_calls::PATH
     {
-        calls.answer(&parts.uri)
+        calls.handle(&parts.uri)
     } else {
-        Box::pin(answer_page(&api, &parts.method, &parts.uri, &parts.headers)).await
+        Box::pin(handle_page(&api, &parts.method, &parts.uri, &parts.headers)).await
     };
     if let Some(audited) = audited {
         audited.end(&response);
@@ -129,7 +129,7 @@ fn folders(api: &Api) -> Vec<&'static str> {
 }
 
 /// Answers a request that has no body.
-pub async fn answer_page(api: &Api, method: &Method, uri: &Uri, headers: &HeaderMap) -> Response<ApiBody> {
+pub async fn handle_page(api: &Api, method: &Method, uri: &Uri, headers: &HeaderMap) -> Response<ApiBody> {
     match uri.path() {
         "/version" | OPENAPI | VARIABLES if method != Method::GET => refuse_method("GET"),
         "/version" => {
@@ -140,27 +140,27 @@ pub async fn answer_page(api: &Api, method: &Method, uri: &Uri, headers: &Header
         }
         VARIABLES => debug::variables(api),
         OPENAPI if api.has_gateway => respond(StatusCode::OK, JSON, Bytes::from_static(openapi::DOCUMENT.as_bytes())),
-        _ => answer_health(api, method, uri).await,
+        _ => handle_health(api, method, uri).await,
     }
 }
 
 /// Answers a request to a listener for metrics.
-pub async fn answer_metrics_listener(api: &Api, parts: &Parts) -> Response<ApiBody> {
+pub async fn handle_metrics_listener(api: &Api, parts: &Parts) -> Response<ApiBody> {
     match clean_path::redirect(&parts.method, &parts.uri, &[]) {
         Some(elsewhere) => elsewhere,
         // The operator has opened this port for monitoring, and it knows no logins.
-        None if parts.uri.path() == scrape::PATH => scrape::answer(api, &parts.headers, scrape::Names::Shown),
-        None => answer_health(api, &parts.method, &parts.uri).await,
+        None if parts.uri.path() == scrape::PATH => scrape::handle(api, &parts.headers, scrape::Names::Shown),
+        None => handle_health(api, &parts.method, &parts.uri).await,
     }
 }
 
 /// Answers requests for health, and refuses unknown paths.
-async fn answer_health(api: &Api, method: &Method, uri: &Uri) -> Response<ApiBody> {
+async fn handle_health(api: &Api, method: &Method, uri: &Uri) -> Response<ApiBody> {
     match uri.path() {
         "/health" if method != Method::GET => refuse_method("GET"),
-        "/health" => health::answer(api, uri).await,
-        _ => match probes::answer(api, method, uri).await {
-            Some(answer) => answer,
+        "/health" => health::handle(api, uri).await,
+        _ => match probes::handle(api, method, uri).await {
+            Some(response) => response,
             None => error(StatusCode::NOT_FOUND, "404 page not found"),
         },
     }

@@ -37,14 +37,14 @@ pub enum Names {
 }
 
 /// Answers `/metrics` at the client port, where only root sees names.
-pub async fn answer_client(
+pub async fn handle_client(
     api: &Api,
     remote: &ClientAddress,
     certificate: &ClientCertificate,
     parts: &Parts,
 ) -> Response<ApiBody> {
     if api.member.prefix_limits().is_none() {
-        return answer(api, &parts.headers, Names::Hidden);
+        return handle(api, &parts.headers, Names::Hidden);
     }
     // A scraper's certificate need not name a user, and is then no failed login.
     let name = api.name_in(certificate).filter(|name| api.member.auth().users().contains_key(name));
@@ -56,11 +56,11 @@ pub async fn answer_client(
     if has_failed && api.audit_log().is_some() && basic(&parts.headers).is_some() {
         AuditedPage::begin(api, remote, certificate, parts, PATH).end(&error::<ApiBody>(StatusCode::UNAUTHORIZED, ""));
     }
-    answer(api, &parts.headers, if is_root { Names::Shown } else { Names::Hidden })
+    handle(api, &parts.headers, if is_root { Names::Shown } else { Names::Hidden })
 }
 
 /// Answers `/metrics`.
-pub fn answer(api: &Api, headers: &HeaderMap, names: Names) -> Response<ApiBody> {
+pub fn handle(api: &Api, headers: &HeaderMap, names: Names) -> Response<ApiBody> {
     let text = api.metrics.scrapes.count(|| {
         let mut families: Vec<_> = api.registries.iter().flat_map(prometheus::Registry::gather).collect();
         families.sort_by(|left, right| left.name().cmp(right.name()));

@@ -11,7 +11,7 @@ use http::{Method, Request, Response, StatusCode};
 use http_body::Body;
 use http_body_util::LengthLimitError;
 use prost::Message;
-use quorate_member::{HAND_OVER_PATH, LeasePeerAnswer, Member};
+use quorate_member::{HAND_OVER_PATH, LeaseRefusal, Member};
 use quorate_proto::etcdserverpb::{LeaseTimeToLiveResponse, ResponseHeader};
 use quorate_proto::leasepb::{LeaseInternalRequest, LeaseInternalResponse};
 use quorate_runtime::bug;
@@ -30,7 +30,7 @@ pub const WHAT_IS_LEFT: &str = "/leases/internal";
 const PROTOBUF: &str = "application/protobuf";
 
 /// Answers a request at `path`, which is [`RENEW`], [`WHAT_IS_LEFT`] or [`HAND_OVER_PATH`].
-pub async fn answer<B>(member: &Member, path: &str, request: Request<B>) -> Response<ApiBody>
+pub async fn handle<B>(member: &Member, path: &str, request: Request<B>) -> Response<ApiBody>
 where
     B: Body<Data = Bytes, Error: Display>,
 {
@@ -45,14 +45,14 @@ where
         }
         Err(_) => return error(StatusCode::BAD_REQUEST, "error reading body"),
     };
-    let answered = match path {
+    let handled = match path {
         RENEW => renew(member, body).await,
         HAND_OVER_PATH if member.take_over_leases(body.clone()).await => Ok(Vec::new()),
         HAND_OVER_PATH => Err(error(StatusCode::CONFLICT, "this member does not lead in the following term")),
         _ => what_is_left(member, body).await,
     };
-    match answered {
-        Ok(answer) => respond(StatusCode::OK, PROTOBUF, answer.into()),
+    match handled {
+        Ok(response) => respond(StatusCode::OK, PROTOBUF, response.into()),
         Err(refusal) => refusal,
     }
 }
@@ -67,19 +67,19 @@ async fn what_is_left(member: &Member, question: Bytes) -> Result<Vec<u8>, Respo
     let question = question.lease_time_to_live_request.unwrap_or_default();
     let left = member.lease_time_to_live_here(LeaseId(question.id), question.keys, limit(member)).await;
     let left = left.map_err(|failure| refuse(failure, StatusCode::INTERNAL_SERVER_ERROR))?;
-    let answer = LeaseTimeToLiveResponse {
+    let response = LeaseTimeToLiveResponse {
         header: Some(ResponseHeader::default()),
         id: question.id,
         ttl: left.left_secs,
         granted_ttl: left.granted_secs,
         keys: left.keys,
     };
-    Ok(LeaseInternalResponse { lease_time_to_live_response: Some(answer) }.encode_to_vec())
+    Ok(LeaseInternalResponse { lease_time_to_live_response: Some(response) }.encode_to_vec())
 }
 
 /// The time that the quorum has to answer. Distant members have a longer election timeout.
 fn limit(member: &Member) -> Duration {
-    LeasePeerAnswer::LIMIT.max(member.config().election_timeout())
+    LeaseRefusal::LIMIT.max(member.config().election_timeout())
 }
 
 fn not_understood() -> Response<ApiBody> {
@@ -89,8 +89,8 @@ fn not_understood() -> Response<ApiBody> {
 /// The response for `failure`. `otherwise` is the status for errors that have no specific status in etcd.
 fn refuse(failure: Error, otherwise: StatusCode) -> Response<ApiBody> {
     match failure {
-        Error::LeaseNotFound => error(StatusCode::NOT_FOUND, LeasePeerAnswer::NOT_FOUND),
-        Error::TimeoutWaitAppliedIndex => error(StatusCode::REQUEST_TIMEOUT, LeasePeerAnswer::BEHIND),
+        Error::LeaseNotFound => error(StatusCode::NOT_FOUND, LeaseRefusal::NOT_FOUND),
+        Error::TimeoutWaitAppliedIndex => error(StatusCode::REQUEST_TIMEOUT, LeaseRefusal::BEHIND),
         other => error(otherwise, other.message()),
     }
 }

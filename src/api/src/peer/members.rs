@@ -31,7 +31,7 @@ struct MemberJson<'a> {
 }
 
 /// Lists `members`. Ids are decimal numbers.
-pub fn answer(members: &[StoredMember]) -> Response<ApiBody> {
+pub fn handle(members: &[StoredMember]) -> Response<ApiBody> {
     let members: Vec<_> = members
         .iter()
         .map(|member| MemberJson {
@@ -64,7 +64,7 @@ pub async fn promote(member: &Member, token: Option<String>, is_own: bool, id: &
         (if is_own { "a learner" } else { "a peer" }, promoted.as_ref().err().map(|error| ("Failed", error)));
     member.config().audit_outcome(member.runtime(), "PeerPromote", format_args!("ID:{id} asked by {by}"), failed);
     let failure = match promoted {
-        Ok(members) => return answer(&members),
+        Ok(members) => return handle(&members),
         Err(failure) => failure,
     };
     tracing::warn!(member_id = %id, error = %failure, "failed to promote a member");

@@ -25,7 +25,7 @@ use crate::v2::V2Path;
 use crate::{ApiBody, gateway};
 
 /// Answers a request to join, or for a repair.
-pub(super) async fn answer<B>(steward: &dyn SelfHealing, request: Request<B>) -> Response<ApiBody>
+pub(super) async fn handle<B>(steward: &dyn SelfHealing, request: Request<B>) -> Response<ApiBody>
 where
     B: Body<Data = Bytes, Error: Display>,
 {
@@ -61,7 +61,7 @@ pub struct LobbyPort {
 }
 
 impl LobbyPort {
-    fn answer<B>(&self, request: &Request<B>) -> Response<ApiBody> {
+    fn handle<B>(&self, request: &Request<B>) -> Response<ApiBody> {
         let (step, uri) = (self.lobby.step(), request.uri());
         if let Some(Ok(urls)) =
             request.headers().get("x-peerurls").filter(|_| self.is_for_peers).map(HeaderValue::to_str)
@@ -118,7 +118,7 @@ impl<B> Service<Request<B>> for LobbyPort {
             {
                 return ready(Err(io::Error::other("this member does not serve yet")));
             }
-            None => self.answer(&request),
+            None => self.handle(&request),
         };
         self.access.tell_origin(request.headers().get(ORIGIN), response.headers_mut());
         // The next request may be one for the running member.

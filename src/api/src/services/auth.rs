@@ -17,7 +17,7 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_runtime::bug;
 use quorate_serve::grpc::status;
-use quorate_store::{AuthAnswer, Response};
+use quorate_store::{AuthOutcome, Response};
 use tonic::Status;
 
 use crate::services::Handled;
@@ -27,14 +27,14 @@ use crate::state::Api;
 /// A response about users and roles, made from its header and the store's answer. `None` if the answer belongs to
 /// another kind of request.
 trait AuthResponse: Sized {
-    fn of(header: Option<ResponseHeader>, answer: AuthAnswer) -> Option<Self>;
+    fn of(header: Option<ResponseHeader>, response: AuthOutcome) -> Option<Self>;
 }
 
 macro_rules! changes {
     ($($response:ident)*) => {$(
         impl AuthResponse for $response {
-            fn of(header: Option<ResponseHeader>, answer: AuthAnswer) -> Option<Self> {
-                matches!(answer, AuthAnswer::Done).then_some(Self { header })
+            fn of(header: Option<ResponseHeader>, response: AuthOutcome) -> Option<Self> {
+                matches!(response, AuthOutcome::Done).then_some(Self { header })
             }
         }
     )*};
@@ -47,36 +47,36 @@ changes! {
 }
 
 impl AuthResponse for AuthStatusResponse {
-    fn of(header: Option<ResponseHeader>, answer: AuthAnswer) -> Option<Self> {
-        let AuthAnswer::Status { is_enabled, revision } = answer else { return None };
+    fn of(header: Option<ResponseHeader>, response: AuthOutcome) -> Option<Self> {
+        let AuthOutcome::Status { is_enabled, revision } = response else { return None };
         Some(Self { header, enabled: is_enabled, auth_revision: revision })
     }
 }
 
 impl AuthResponse for AuthUserGetResponse {
-    fn of(header: Option<ResponseHeader>, answer: AuthAnswer) -> Option<Self> {
-        let AuthAnswer::Names(roles) = answer else { return None };
+    fn of(header: Option<ResponseHeader>, response: AuthOutcome) -> Option<Self> {
+        let AuthOutcome::Names(roles) = response else { return None };
         Some(Self { header, roles })
     }
 }
 
 impl AuthResponse for AuthUserListResponse {
-    fn of(header: Option<ResponseHeader>, answer: AuthAnswer) -> Option<Self> {
-        let AuthAnswer::Names(users) = answer else { return None };
+    fn of(header: Option<ResponseHeader>, response: AuthOutcome) -> Option<Self> {
+        let AuthOutcome::Names(users) = response else { return None };
         Some(Self { header, users })
     }
 }
 
 impl AuthResponse for AuthRoleListResponse {
-    fn of(header: Option<ResponseHeader>, answer: AuthAnswer) -> Option<Self> {
-        let AuthAnswer::Names(roles) = answer else { return None };
+    fn of(header: Option<ResponseHeader>, response: AuthOutcome) -> Option<Self> {
+        let AuthOutcome::Names(roles) = response else { return None };
         Some(Self { header, roles })
     }
 }
 
 impl AuthResponse for AuthRoleGetResponse {
-    fn of(header: Option<ResponseHeader>, answer: AuthAnswer) -> Option<Self> {
-        let AuthAnswer::Permissions(perm) = answer else { return None };
+    fn of(header: Option<ResponseHeader>, response: AuthOutcome) -> Option<Self> {
+        let AuthOutcome::Permissions(perm) = response else { return None };
         Some(Self { header, perm })
     }
 }
@@ -171,12 +171,12 @@ impl Api {
             self.sign(&mut request).await?;
         }
         let response = self.propose_in_span(Box::new(request)).await?;
-        let Response::Auth { revision, answer } = response else {
+        let Response::Auth { revision, response } = response else {
             return Err(mismatch("request about users and roles", &response));
         };
         let mut header = Some(ResponseHeader { revision: revision.0, ..Default::default() });
         self.fill(&mut header);
-        R::of(header, answer.clone())
-            .ok_or_else(|| mismatch("request about users and roles", &Response::Auth { revision, answer }))
+        R::of(header, response.clone())
+            .ok_or_else(|| mismatch("request about users and roles", &Response::Auth { revision, response }))
     }
 }

@@ -305,7 +305,7 @@ impl StreamedRange {
                 // A piece that waits holds no keys, and is chosen again.
                 Err(bytes) => {
                     self.held = Some(held.park(&self.api));
-                    reservation = self.api.answers.reserve(self.asker.ticket(bytes)).await;
+                    reservation = self.api.responses.reserve(self.asker.ticket(bytes)).await;
                 }
             }
         };
@@ -351,7 +351,8 @@ impl StreamedRange {
     }
 
     async fn encode(&self, piece: Reserved<RangeResponse>) -> Result<Pieces, Status> {
-        Pieces::of_read(&self.api.answers, piece.map(|piece| RangeStreamResponse { range_response: Some(piece) })).await
+        Pieces::of_read(&self.api.responses, piece.map(|piece| RangeStreamResponse { range_response: Some(piece) }))
+            .await
     }
 
     /// Chooses the next keys in their order: as many as the limit allows, and as fit into a message that clients take. Also
@@ -364,7 +365,7 @@ impl StreamedRange {
         // With a revision the store knows that the piece is one of many.
         let revision = if self.request.revision > 0 { self.request.revision } else { view.revision().0 };
         let in_key_order = RangeRequest { sort_target: SortTarget::Key as i32, revision, ..self.request.clone() };
-        let (view, small_bytes) = (Arc::clone(view), self.api.answers.small_bytes());
+        let (view, small_bytes) = (Arc::clone(view), self.api.responses.small_bytes());
         let list = move || {
             let (mut piece, mut rows) = view.list_range(&in_key_order)?;
             // The rows are in the piece or in the list.
@@ -385,12 +386,12 @@ impl StreamedRange {
         let hold = self.api.holds.begin();
         let (piece, last_row, unread) = self.on_worker(list).await?;
         let Some((rows, bytes)) = unread else { return Ok(Ok((piece.into(), last_row))) };
-        if !self.api.answers.try_grow(&mut reservation, bytes) {
+        if !self.api.responses.try_grow(&mut reservation, bytes) {
             return Ok(Err(bytes));
         }
         let (member, caller) = (self.api.member.clone(), self.asker.ticket(bytes).caller);
         let listed = Some(Box::new(Listed { rows, hold, member, caller, turn: None, failed: errors::read_failed }));
-        Ok(Ok((Reserved { answer: piece, reservation, listed }, last_row)))
+        Ok(Ok((Reserved { response: piece, reservation, listed }, last_row)))
     }
 
     async fn on_worker<T: Send + 'static>(

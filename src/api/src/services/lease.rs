@@ -222,17 +222,17 @@ impl KeepAliveCall {
         let begun_at = self.api.top.is_viewed().then(|| self.api.rt.mono_now());
         let (calls, received_bytes) =
             (batch.len() as u64, batch.iter().flatten().map(prost::Message::encoded_len).sum());
-        let answers = join_all(batch.into_iter().map(async |request| self.api.keep_alive_once(request?).await));
-        let answers = select! {
+        let responses = join_all(batch.into_iter().map(async |request| self.api.keep_alive_once(request?).await));
+        let responses = select! {
             biased;
             error = &mut self.end => return Err(error),
-            answers = answers => answers,
+            responses = responses => responses,
         };
         let (mut data, mut messages) = (BytesMut::new(), 0);
-        for answer in answers {
-            let answer =
-                answer.inspect_err(|status| self.api.audit_refusal(Method::LeaseKeepAlive, &self.remote, status));
-            match answer.and_then(|answer| frame::append(&mut data, &answer)) {
+        for response in responses {
+            let response =
+                response.inspect_err(|status| self.api.audit_refusal(Method::LeaseKeepAlive, &self.remote, status));
+            match response.and_then(|response| frame::append(&mut data, &response)) {
                 Ok(()) => messages += 1,
                 Err(status) if messages == 0 => return Err(status),
                 Err(status) => {

@@ -16,7 +16,7 @@ use prost::Message;
 use quorate_member::{Member, Place, ReadLength, shares};
 use quorate_runtime::{clock, select, tunable};
 use quorate_serve::grpc::status;
-use quorate_store::{KeyAnswer, ListCost, ReadError, RowList};
+use quorate_store::{KeyResponse, ListCost, ReadError, RowList};
 use tonic::Status;
 
 use crate::errors;
@@ -61,13 +61,13 @@ struct Needs {
 impl Listing<'_> {
     /// Takes the three steps. `list` is the first one, and `key_bytes` tells what it takes besides `cost`. Both run on a
     /// worker.
-    pub async fn run<A: KeyAnswer + Message + 'static>(
+    pub async fn run<A: KeyResponse + Message + 'static>(
         self,
         key_bytes: impl Fn() -> usize + Send + Sync + 'static,
         list: impl Fn() -> Result<(A, RowList), ReadError> + Send + Sync + 'static,
     ) -> Result<Reserved<A>, Status> {
         let Self { api, asker, cost, length, is_write } = self;
-        let (budget, ticket) = (&api.answers, asker.ticket(cost.keys.max(1) * GUESSED_ROW_BYTES));
+        let (budget, ticket) = (&api.responses, asker.ticket(cost.keys.max(1) * GUESSED_ROW_BYTES));
         let (small_bytes, read_bytes) = (budget.small_bytes(), budget.read_bytes());
         let failed: fn(&Member, ReadError) -> Status =
             if is_write { errors::read_after_write_failed } else { errors::read_failed };
@@ -77,12 +77,12 @@ impl Listing<'_> {
             if memory_bytes > room_bytes {
                 return Ok(Err(memory_bytes));
             }
-            let (mut answer, rows) = list()?;
+            let (mut response, rows) = list()?;
             let is_small = rows.lengths().map(field_bytes).sum::<usize>() <= small_bytes;
             if is_small {
-                rows.fill(&mut answer)?;
+                rows.fill(&mut response)?;
             }
-            Ok(Ok((answer.encoded_len(), answer, (!is_small).then_some(rows))))
+            Ok(Ok((response.encoded_len(), response, (!is_small).then_some(rows))))
         });
         let (mut held, mut needs) = (Held::default(), Needs::default());
         if cost.keys > tunable!("few-listed-keys", FEW_KEYS, 0..=20) {
@@ -92,14 +92,14 @@ impl Listing<'_> {
             self.wait_for(&mut held, needs, ticket.size_bytes).await;
             let (list, room_bytes) = (Arc::clone(&list_within), needs.memory_bytes.max(cost.memory_bytes + read_bytes));
             let made = api.member.on_reader_for(ticket, length, move || list(room_bytes)).await.map_err(status)?;
-            let (answer_bytes, answer, rows) = match made.map_err(|failure| failed(&api.member, failure))? {
+            let (response_bytes, response, rows) = match made.map_err(|failure| failed(&api.member, failure))? {
                 Ok(made) => made,
                 Err(memory_bytes) => {
                     needs.memory_bytes = self.with_reads(memory_bytes)?;
                     continue;
                 }
             };
-            let made_bytes = answer_bytes + rows.as_ref().map_or(0, RowList::memory_bytes);
+            let made_bytes = response_bytes + rows.as_ref().map_or(0, RowList::memory_bytes);
             let mut listed = rows.map(|rows| {
                 Box::new(Listed {
                     rows,
@@ -112,7 +112,7 @@ impl Listing<'_> {
             });
             let size_bytes = listed.as_ref().map_or(0, |listed| listed.size_bytes());
             let rows_bytes = listed.as_ref().map_or(0, |listed| listed.memory_bytes(read_bytes));
-            let exact = Needs { size_bytes, memory_bytes: answer_bytes + rows_bytes };
+            let exact = Needs { size_bytes, memory_bytes: response_bytes + rows_bytes };
             if !self.has(&mut held, exact) && !budget.is_small(made_bytes) {
                 needs = Needs { size_bytes, memory_bytes: exact.memory_bytes.max(needs.memory_bytes) };
                 continue;
@@ -132,14 +132,14 @@ impl Listing<'_> {
                 listed.turn = held.place.take().map(|place| Turn::new(&api.rt, place));
             }
             held.reservation.shrink_to(exact.memory_bytes);
-            return Ok(Reserved { answer, reservation: held.reservation, listed });
+            return Ok(Reserved { response, reservation: held.reservation, listed });
         }
     }
 
     /// True if `held` meets `needs`, perhaps with memory that was free.
     fn has(&self, held: &mut Held, needs: Needs) -> bool {
         (held.place.is_some() || turns::places(needs.size_bytes) == 0)
-            && self.api.answers.try_grow(&mut held.reservation, needs.memory_bytes)
+            && self.api.responses.try_grow(&mut held.reservation, needs.memory_bytes)
     }
 
     /// Waits until `held` meets `needs`, and holds no memory meanwhile. A turn counts as `cost_bytes` in its queue.
@@ -152,7 +152,7 @@ impl Listing<'_> {
         if held.place.is_none() && turns::places(needs.size_bytes) > 0 {
             held.place = Some(api.turns.take(asker.ticket(cost_bytes), needs.size_bytes).await);
         }
-        let (budget, reserving) = (&api.answers, api.answers.reserve(asker.ticket(needs.memory_bytes)));
+        let (budget, reserving) = (&api.responses, api.responses.reserve(asker.ticket(needs.memory_bytes)));
         held.reservation = match is_write {
             false => reserving.await,
             true => (clock::timeout(&*api.rt, budget.wait_max, reserving).await)
@@ -163,7 +163,7 @@ impl Listing<'_> {
     /// The memory for keys of `memory_bytes`, and for reading their rows. Refuses keys that would endanger the process.
     fn with_reads(&self, memory_bytes: usize) -> Result<usize, Status> {
         if memory_bytes <= shares::KEYS_OF_ONE_RESPONSE.of(self.api.member.config().memory_limit_bytes) {
-            return Ok(memory_bytes + 2 * self.api.answers.read_bytes());
+            return Ok(memory_bytes + 2 * self.api.responses.read_bytes());
         }
         let (applied, keys) = (if self.is_write { "the write was applied, but " } else { "" }, self.cost.keys);
         Err(Status::resource_exhausted(format!(
@@ -172,13 +172,13 @@ impl Listing<'_> {
     }
 }
 
-impl<A: KeyAnswer + Send + 'static> Reserved<A> {
+impl<A: KeyResponse + Send + 'static> Reserved<A> {
     /// The response with all its rows, for a caller that does not send it to a client.
     pub async fn whole(self) -> Result<A, Status> {
-        let Self { mut answer, listed, reservation: _reservation } = self;
-        let Some(listed) = listed else { return Ok(answer) };
+        let Self { mut response, listed, reservation: _reservation } = self;
+        let Some(listed) = listed else { return Ok(response) };
         let Listed { rows, member, failed, turn: _turn, .. } = *listed;
-        let fill = move || rows.fill(&mut answer).map(|()| answer);
+        let fill = move || rows.fill(&mut response).map(|()| response);
         // Boxed, because each call copies this future.
         let filled = Box::pin(member.on_reader(ReadLength::Long, fill)).await.map_err(status)?;
         filled.map_err(|error| failed(&member, error.into()))

@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb::{
     AlarmResponse, CompactionResponse, DeleteRangeResponse, InternalRaftRequest, LeaseGrantResponse,
     LeaseRevokeResponse, PutResponse, ResponseHeader, TxnResponse,
 };
-use quorate_store::{KeyAnswer, Response};
+use quorate_store::{KeyResponse, Response};
 use tonic::Status;
 
 use crate::limits::memory_budget::Reserved;
@@ -78,7 +78,7 @@ impl Api {
     }
 
     /// As [`Api::propose`], for a write of keys, which the limits of its prefixes must admit. Many or large rows of its response are only listed.
-    pub(crate) async fn propose_keys<R: ProposalResponse + KeyAnswer + Message + Clone + 'static>(
+    pub(crate) async fn propose_keys<R: ProposalResponse + KeyResponse + Message + Clone + 'static>(
         &self,
         asker: &Asker,
         mut request: Box<InternalRaftRequest>,

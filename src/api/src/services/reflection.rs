@@ -30,25 +30,25 @@ use crate::state::Api;
 impl Api {
     /// ServerReflection.ServerReflectionInfo.
     pub(crate) fn reflection(self: Arc<Self>, incoming: RequestStream, leader_lost: LeaderLost) -> Messages {
-        let answers = stream::try_unfold((incoming, self), |(mut incoming, api)| async move {
+        let responses = stream::try_unfold((incoming, self), |(mut incoming, api)| async move {
             let request: Option<ServerReflectionRequest> = select! {
                 biased;
                 () = api.stopped() => return Err(status(Error::Stopped)),
                 request = incoming.next() => request?,
             };
             let Some(request) = request else { return Ok(None) };
-            let answer = ServerReflectionResponse {
+            let response = ServerReflectionResponse {
                 valid_host: request.host.clone(),
-                message_response: Some(answer(request.message_request.as_ref())),
+                message_response: Some(respond(request.message_request.as_ref())),
                 original_request: Some(request),
             };
-            Ok(Some((Chunk::encode(&answer)?, (incoming, api))))
+            Ok(Some((Chunk::encode(&response)?, (incoming, api))))
         });
-        until_leader_lost(Box::pin(answers), leader_lost)
+        until_leader_lost(Box::pin(responses), leader_lost)
     }
 }
 
-fn answer(asked: Option<&MessageRequest>) -> MessageResponse {
+fn respond(asked: Option<&MessageRequest>) -> MessageResponse {
     let not_found = |what: String| error(Code::NotFound, what);
     match asked {
         Some(MessageRequest::ListServices(_)) => MessageResponse::ListServicesResponse(services()),
@@ -124,8 +124,8 @@ mod tests {
 
     use super::*;
 
-    fn files(answer: MessageResponse) -> Vec<Bytes> {
-        match answer {
+    fn files(response: MessageResponse) -> Vec<Bytes> {
+        match response {
             MessageResponse::FileDescriptorResponse(files) => files.file_descriptor_proto,
             other => panic!("{other:?}"),
         }
@@ -147,7 +147,7 @@ mod tests {
             "mvccpb.KeyValue.key",
             "etcdserverpb.AlarmType",
         ] {
-            let mut files = files(answer(Some(&MessageRequest::FileContainingSymbol(symbol.to_owned()))));
+            let mut files = files(respond(Some(&MessageRequest::FileContainingSymbol(symbol.to_owned()))));
             // A file must come after those that it imports.
             files.reverse();
             let mut set = prost_reflect::prost_types::FileDescriptorSet::default();
@@ -158,9 +158,12 @@ mod tests {
             pool.add_file_descriptor_set(set).unwrap_or_else(|error| panic!("{symbol}: {error}"));
         }
         for nothing in ["etcdserverpb.KV.Drop", "nothing", "etcdserverpb.PutRequest.x"] {
-            let answer = answer(Some(&MessageRequest::FileContainingSymbol(nothing.to_owned())));
-            assert!(matches!(&answer, MessageResponse::ErrorResponse(error) if error.error_code == 5), "{answer:?}");
+            let response = respond(Some(&MessageRequest::FileContainingSymbol(nothing.to_owned())));
+            assert!(
+                matches!(&response, MessageResponse::ErrorResponse(error) if error.error_code == 5),
+                "{response:?}"
+            );
         }
-        assert!(!files(answer(Some(&MessageRequest::FileByFilename("kv.proto".to_owned())))).is_empty());
+        assert!(!files(respond(Some(&MessageRequest::FileByFilename("kv.proto".to_owned())))).is_empty());
     }
 }

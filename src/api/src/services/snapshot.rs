@@ -148,7 +148,7 @@ impl OpenSnapshot {
             storage_version = version,
             "sending database snapshot to client"
         );
-        let pieces = Outlet::spawn(&api.answers, None, |outlet| send(api.member.clone(), saved, hold, outlet));
+        let pieces = Outlet::spawn(&api.responses, None, |outlet| send(api.member.clone(), saved, hold, outlet));
         Ok(Self {
             api,
             username,

@@ -15,7 +15,7 @@ use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, TxnRequest, TxnRe
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::mark;
 use quorate_serve::grpc::status;
-use quorate_store::{Auth, AuthInfo, KeyAnswer, ListCost, ReadError, RowList, View};
+use quorate_store::{Auth, AuthInfo, KeyResponse, ListCost, ReadError, RowList, View};
 use quorate_types::Error;
 use tonic::Status;
 
@@ -47,7 +47,7 @@ impl<'a> TimedRead<'a> {
         asker: &Asker,
         request: &Q,
         is_serializable: bool,
-    ) -> Result<Reserved<Q::Answer>, Status> {
+    ) -> Result<Reserved<Q::Response>, Status> {
         let api = self.api;
         if !is_serializable {
             let agreed = api.member.linearize().await.map_err(status);
@@ -56,7 +56,7 @@ impl<'a> TimedRead<'a> {
         }
         let caller = api.caller().await?;
         let at_once =
-            read_for(&caller, &api.member.view(), request, |view| request.at_once(view, api.answers.small_bytes()));
+            read_for(&caller, &api.member.view(), request, |view| request.at_once(view, api.responses.small_bytes()));
         let read = match at_once.map_err(|failure| api.read_failed(failure)).transpose() {
             Some(read) => read.map(Reserved::from),
             // Boxed, because each call copies this future.
@@ -81,7 +81,7 @@ impl<'a> TimedRead<'a> {
     pub fn end(self, is_success: bool, detail: impl FnOnce() -> String) {
         let Self { api, operation, trace, last_at } = self;
         let (times, took) = (&api.member.metrics().times, last_at - trace.begun_at());
-        times.answered(operation, is_success, took);
+        times.on_response(operation, is_success, took);
         times.warn_if_slow(operation, took, api.member.config().warning_apply_duration, 0);
         trace.end(&api.rt, last_at, detail);
     }
@@ -89,16 +89,16 @@ impl<'a> TimedRead<'a> {
 
 /// A request that only reads keys.
 pub trait KeyRead: Clone + Send + Sync + 'static {
-    type Answer: KeyAnswer + Message + 'static;
+    type Response: KeyResponse + Message + 'static;
 
     /// Returns an error unless the caller may make the request.
     fn check(&self, auth: &Auth, caller: &AuthInfo) -> Result<(), Error>;
 
     /// Reads on a reactor. `None` if that needs the disk, many keys, or more than `room_bytes`.
-    fn at_once(&self, view: &View, room_bytes: usize) -> Read<Self::Answer>;
+    fn at_once(&self, view: &View, room_bytes: usize) -> Read<Self::Response>;
 
     /// Answers on a worker, except for the rows in the list.
-    fn list(&self, view: &View) -> Result<(Self::Answer, RowList), ReadError>;
+    fn list(&self, view: &View) -> Result<(Self::Response, RowList), ReadError>;
 
     /// What [`KeyRead::list`] takes.
     fn cost(&self, view: &View) -> ListCost;
@@ -113,7 +113,7 @@ pub trait KeyRead: Clone + Send + Sync + 'static {
 type Read<A> = Result<Option<A>, ReadError>;
 
 impl KeyRead for RangeRequest {
-    type Answer = RangeResponse;
+    type Response = RangeResponse;
 
     fn check(&self, auth: &Auth, caller: &AuthInfo) -> Result<(), Error> {
         auth.check_range(caller, &self.key, &self.range_end)
@@ -142,7 +142,7 @@ impl KeyRead for RangeRequest {
 }
 
 impl KeyRead for TxnRequest {
-    type Answer = TxnResponse;
+    type Response = TxnResponse;
 
     fn check(&self, auth: &Auth, caller: &AuthInfo) -> Result<(), Error> {
         auth.check_read_txn(caller, self)
@@ -179,9 +179,9 @@ fn read_for<T>(
     read: impl FnOnce(&View) -> Result<T, ReadError>,
 ) -> Result<T, ReadError> {
     request.check(view.auth(), caller)?;
-    let answer = read(view)?;
+    let response = read(view)?;
     still_valid(view, caller)?;
-    Ok(answer)
+    Ok(response)
 }
 
 /// Reads the view that is the newest when the worker begins, so a read that waits holds no view.
@@ -190,7 +190,7 @@ async fn read_on_a_worker<Q: KeyRead>(
     asker: &Asker,
     caller: AuthInfo,
     request: &Q,
-) -> Result<Reserved<Q::Answer>, Status> {
+) -> Result<Reserved<Q::Response>, Status> {
     mark!("read_on_a_worker");
     let length = if request.is_short() { ReadLength::Short } else { ReadLength::Long };
     let (cost, read) = (request.cost(&api.member.view()), Arc::new((api.member.clone(), request.clone())));

@@ -56,7 +56,7 @@ struct PageRow {
 }
 
 /// Answers a request for the page. Only root may see it, because it shows the keys and names of all users.
-pub async fn answer(api: &Api, certificate: &ClientCertificate, parts: &Parts) -> Response<ApiBody> {
+pub async fn handle(api: &Api, certificate: &ClientCertificate, parts: &Parts) -> Response<ApiBody> {
     if parts.method != Method::GET {
         return response::refuse_method("GET");
     }

@@ -47,7 +47,7 @@ const NEW_DIRECTORIES_BYTES_MAX: usize = 256 << 10;
 pub const METHODS: &[Method] = &[Method::HEAD, Method::GET, Method::PUT, Method::POST, Method::DELETE];
 
 /// Answers a request for `path`, which is the part after `/v2/keys`.
-pub async fn answer(
+pub async fn handle(
     api: &Api,
     head: &RequestHead,
     path: &str,
@@ -56,7 +56,7 @@ pub async fn answer(
 ) -> Response<ApiBody> {
     let begun_at = api.top.is_viewed().then(|| api.rt.mono_now());
     let mut caller = Caller { client, name: String::new(), sent_bytes: 0 };
-    let response = try_answer(api, head, path, body, &mut caller).await.unwrap_or_else(|error| error.response());
+    let response = try_handle(api, head, path, body, &mut caller).await.unwrap_or_else(|error| error.response());
     if let Some(begun_at) = begun_at {
         let operation = match head.parts.method {
             _ if matches!(response.body(), ApiBody::Lines(_)) => watch::OPERATION,
@@ -87,7 +87,7 @@ impl Caller {
     }
 }
 
-async fn try_answer(
+async fn try_handle(
     api: &Api,
     head: &RequestHead,
     path: &str,

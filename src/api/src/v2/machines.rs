@@ -11,7 +11,7 @@ use crate::body::ApiBody;
 use crate::state::Api;
 
 /// Answers `/v2/machines`.
-pub async fn answer(api: &Api, head: &RequestHead) -> Response<ApiBody> {
+pub async fn handle(api: &Api, head: &RequestHead) -> Response<ApiBody> {
     if let Some(refused) = refuse_method(&head.parts.method, &[Method::GET, Method::HEAD]) {
         return refused;
     }

@@ -22,7 +22,7 @@ use crate::state::Api;
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Answers a request for `path`, which is the part after `/v2/members`.
-pub async fn answer(api: &Api, head: &RequestHead, path: &str, body: RequestBody) -> Response<ApiBody> {
+pub async fn handle(api: &Api, head: &RequestHead, path: &str, body: RequestBody) -> Response<ApiBody> {
     let method = &head.parts.method;
     if let Some(refused) = refuse_method(method, &[Method::GET, Method::POST, Method::DELETE, Method::PUT]) {
         return refused;
@@ -31,14 +31,14 @@ pub async fn answer(api: &Api, head: &RequestHead, path: &str, body: RequestBody
         return ApiError::unauthorized().response();
     }
     let name = path.strip_prefix('/').unwrap_or(path);
-    let answer = match *method {
+    let response = match *method {
         Method::GET => show(api, name),
         Method::POST => add(api, &head.parts.headers, body).await,
         // Only one member can be changed or removed at a time.
         _ if name.is_empty() => Ok(response::error(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed")),
         _ => change(api, head, name, body).await,
     };
-    with_cluster_id(api, answer.unwrap_or_else(|error| error.response()))
+    with_cluster_id(api, response.unwrap_or_else(|error| error.response()))
 }
 
 /// Shows all members, or the leader.

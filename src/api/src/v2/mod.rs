@@ -45,7 +45,7 @@ use crate::state::{Api, ClientAddress};
 use crate::top::viewers;
 
 /// Answers a request for `path`. The futures of rare pages are boxed, so that the future of a read stays small.
-pub async fn answer(
+pub async fn handle(
     api: &Api,
     remote: ClientAddress,
     certificate: &ClientCertificate,
@@ -75,21 +75,21 @@ pub async fn answer(
         let refused = refuse_method(&head.parts.method, keys::METHODS);
         return match refused {
             Some(refused) => refused,
-            None => with_cluster_id(api, keys::answer(api, &head, rest, body, viewers::client(&remote)).await),
+            None => with_cluster_id(api, keys::handle(api, &head, rest, body, viewers::client(&remote)).await),
         };
     }
     if let Some(rest) = below("/v2/members") {
-        return Box::pin(members::answer(api, &head, rest, body)).await;
+        return Box::pin(members::handle(api, &head, rest, body)).await;
     }
-    let answer = match path.as_str() {
-        "/v2/machines" => Some(Box::pin(machines::answer(api, &head)).await),
+    let response = match path.as_str() {
+        "/v2/machines" => Some(Box::pin(machines::handle(api, &head)).await),
         _ => match below("/v2/stats") {
-            Some(page) => stats::answer(api, &head.parts.method, page),
+            Some(page) => stats::handle(api, &head.parts.method, page),
             None => match below("/v2/auth") {
-                Some(rest) => Box::pin(auth::answer(api, &head, rest, body)).await,
+                Some(rest) => Box::pin(auth::handle(api, &head, rest, body)).await,
                 None => None,
             },
         },
     };
-    answer.unwrap_or_else(|| response::error(StatusCode::NOT_FOUND, "404 page not found"))
+    response.unwrap_or_else(|| response::error(StatusCode::NOT_FOUND, "404 page not found"))
 }

@@ -12,7 +12,7 @@ use super::json::{self, ListingText};
 use super::path::KEYS;
 use crate::body::ApiBody;
 use crate::limits::hold::Hold;
-use crate::limits::large_answer;
+use crate::limits::large_response;
 use crate::limits::memory_budget::Reservation;
 use crate::limits::outlet::Outlet;
 use crate::limits::pace::Pace;
@@ -30,7 +30,7 @@ struct Rest {
 
 /// The body of a read, and the store's index. The nodes are always sorted.
 pub async fn body(api: &Api, path: &str, is_recursive: bool) -> Result<(ApiBody, u64), KeyError> {
-    let (budget, bytes) = (&api.answers, api.answers.read_bytes());
+    let (budget, bytes) = (&api.responses, api.responses.read_bytes());
     let read = || async {
         if !is_recursive {
             return first_piece(&api.member, path, false, bytes);
@@ -50,7 +50,7 @@ pub async fn body(api: &Api, path: &str, is_recursive: bool) -> Result<(ApiBody,
         drop((first, rest, reservation));
         reservation = budget.reserve(Ticket { size_bytes, caller: None }).await;
     };
-    let Some(rest) = rest else { return Ok((large_answer::plain(budget, first, reservation), index)) };
+    let Some(rest) = rest else { return Ok((large_response::plain(budget, first, reservation), index)) };
     let (member, turns, hold) = (api.member.clone(), api.turns.clone(), api.holds.begin());
     let mut pieces = Outlet::spawn(budget, Some(Pace::RESERVED), |outlet| async move {
         let _reservation = reservation;

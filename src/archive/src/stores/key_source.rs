@@ -19,7 +19,7 @@ use crate::location::S3Location;
 const KEYS_KEPT: Duration = Duration::from_secs(10);
 /// A role's keys last for at least twice this time at AWS, whatever this machine's clock says.
 const ROLE_KEPT_MAX: Duration = Duration::from_secs(450);
-const ANSWER_LIMIT: Duration = Duration::from_secs(5);
+const RESPONSE_LIMIT: Duration = Duration::from_secs(5);
 
 pub(super) struct KeySource {
     /// The keys, and when to renew them.
@@ -86,9 +86,9 @@ impl KeySource {
             &[("content-type", "application/x-www-form-urlencoded")],
             form.into(),
         );
-        let answer =
-            clock::timeout(&**rt, ANSWER_LIMIT, asking).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
-        let (status, body) = answer.map_err(|error| failed(ErrorKind::Other, error.to_string()))?;
+        let response =
+            clock::timeout(&**rt, RESPONSE_LIMIT, asking).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+        let (status, body) = response.map_err(|error| failed(ErrorKind::Other, error.to_string()))?;
         let body = String::from_utf8_lossy(&body);
         let field = |tag: &str| Some(body.split_once(tag)?.1.split_once('<')?.0.trim().to_owned());
         let (Some(id), Some(secret)) = (field("<AccessKeyId>"), field("<SecretAccessKey>")) else {

@@ -168,16 +168,16 @@ impl ApiServer {
             sending.send_data(body.to_string().into(), true)?;
         }
         let (head, mut receiving) = response.await?.into_parts();
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         while let Some(data) = receiving.data().await.transpose()? {
             receiving.flow_control().release_capacity(data.len())?;
-            answer.extend_from_slice(&data);
+            response.extend_from_slice(&data);
         }
         ensure!(
             head.status.is_success(),
             "kube-apiserver answers {method} {path} with {}: {:?}",
             head.status,
-            String::from_utf8_lossy(&answer[..answer.len().min(500)])
+            String::from_utf8_lossy(&response[..response.len().min(500)])
         );
         Ok(())
     }

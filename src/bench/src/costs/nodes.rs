@@ -16,7 +16,7 @@ use quorate_proto::etcdserverpb::{self as pb, WatchResponse};
 use crate::driver::figure::Goal::{RatioAtLeast, RatioAtMost};
 use crate::driver::figure::{Better, Outcome};
 use crate::driver::{Cost, Trial};
-use crate::generator::grpc::{Answers, Channel, Rpc};
+use crate::generator::grpc::{Channel, Responses, Rpc};
 use crate::generator::nodes::{CALLS_HZ_PER_NODE, WATCHED};
 use crate::generator::values::Values;
 use crate::generator::workload::{KeySpace, Workload};
@@ -242,17 +242,17 @@ async fn watch_and_compact(trial: &Trial<'_>, length: Duration) -> anyhow::Resul
     Ok(ended.elapsed())
 }
 
-async fn until_last_key(mut answers: Answers, prefix: &str) -> anyhow::Result<()> {
+async fn until_last_key(mut responses: Responses, prefix: &str) -> anyhow::Result<()> {
     let last_key = format!("{prefix}{LAST_KEY}");
     let finder = memchr::memmem::Finder::new(&last_key);
     loop {
         // Decoding the events would take the CPU from the servers.
-        let answer = answers.next().await?;
-        if finder.find(&answer).is_some() {
+        let response = responses.next().await?;
+        if finder.find(&response).is_some() {
             return Ok(());
         }
-        if answer.len() < 200 {
-            let WatchResponse { canceled, compact_revision, .. } = WatchResponse::decode(answer)?;
+        if response.len() < 200 {
+            let WatchResponse { canceled, compact_revision, .. } = WatchResponse::decode(response)?;
             ensure!(!canceled, "a watch of {prefix} was cancelled; compacted revision: {compact_revision}");
         }
     }
@@ -280,8 +280,8 @@ async fn compact(trial: &Trial<'_>, length: Duration) -> anyhow::Result<Instant>
 
 /// Returns the revision of the put.
 async fn put(channel: &mut Channel, key: String) -> anyhow::Result<i64> {
-    let answer = channel.call(Rpc::Put, &pb::PutRequest { key: key.into(), ..Default::default() }).await?;
-    Ok(pb::PutResponse::decode(answer)?.header.context("an answer without a header")?.revision)
+    let response = channel.call(Rpc::Put, &pb::PutRequest { key: key.into(), ..Default::default() }).await?;
+    Ok(pb::PutResponse::decode(response)?.header.context("an answer without a header")?.revision)
 }
 
 #[cfg(test)]

@@ -190,9 +190,9 @@ impl MeasuredServer {
                     bail!("{name} ended while it started ({status}); its output is in {output}");
                 }
             }
-            let answer =
+            let response =
                 reactor.block_on(async { tokio::time::timeout(Duration::from_secs(5), self.first_get(key)).await });
-            match answer {
+            match response {
                 Ok(Ok(Some(()))) => return Ok(()),
                 Ok(Ok(None)) => bail!("{} does not have the key {key:?} that it had acknowledged", self.kind.name()),
                 _ if started.elapsed() > PATIENCE => {
@@ -216,8 +216,8 @@ impl MeasuredServer {
             }
             let mut channel = Channel::connect(endpoint.clone()).await?;
             let request = RangeRequest { key: key.unwrap_or("ready?").to_owned().into(), ..Default::default() };
-            let answer = RangeResponse::decode(channel.call(Rpc::Range, &request).await?)?;
-            found &= key.is_none() || !answer.kvs.is_empty();
+            let response = RangeResponse::decode(channel.call(Rpc::Range, &request).await?)?;
+            found &= key.is_none() || !response.kvs.is_empty();
         }
         Ok(found.then_some(()))
     }

@@ -265,9 +265,9 @@ impl Channel {
     /// Logs in. This channel and its later clones then make their calls in the name of the user.
     pub async fn log_in(&mut self, login: &Login) -> anyhow::Result<()> {
         let request = AuthenticateRequest { name: login.name.clone(), password: login.password.clone() };
-        let answer = self.call(Rpc::Authenticate, &request).await;
-        let answer = answer.with_context(|| format!("cannot log in as {:?}", login.name))?;
-        let mut token = HeaderValue::try_from(AuthenticateResponse::decode(answer)?.token)?;
+        let response = self.call(Rpc::Authenticate, &request).await;
+        let response = response.with_context(|| format!("cannot log in as {:?}", login.name))?;
+        let mut token = HeaderValue::try_from(AuthenticateResponse::decode(response)?.token)?;
         token.set_sensitive(true);
         self.template.headers.insert(HeaderName::from_static("token"), token);
         Ok(())
@@ -288,30 +288,30 @@ impl Channel {
         if body.is_end_stream() {
             check_status(&head.headers)?;
         }
-        let mut answer = Bytes::new();
+        let mut response = Bytes::new();
         while let Some(data) = body.data().await {
             let data = data?;
             body.flow_control().release_capacity(data.len())?;
-            answer = if answer.is_empty() {
+            response = if response.is_empty() {
                 data
             } else {
                 // Takes the memory over, so that a large answer is not copied for each frame.
-                let mut longer = BytesMut::from(answer);
+                let mut longer = BytesMut::from(response);
                 longer.extend_from_slice(&data);
                 longer.freeze()
             };
         }
         let trailers = body.trailers().await?.unwrap_or(head.headers);
         check_status(&trailers)?;
-        if answer.len() < MESSAGE_PREFIX_BYTES {
+        if response.len() < MESSAGE_PREFIX_BYTES {
             return Err(CallError::Broken("an answer without a message".to_owned()));
         }
-        answer.advance(MESSAGE_PREFIX_BYTES);
-        Ok(answer)
+        response.advance(MESSAGE_PREFIX_BYTES);
+        Ok(response)
     }
 
     /// Begins a call whose answers are a stream, and sends `message` as its first request.
-    pub async fn open(&mut self, method: Rpc, message: &impl prost::Message) -> Result<Answers, CallError> {
+    pub async fn open(&mut self, method: Rpc, message: &impl prost::Message) -> Result<Responses, CallError> {
         let message = self.frame(message);
         std::future::poll_fn(|context| self.sender.poll_ready(context)).await?;
         let (response, mut requests) = self.sender.send_request(self.template.request(method), false)?;
@@ -320,12 +320,12 @@ impl Channel {
         if body.is_end_stream() {
             check_status(&head.headers)?;
         }
-        Ok(Answers { requests, body, received: Bytes::new() })
+        Ok(Responses { requests, body, received: Bytes::new() })
     }
 
     /// Sends another request in the call of `answers`.
-    pub fn send_more(&mut self, answers: &mut Answers, message: &impl prost::Message) -> Result<(), CallError> {
-        Ok(answers.requests.send_data(self.frame(message), false)?)
+    pub fn send_more(&mut self, responses: &mut Responses, message: &impl prost::Message) -> Result<(), CallError> {
+        Ok(responses.requests.send_data(self.frame(message), false)?)
     }
 
     /// Makes a call and drops its answers, until they end or `enough_bytes` have come. Returns their bytes.
@@ -361,14 +361,14 @@ impl Channel {
 }
 
 /// The answers of a streaming call. Dropping it ends the call.
-pub struct Answers {
+pub struct Responses {
     requests: h2::SendStream<Bytes>,
     body: h2::RecvStream,
     /// What has arrived of the next messages.
     received: Bytes,
 }
 
-impl Answers {
+impl Responses {
     /// Waits for the next answer, and returns its encoded message.
     pub async fn next(&mut self) -> Result<Bytes, CallError> {
         loop {

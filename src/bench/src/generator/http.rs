@@ -93,7 +93,7 @@ impl Socket {
     /// Waits for the next answer, which must have a field with this name.
     pub async fn next_with(&mut self, field: &str) -> Result<(), CallError> {
         match self.0.next().await.ok_or_else(|| broken("the server has closed it"))?.map_err(broken)? {
-            Message::Text(answer) if answer.contains(field) => Ok(()),
+            Message::Text(response) if response.contains(field) => Ok(()),
             other => Err(CallError::Broken(format!("a watch on a WebSocket got no {field}, but {other:?}"))),
         }
     }
@@ -110,7 +110,7 @@ async fn call(stream: &mut TcpStream, buffer: &mut Vec<u8>, request: &[&str]) ->
         if stream.read_buf(buffer).await.map_err(broken)? == 0 {
             return Err(broken("the server has closed it"));
         }
-        match whole_answer(buffer)? {
+        match whole_response(buffer)? {
             None => {}
             Some((101 | 200 | 201, _)) => return Ok(()),
             Some((status, body)) => {
@@ -121,19 +121,19 @@ async fn call(stream: &mut TcpStream, buffer: &mut Vec<u8>, request: &[&str]) ->
 }
 
 /// The status and the body of the answer in `received`. `None` while a part of it is missing.
-fn whole_answer(received: &[u8]) -> Result<Option<(u16, &[u8])>, CallError> {
-    let (mut answer, mut headers) = (httparse::Response::new(&mut []), [MaybeUninit::uninit(); HEADERS_MAX]);
+fn whole_response(received: &[u8]) -> Result<Option<(u16, &[u8])>, CallError> {
+    let (mut response, mut headers) = (httparse::Response::new(&mut []), [MaybeUninit::uninit(); HEADERS_MAX]);
     let parsed =
-        httparse::ParserConfig::default().parse_response_with_uninit_headers(&mut answer, received, &mut headers);
+        httparse::ParserConfig::default().parse_response_with_uninit_headers(&mut response, received, &mut headers);
     let Complete(head_bytes) = parsed.map_err(broken)? else { return Ok(None) };
     let body = &received[head_bytes..];
-    let is_whole = match answer.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length")) {
+    let is_whole = match response.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length")) {
         Some(length) => body.len() >= str::from_utf8(length.value).map_err(broken)?.parse().map_err(broken)?,
-        None if answer.code == Some(101) => true,
+        None if response.code == Some(101) => true,
         // Go's server sends long answers in chunks.
         None => has_last_chunk(body)?,
     };
-    Ok(answer.code.filter(|_| is_whole).map(|status| (status, body)))
+    Ok(response.code.filter(|_| is_whole).map(|status| (status, body)))
 }
 
 fn has_last_chunk(mut body: &[u8]) -> Result<bool, CallError> {
@@ -153,14 +153,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_counts_only_with_its_last_byte() {
-        for (status, answer) in [
+    fn a_response_counts_only_with_its_last_byte() {
+        for (status, response) in [
             (404, "HTTP/1.1 404 Not Found\r\nContent-Length: 3\r\n\r\n{}\n"),
             (200, "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n5\r\n0\r\n\r\n\r\n1\r\nx\r\n0\r\n\r\n"),
         ] {
-            for end in 0..=answer.len() {
-                let found = whole_answer(&answer.as_bytes()[..end]).unwrap().map(|(status, _)| status);
-                assert_eq!(found, (end == answer.len()).then_some(status), "{end} bytes of {answer:?}");
+            for end in 0..=response.len() {
+                let found = whole_response(&response.as_bytes()[..end]).unwrap().map(|(status, _)| status);
+                assert_eq!(found, (end == response.len()).then_some(status), "{end} bytes of {response:?}");
             }
         }
     }

@@ -13,7 +13,7 @@ use quorate_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 
-use super::grpc::{Answers, CallError, Channel, Rpc};
+use super::grpc::{CallError, Channel, Responses, Rpc};
 use super::http::{HttpClient, Socket};
 use super::nodes::{self, NodeCall};
 use super::values::Values;
@@ -207,11 +207,11 @@ pub struct LoadClient {
     http: Option<HttpClient>,
     /// The client's lease, if its workload needs one, and the stream of its renewals.
     lease: i64,
-    renewals: Option<Answers>,
+    renewals: Option<Responses>,
     sockets: Vec<Socket>,
     /// The number of the key that this client's watchers watch.
     watched: u64,
-    watchers: Vec<Answers>,
+    watchers: Vec<Responses>,
     /// Number of compare-and-puts that found a newer revision and started again.
     pub conflicts: u64,
 }
@@ -267,10 +267,14 @@ impl LoadClient {
             if watcher.is_multiple_of(WATCHERS_ON_A_CONNECTION) {
                 channel = channel.connect_again().await?;
             }
-            let mut answers = channel.open(Rpc::Watch, &request).await?;
-            let answer = decode::<WatchResponse>(answers.next().await?)?;
-            anyhow::ensure!(answer.created && !answer.canceled, "a watch was refused: {:?}", answer.cancel_reason);
-            self.watchers.push(answers);
+            let mut responses = channel.open(Rpc::Watch, &request).await?;
+            let response = decode::<WatchResponse>(responses.next().await?)?;
+            anyhow::ensure!(
+                response.created && !response.canceled,
+                "a watch was refused: {:?}",
+                response.cancel_reason
+            );
+            self.watchers.push(responses);
         }
         Ok(())
     }
@@ -341,8 +345,8 @@ impl LoadClient {
                 (format!("{prefix}{node}.{count}.{turn}").into(), compare::CompareResult::Equal, values)
             }
             NodeCall::Get(prefix) => {
-                let answer = self.range(&RangeRequest { key: key_of_node(prefix), ..Default::default() }).await?;
-                return if answer.kvs.is_empty() { Err(missing(&key_of_node(prefix))) } else { Ok(()) };
+                let response = self.range(&RangeRequest { key: key_of_node(prefix), ..Default::default() }).await?;
+                return if response.kvs.is_empty() { Err(missing(&key_of_node(prefix))) } else { Ok(()) };
             }
         };
         let put = PutRequest { key: key.clone(), value: values.make(node, &mut self.dice), ..Default::default() };
@@ -370,8 +374,8 @@ impl LoadClient {
     }
 
     async fn grant(&mut self) -> Result<i64, CallError> {
-        let answer = self.channel.call(Rpc::LeaseGrant, &LeaseGrantRequest { ttl: LEASE_TTL_SECS, id: 0 }).await?;
-        Ok(decode::<LeaseGrantResponse>(answer)?.id)
+        let response = self.channel.call(Rpc::LeaseGrant, &LeaseGrantRequest { ttl: LEASE_TTL_SECS, id: 0 }).await?;
+        Ok(decode::<LeaseGrantResponse>(response)?.id)
     }
 
     async fn renew(&mut self) -> Result<(), CallError> {
@@ -389,38 +393,38 @@ impl LoadClient {
     }
 
     async fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, CallError> {
-        let answer = self.channel.call(Rpc::Range, request).await?;
-        decode::<RangeResponse>(answer)
+        let response = self.channel.call(Rpc::Range, request).await?;
+        decode::<RangeResponse>(response)
     }
 
     async fn get(&mut self) -> Result<(), CallError> {
         let key = self.random_key();
-        let answer = self.range(&RangeRequest { key: key.clone(), ..Default::default() }).await?;
-        if answer.kvs.is_empty() { Err(missing(&key)) } else { Ok(()) }
+        let response = self.range(&RangeRequest { key: key.clone(), ..Default::default() }).await?;
+        if response.kvs.is_empty() { Err(missing(&key)) } else { Ok(()) }
     }
 
     async fn scan(&mut self, limit: i64) -> Result<(), CallError> {
         let key = Bytes::copy_from_slice(self.keys.prefix.as_bytes());
         let request = RangeRequest { key: key.clone(), range_end: self.keys.end(), limit, ..Default::default() };
-        let answer = self.range(&request).await?;
-        if answer.kvs.is_empty() { Err(missing(&key)) } else { Ok(()) }
+        let response = self.range(&request).await?;
+        if response.kvs.is_empty() { Err(missing(&key)) } else { Ok(()) }
     }
 
     /// Makes one attempt of an update. Returns `Continue` if another client has changed the key meanwhile.
     async fn compare_and_put(&mut self, number: u64) -> Result<ControlFlow<()>, CallError> {
         let key = self.keys.key(number);
-        let answer = self.range(&RangeRequest { key: key.clone(), ..Default::default() }).await?;
-        let found = answer.kvs.into_iter().next().ok_or_else(|| missing(&key))?;
+        let response = self.range(&RangeRequest { key: key.clone(), ..Default::default() }).await?;
+        let found = response.kvs.into_iter().next().ok_or_else(|| missing(&key))?;
         let found = decode::<KeyValue>(found)?;
         let unchanged = compare_mod_revision(key, compare::CompareResult::Equal, found.mod_revision);
         let request = TxnRequest { compare: vec![unchanged], success: vec![self.put_op(number)], failure: Vec::new() };
-        let answer = self.txn(request).await?;
-        Ok(if answer.succeeded { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        let response = self.txn(request).await?;
+        Ok(if response.succeeded { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     }
 
     async fn txn(&mut self, request: TxnRequest) -> Result<TxnResponse, CallError> {
-        let answer = self.channel.call(Rpc::Txn, &request).await?;
-        decode::<TxnResponse>(answer)
+        let response = self.channel.call(Rpc::Txn, &request).await?;
+        decode::<TxnResponse>(response)
     }
 
     async fn load(&mut self, batch: u64, order: KeyOrder, from: u64, turn: u64) -> Result<(), CallError> {
@@ -450,9 +454,9 @@ impl LoadClient {
             socket.next_with("events").await?;
         }
         for watcher in &mut self.watchers {
-            let answer = decode::<WatchResponse>(watcher.next().await?)?;
-            if answer.events.len() != 1 {
-                let (events, reason) = (answer.events.len(), answer.cancel_reason);
+            let response = decode::<WatchResponse>(watcher.next().await?)?;
+            if response.events.len() != 1 {
+                let (events, reason) = (response.events.len(), response.cancel_reason);
                 return Err(CallError::Broken(format!("a watcher got {events} events for one put: {reason:?}")));
             }
         }
@@ -489,8 +493,8 @@ fn compare_mod_revision(key: Bytes, result: compare::CompareResult, revision: i6
     }
 }
 
-fn decode<M: prost::Message + Default>(answer: Bytes) -> Result<M, CallError> {
-    M::decode(answer).map_err(|error| CallError::Broken(format!("an answer that cannot be decoded: {error}")))
+fn decode<M: prost::Message + Default>(response: Bytes) -> Result<M, CallError> {
+    M::decode(response).map_err(|error| CallError::Broken(format!("an answer that cannot be decoded: {error}")))
 }
 
 fn missing(key: &[u8]) -> CallError {

@@ -28,7 +28,7 @@ const EXPLANATION_LIMIT: Duration = Duration::from_secs(1);
 const AT_PEER_PORT: &str = "this port is for other members (--listen-peer-urls); clients use another one, usually 2379";
 
 /// The end of the reason if a server accepts a connection and answers nothing.
-pub const NO_ANSWER: &str = "no answer";
+pub const NO_RESPONSE: &str = "no answer";
 
 /// The result of asking for a page.
 pub struct PageVisit {
@@ -86,8 +86,11 @@ impl Dialer {
             true => Some(load(rt, security).map_err(Failure::arguments)?.for_http2()),
             false => None,
         };
-        let pings =
-            Pings { after: limits.keepalive.max(PING_AFTER_MIN), patience: limits.keepalive_answer, while_idle: false };
+        let pings = Pings {
+            after: limits.keepalive.max(PING_AFTER_MIN),
+            patience: limits.keepalive_response,
+            while_idle: false,
+        };
         Ok(Self {
             rt: rt.clone(),
             endpoints,
@@ -118,7 +121,7 @@ impl Dialer {
         let attempts = others.map(|(at, endpoint)| -> BoxFuture<'_, _> {
             Box::pin(async move {
                 let connection = self.connect_to(endpoint).await?;
-                self.await_answer(endpoint, &connection).await?;
+                self.await_response(endpoint, &connection).await?;
                 Ok((at, connection))
             })
         });
@@ -167,14 +170,14 @@ impl Dialer {
     }
 
     /// Waits until a server has answered a small request. The kernel accepts connections even for a server that hangs.
-    async fn await_answer(&self, endpoint: &Endpoint, connection: &Connection) -> Result<(), String> {
+    async fn await_response(&self, endpoint: &Endpoint, connection: &Connection) -> Result<(), String> {
         let mut client = HealthClient::with_origin(connection.clone(), connection.origin());
         let asked = timeout(&*self.rt, self.limit, client.check(HealthCheckRequest::default())).await;
         // An error status also counts as an answer, unless the connection has failed.
         match asked {
             Ok(_) if !connection.is_closed() => Ok(()),
-            Ok(_) => Err(format!("{}: {}", endpoint.text, self.why_closed(endpoint).await.unwrap_or(NO_ANSWER))),
-            Err(_) => Err(format!("{}: {NO_ANSWER}", endpoint.text)),
+            Ok(_) => Err(format!("{}: {}", endpoint.text, self.why_closed(endpoint).await.unwrap_or(NO_RESPONSE))),
+            Err(_) => Err(format!("{}: {NO_RESPONSE}", endpoint.text)),
         }
     }
 
@@ -183,7 +186,7 @@ impl Dialer {
     pub async fn why_closed(&self, endpoint: &Endpoint) -> Option<&'static str> {
         match timeout(&*self.rt, EXPLANATION_LIMIT, self.page(endpoint, "/raft/probing")).await.ok()? {
             Ok(page) if page.contains("\"OK\"") => Some(AT_PEER_PORT),
-            Err(answer) if answer.contains(" 400 ") && endpoint.secure == Secure::Never => {
+            Err(response) if response.contains(" 400 ") && endpoint.secure == Secure::Never => {
                 Some("the server seems to expect TLS: use https://, and --cacert")
             }
             _ => None,
@@ -215,7 +218,7 @@ impl Dialer {
             None => Ok(reading.await),
         };
         let is_silent = read.is_err() && is_connected;
-        let why = if is_connected { NO_ANSWER } else { "no connection in time" };
+        let why = if is_connected { NO_RESPONSE } else { "no connection in time" };
         PageVisit { page: read.unwrap_or_else(|_| Err(why.into())), certificate, is_silent }
     }
 }

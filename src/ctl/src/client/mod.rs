@@ -34,7 +34,7 @@ use tonic::{Code, Response, Status};
 
 use crate::failure::{Exit, Failure};
 use crate::options::{ClientLimits, GlobalOptions, LoginMethod, TlsOptions};
-use dialer::{Dialer, NO_ANSWER, PageVisit};
+use dialer::{Dialer, NO_RESPONSE, PageVisit};
 pub use error::{CallError, status_text};
 use page::PageRequest;
 use slow::Slowness;
@@ -204,7 +204,7 @@ impl GrpcClient {
             let mut state = self.state();
             (state.failed.take(), state.reached, state.token.clone())
         };
-        if reached.is_none() && failed.as_ref().is_some_and(|reason| !reason.ends_with(NO_ANSWER)) {
+        if reached.is_none() && failed.as_ref().is_some_and(|reason| !reason.ends_with(NO_RESPONSE)) {
             return failed;
         }
         let endpoint = &self.shared.dialer.endpoints()[reached.unwrap_or(0)];
@@ -230,7 +230,7 @@ impl GrpcClient {
             let link = self.link().await?;
             let at = link.endpoint;
             let status = match call(link).await {
-                Ok(answer) => return Ok(answer.into_inner()),
+                Ok(response) => return Ok(response.into_inner()),
                 Err(status) => self.explained(at, status).await,
             };
             let outdated = [Error::InvalidAuthToken, Error::AuthOldRevision];
@@ -339,7 +339,7 @@ impl GrpcClient {
                 let request =
                     quorate_proto::etcdserverpb::AuthenticateRequest { name: name.clone(), password: password.clone() };
                 match self.link_over(endpoint, connection.clone()).auth().authenticate(request).await {
-                    Ok(answer) => answer.into_inner().token,
+                    Ok(response) => response.into_inner().token,
                     Err(status) if status.message() == Error::AuthNotEnabled.message() => return Ok(connection),
                     Err(status) => return Err(status),
                 }
@@ -352,8 +352,8 @@ impl GrpcClient {
     }
 
     fn link_over(&self, endpoint: usize, connection: Connection) -> GrpcLink {
-        let ClientLimits { request_bytes, answer_bytes, .. } = self.shared.limits;
-        GrpcLink { endpoint, connection, request_bytes, answer_bytes }
+        let ClientLimits { request_bytes, response_bytes, .. } = self.shared.limits;
+        GrpcLink { endpoint, connection, request_bytes, response_bytes }
     }
 
     fn state(&self) -> MutexGuard<'_, ConnectionState> {
@@ -367,7 +367,7 @@ pub struct GrpcLink {
     endpoint: usize,
     connection: Connection,
     request_bytes: usize,
-    answer_bytes: usize,
+    response_bytes: usize,
 }
 
 impl GrpcLink {
@@ -393,7 +393,7 @@ macro_rules! services {
             pub fn $name(&self) -> $client<Connection> {
                 $client::with_origin(self.connection.clone(), self.connection.origin())
                     .max_encoding_message_size(self.request_bytes)
-                    .max_decoding_message_size(self.answer_bytes)
+                    .max_decoding_message_size(self.response_bytes)
             })*
         }
     };

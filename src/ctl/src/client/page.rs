@@ -41,8 +41,8 @@ pub struct Page {
 
 impl Page {
     /// The page in an answer.
-    pub fn of(answer: Response<Bytes>) -> Self {
-        let (head, body) = answer.into_parts();
+    pub fn of(response: Response<Bytes>) -> Self {
+        let (head, body) = response.into_parts();
         Self { status: head.status, headers: head.headers, body: String::from_utf8_lossy(&body).into_owned() }
     }
 

@@ -46,10 +46,12 @@ pub async fn examine(rt: &Rt, connecting: impl Future<Output = Result<Connection
         Ok(Some(Err(status))) if status.message() == Error::NoLeader.message() => {
             "the member has no leader: it reaches less than a majority of the voters, or they are electing one".into()
         }
-        Ok(Some(Ok(answer))) => match answer.get_ref().raft_index.saturating_sub(answer.get_ref().raft_applied_index) {
-            behind if behind > BEHIND_ENTRIES => format!("the member has {behind} entries still to apply"),
-            _ => return Slowness::Well,
-        },
+        Ok(Some(Ok(response))) => {
+            match response.get_ref().raft_index.saturating_sub(response.get_ref().raft_applied_index) {
+                behind if behind > BEHIND_ENTRIES => format!("the member has {behind} entries still to apply"),
+                _ => return Slowness::Well,
+            }
+        }
         Ok(Some(Err(status))) if status.code() != Code::Unavailable => return Slowness::Well,
         _ => return Slowness::Unknown,
     };

@@ -3,11 +3,11 @@
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmResponse, AlarmType};
 
-use super::{AVAILABLE, answer};
+use super::{AVAILABLE, execute};
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::{CallError, GrpcClient};
 use crate::failure::Failure;
-use crate::output::AlarmListAnswer;
+use crate::output::AlarmListOutput;
 
 /// `alarm`
 pub static ALARM: Command = Command {
@@ -39,21 +39,21 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.arguments.is_empty() {
         return Err(Failure::arguments("alarm list command accepts no arguments"));
     }
-    answer(invocation, async |client| Ok(AlarmListAnswer(alarms(&client).await?)))
+    execute(invocation, async |client| Ok(AlarmListOutput(alarms(&client).await?)))
 }
 
 fn disarm(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.arguments.is_empty() {
         return Err(Failure::arguments("alarm disarm command accepts no arguments"));
     }
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let mut disarmed = AlarmResponse::default();
         for alarm in alarms(&client).await?.alarms {
             let action = AlarmAction::Deactivate.into();
             let request = AlarmRequest { action, member_id: alarm.member_id, alarm: alarm.alarm };
-            let answer = client.write(async |link| link.maintenance().alarm(request).await).await?;
-            disarmed.alarms.extend(answer.alarms);
+            let response = client.write(async |link| link.maintenance().alarm(request).await).await?;
+            disarmed.alarms.extend(response.alarms);
         }
-        Ok(AlarmListAnswer(disarmed))
+        Ok(AlarmListOutput(disarmed))
     })
 }

@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_types::Error;
 
 use super::auth_apply::APPLY;
-use super::{AVAILABLE, answer};
+use super::{AVAILABLE, execute};
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::with_client;
 use crate::failure::Failure;
@@ -59,7 +59,7 @@ fn no_arguments(invocation: &Invocation, command: &str) -> Result<(), Failure> {
 
 fn status(invocation: &Invocation) -> Result<(), Failure> {
     no_arguments(invocation, "status")?;
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         Ok(AuthStatus(client.read(async |link| link.auth().auth_status(AuthStatusRequest {}).await).await?))
     })
 }

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use quorate_cli::flag::{Flag, Values};
 use quorate_proto::etcdserverpb::DeleteRangeRequest;
 
-use super::{answer, get};
+use super::{execute, get};
 use crate::cli::{Body, Command, Invocation};
 use crate::failure::Failure;
-use crate::output::DeleteAnswer;
+use crate::output::DeleteOutput;
 use crate::text::quoted;
 
 static FROM_KEY: Flag<bool> =
@@ -34,8 +34,8 @@ pub static DEL: Command = Command {
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     let request = request(&invocation.flags, &invocation.arguments)?;
-    answer(invocation, async |client| {
-        Ok(DeleteAnswer(client.write(async |link| link.kv().delete_range(request.clone()).await).await?))
+    execute(invocation, async |client| {
+        Ok(DeleteOutput(client.write(async |link| link.kv().delete_range(request.clone()).await).await?))
     })
 }
 

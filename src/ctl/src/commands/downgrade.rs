@@ -3,10 +3,10 @@
 use quorate_proto::etcdserverpb::DowngradeRequest;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 
-use super::{AVAILABLE, answer};
+use super::{AVAILABLE, execute};
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::failure::Failure;
-use crate::output::DowngradeAnswer;
+use crate::output::DowngradeOutput;
 
 /// `downgrade`
 pub static DOWNGRADE: Command = Command {
@@ -57,8 +57,8 @@ fn downgrade(
     version: String,
 ) -> Result<(), Failure> {
     let request = DowngradeRequest { action: action.into(), version };
-    answer(invocation, async |client| {
-        let answer = client.write(async |link| link.maintenance().downgrade(request.clone()).await).await?;
-        Ok(DowngradeAnswer { step, answer })
+    execute(invocation, async |client| {
+        let response = client.write(async |link| link.maintenance().downgrade(request.clone()).await).await?;
+        Ok(DowngradeOutput { step, response })
     })
 }

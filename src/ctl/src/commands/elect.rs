@@ -12,7 +12,7 @@ use crate::client::{GrpcClient, with_client};
 use crate::failure::Failure;
 use crate::holder::{self, QueuePlace};
 use crate::options::GlobalOptions;
-use crate::output::{Printer, RangeAnswer, decoded};
+use crate::output::{Printer, RangeOutput, decoded};
 use crate::signals::Interrupt;
 use crate::text::prefix_end;
 use crate::watcher::Watcher;
@@ -93,8 +93,8 @@ async fn campaign(
 /// Prints each new leader, and each new proposal of a leader.
 async fn observe(client: &GrpcClient, prefix: &[u8], printer: Printer) -> Result<(), Failure> {
     let show = |header: Option<ResponseHeader>, pair: Bytes| {
-        let answer = RangeResponse { header, kvs: vec![pair], ..RangeResponse::default() };
-        printer.print(&RangeAnswer { answer, values_only: false })
+        let response = RangeResponse { header, kvs: vec![pair], ..RangeResponse::default() };
+        printer.print(&RangeOutput { response, values_only: false })
     };
     let range_end: Bytes = prefix_end(prefix).into();
     loop {
@@ -106,13 +106,13 @@ async fn observe(client: &GrpcClient, prefix: &[u8], printer: Printer) -> Result
             sort_target: SortTarget::Create.into(),
             ..RangeRequest::default()
         };
-        let answer = client.read(async |link| link.kv().range(request.clone()).await).await?;
-        let revision = answer.header.unwrap_or_default().revision;
+        let response = client.read(async |link| link.kv().range(request.clone()).await).await?;
+        let revision = response.header.unwrap_or_default().revision;
         // If there is no leader, the first new key under the prefix will lead. Otherwise only the leader's key matters.
-        let watched = match answer.kvs.first() {
+        let watched = match response.kvs.first() {
             None => WatchCreateRequest { key: request.key.clone(), range_end: range_end.clone(), ..Default::default() },
             Some(leader) => {
-                show(answer.header, leader.clone())?;
+                show(response.header, leader.clone())?;
                 WatchCreateRequest { key: decoded(leader).key, ..Default::default() }
             }
         };

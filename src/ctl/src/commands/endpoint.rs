@@ -13,9 +13,7 @@ use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::{CallError, GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
-use crate::output::{
-    EndpointHash, EndpointHealth, EndpointStatus, HashAnswers, HealthAnswers, StatusAnswers, alarm_name,
-};
+use crate::output::{EndpointHash, EndpointHealth, EndpointStatus, HashOutput, HealthOutput, StatusOutput, alarm_name};
 
 /// Whether a command goes to all members.
 pub static CLUSTER: Flag<bool> = Flag::switch("cluster", "use all endpoints from the cluster member list");
@@ -95,7 +93,7 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
             let client = GrpcClient::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
             let endpoint = shown_value("", &endpoint);
             match status_of(&client).await {
-                Ok(answer) => found.push(EndpointStatus { endpoint, answer }),
+                Ok(response) => found.push(EndpointStatus { endpoint, response }),
                 Err(error) => {
                     has_failed = true;
                     eprintln!("Failed to get the status of endpoint {endpoint} ({})", error.text());
@@ -104,7 +102,7 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
         }
         Ok(())
     })?;
-    options.printer.print(&StatusAnswers(found))?;
+    options.printer.print(&StatusOutput(found))?;
     if has_failed { Err(Failure::Printed(Exit::Error as u8)) } else { Ok(()) }
 }
 
@@ -118,7 +116,7 @@ fn hashkv(invocation: &Invocation) -> Result<(), Failure> {
             let client = GrpcClient::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
             let endpoint = shown_value("", &endpoint);
             match client.read(async |link| link.maintenance().hash_kv(request).await).await {
-                Ok(answer) => found.push(EndpointHash { endpoint, answer }),
+                Ok(response) => found.push(EndpointHash { endpoint, response }),
                 Err(error) => {
                     let text = error.text();
                     eprintln!("Failed to get the hash of endpoint {endpoint} ({text})");
@@ -128,7 +126,7 @@ fn hashkv(invocation: &Invocation) -> Result<(), Failure> {
         }
         Ok(())
     })?;
-    options.printer.print(&HashAnswers(found))?;
+    options.printer.print(&HashOutput(found))?;
     failure.map_or(Ok(()), Err)
 }
 
@@ -139,7 +137,7 @@ fn health(invocation: &Invocation) -> Result<(), Failure> {
         Ok(join_all(endpoints.into_iter().map(|endpoint| health_of(&rt, &options, endpoint))).await)
     })?;
     let is_unhealthy = found.iter().any(|health| !health.error.is_empty());
-    options.printer.print(&HealthAnswers(found))?;
+    options.printer.print(&HealthOutput(found))?;
     if is_unhealthy { Err(Failure::error("unhealthy cluster")) } else { Ok(()) }
 }
 
@@ -166,9 +164,9 @@ async fn health_of(rt: &Rt, options: &GlobalOptions, endpoint: String) -> Endpoi
     match read {
         Err(error) if !error.is(Error::PermissionDenied) => health.error = error.text(),
         _ => match alarms(&client).await {
-            Ok(answer) if answer.alarms.is_empty() => health.is_healthy = true,
-            Ok(answer) => {
-                let names: String = answer.alarms.iter().map(|alarm| alarm_name(alarm) + " ").collect();
+            Ok(response) if response.alarms.is_empty() => health.is_healthy = true,
+            Ok(response) => {
+                let names: String = response.alarms.iter().map(|alarm| alarm_name(alarm) + " ").collect();
                 health.error = format!("Active Alarm(s): {names}");
             }
             Err(_) => health.error = "Unable to fetch the alarm list".into(),

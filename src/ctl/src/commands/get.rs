@@ -10,7 +10,7 @@ use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcLink, with_client};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
-use crate::output::{OutputForm, RangeAnswer};
+use crate::output::{OutputForm, RangeOutput};
 use crate::text::prefix_end;
 use bytes::Bytes;
 
@@ -65,7 +65,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let request = request(&invocation.flags, &invocation.arguments)?;
     let options = GlobalOptions::read(invocation)?;
     let streamed = invocation.flag(&STREAM);
-    let answer = with_client(&options, async |client| {
+    let response = with_client(&options, async |client| {
         let call = async |link: GrpcLink| match streamed {
             false => link.kv().range(request.clone()).await,
             true => joined(link.kv().range_stream(request.clone()).await?.into_inner()).await,
@@ -79,7 +79,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     if values_only && options.printer.form != OutputForm::Simple {
         return Err(Failure::arguments("print-value-only is only for `--write-out=simple`"));
     }
-    options.printer.print(&RangeAnswer { answer, values_only })
+    options.printer.print(&RangeOutput { response, values_only })
 }
 
 /// Joins the parts of a streamed answer.

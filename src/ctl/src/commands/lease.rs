@@ -9,14 +9,14 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_types::Error;
 
-use super::{AVAILABLE, answer};
+use super::{AVAILABLE, execute};
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::{CallError, GrpcClient, with_client};
 use crate::failure::{Exit, Failure};
 use crate::holder::now;
 use crate::options::GlobalOptions;
 use crate::output::{
-    Confirmation, LeaseGrantAnswer, LeaseListAnswer, LeaseRenewalAnswer, OutputForm, TimeToLiveAnswer,
+    Confirmation, LeaseGrantOutput, LeaseListOutput, LeaseRenewalOutput, OutputForm, TimeToLiveOutput,
 };
 use crate::screen::say;
 use crate::text::parse_int;
@@ -91,16 +91,16 @@ fn grant(invocation: &Invocation) -> Result<(), Failure> {
     }
     let ttl = parse_int(&invocation.text(0), 10);
     let ttl = ttl.map_err(|reason| Failure::arguments(format!("bad TTL ({reason})")))?;
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let granted = client.write(async |link| link.lease().lease_grant(LeaseGrantRequest { ttl, id: 0 }).await).await;
         let failed = |error| Failure::from(error).map_text(|text| format!("failed to grant lease ({text})"));
-        Ok(LeaseGrantAnswer(granted.map_err(failed)?))
+        Ok(LeaseGrantOutput(granted.map_err(failed)?))
     })
 }
 
 fn revoke(invocation: &Invocation) -> Result<(), Failure> {
     let id = only_id(invocation, "lease revoke command needs 1 argument")?;
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let revoked = client.write(async |link| link.lease().lease_revoke(LeaseRevokeRequest { id }).await).await;
         let failed = |error| Failure::from(error).map_text(|text| format!("failed to revoke lease ({text})"));
         Ok(Confirmation { header: revoked.map_err(failed)?.header, text: format!("lease {id:016x} revoked") })
@@ -114,17 +114,17 @@ fn bad_connection(error: CallError) -> Failure {
 fn time_to_live(invocation: &Invocation) -> Result<(), Failure> {
     let id = only_id(invocation, "lease timetolive command needs lease ID as argument")?;
     let with_keys = invocation.flag(&KEYS);
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let request = LeaseTimeToLiveRequest { id, keys: with_keys };
-        let answer = client.read(async |link| link.lease().lease_time_to_live(request).await).await;
-        Ok(TimeToLiveAnswer { answer: answer.map_err(bad_connection)?, with_keys })
+        let response = client.read(async |link| link.lease().lease_time_to_live(request).await).await;
+        Ok(TimeToLiveOutput { response: response.map_err(bad_connection)?, with_keys })
     })
 }
 
 fn list(invocation: &Invocation) -> Result<(), Failure> {
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let leases = client.read(async |link| link.lease().lease_leases(LeaseLeasesRequest {}).await).await;
-        Ok(LeaseListAnswer(leases.map_err(bad_connection)?))
+        Ok(LeaseListOutput(leases.map_err(bad_connection)?))
     })
 }
 
@@ -138,7 +138,7 @@ fn keep_alive(invocation: &Invocation) -> Result<(), Failure> {
             let Some((renewed, _)) = renewed else {
                 return Err(Failure::Text(Exit::BadConnection, Error::LeaseNotFound.message().into()));
             };
-            return printer.print(&LeaseRenewalAnswer(renewed));
+            return printer.print(&LeaseRenewalOutput(renewed));
         }
         // Scripts take this command's end for the end of the lease. So it waits for no answer beyond the time to live.
         let failed = |error| match error {
@@ -149,7 +149,7 @@ fn keep_alive(invocation: &Invocation) -> Result<(), Failure> {
         let mut limit = None;
         while let Some((renewed, sent_at)) = renew(&client.within(limit), id).await.map_err(failed)? {
             let (ttl, pause) = (Duration::from_secs(renewed.ttl.unsigned_abs()), pause_between_renewals(renewed.ttl));
-            printer.print(&LeaseRenewalAnswer(renewed))?;
+            printer.print(&LeaseRenewalOutput(renewed))?;
             client.rt().sleep((sent_at + pause).saturating_sub(now())).await;
             limit = Some((sent_at + ttl).saturating_sub(now()));
         }
@@ -172,9 +172,9 @@ pub async fn renew(client: &GrpcClient, id: i64) -> Result<Option<(LeaseKeepAliv
         .read(async |link| {
             let sent_at = now();
             let mut stream = KeepAliveStream::with_lease(link.connection(), id).await?;
-            let answer = stream.next().await?.ok_or_else(|| tonic::Status::unavailable("the stream has ended"))?;
-            Ok(tonic::Response::new((answer, sent_at)))
+            let response = stream.next().await?.ok_or_else(|| tonic::Status::unavailable("the stream has ended"))?;
+            Ok(tonic::Response::new((response, sent_at)))
         })
         .await?;
-    Ok(Some(renewed).filter(|(answer, _)| answer.ttl > 0))
+    Ok(Some(renewed).filter(|(response, _)| response.ttl > 0))
 }

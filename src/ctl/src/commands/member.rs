@@ -8,12 +8,12 @@ use quorate_proto::etcdserverpb::{
 use quorate_types::Url;
 
 use super::member_keep::KEEP;
-use super::{AVAILABLE, answer, get};
+use super::{AVAILABLE, execute, get};
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::with_client;
 use crate::failure::Failure;
 use crate::options::{GlobalOptions, is_v3_chosen};
-use crate::output::{MemberAddAnswer, MemberChangeAnswer, MemberListAnswer, OutputForm};
+use crate::output::{MemberAddOutput, MemberChangeOutput, MemberListOutput, OutputForm};
 use crate::screen::print;
 use crate::text::{parse_id, shell_quoted};
 
@@ -91,13 +91,13 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
     };
     let request = MemberAddRequest { peer_ur_ls: split_urls(&urls)?, is_learner: invocation.flag(&LEARNER) };
     let options = GlobalOptions::read(invocation)?;
-    let answer = with_client(&options, async |client| {
+    let response = with_client(&options, async |client| {
         Ok(client.write(async |link| link.cluster().member_add(request.clone()).await).await?)
     })?;
-    options.printer.print(&MemberAddAnswer(answer.clone()))?;
+    options.printer.print(&MemberAddOutput(response.clone()))?;
     if options.printer.form == OutputForm::Simple {
-        let new = answer.member.unwrap_or_default().id;
-        let peers = answer.members.iter().flat_map(|member| {
+        let new = response.member.unwrap_or_default().id;
+        let peers = response.members.iter().flat_map(|member| {
             let name = if member.id == new { name } else { &member.name };
             member.peer_ur_ls.iter().map(move |url| format!("{name}={url}"))
         });
@@ -146,29 +146,29 @@ fn id_in(arguments: &[String]) -> Result<u64, Failure> {
 
 fn list(invocation: &Invocation) -> Result<(), Failure> {
     let linearizable = !get::is_serializable(&invocation.flag(&CONSISTENCY))?;
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let request = MemberListRequest { linearizable };
-        Ok(MemberListAnswer(client.read(async |link| link.cluster().member_list(request).await).await?))
+        Ok(MemberListOutput(client.read(async |link| link.cluster().member_list(request).await).await?))
     })
 }
 
 fn promote(invocation: &Invocation) -> Result<(), Failure> {
     let id = only_id(invocation)?;
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let request = MemberPromoteRequest { id };
-        let answer = client.write(async |link| link.cluster().member_promote(request).await).await?;
-        let answer = MemberListResponse { header: answer.header, members: answer.members };
-        Ok(MemberChangeAnswer { id, change: "promoted in", answer })
+        let response = client.write(async |link| link.cluster().member_promote(request).await).await?;
+        let response = MemberListResponse { header: response.header, members: response.members };
+        Ok(MemberChangeOutput { id, change: "promoted in", response })
     })
 }
 
 fn remove(invocation: &Invocation) -> Result<(), Failure> {
     let id = only_id(invocation)?;
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let request = MemberRemoveRequest { id };
-        let answer = client.write(async |link| link.cluster().member_remove(request).await).await?;
-        let answer = MemberListResponse { header: answer.header, members: answer.members };
-        Ok(MemberChangeAnswer { id, change: "removed from", answer })
+        let response = client.write(async |link| link.cluster().member_remove(request).await).await?;
+        let response = MemberListResponse { header: response.header, members: response.members };
+        Ok(MemberChangeOutput { id, change: "removed from", response })
     })
 }
 
@@ -176,9 +176,9 @@ fn update(invocation: &Invocation) -> Result<(), Failure> {
     let (arguments, urls) = with_urls(invocation, &CHANGED_URLS);
     let id = id_in(&arguments)?;
     let request = MemberUpdateRequest { id, peer_ur_ls: split_urls(&urls)? };
-    answer(invocation, async |client| {
-        let answer = client.write(async |link| link.cluster().member_update(request.clone()).await).await?;
-        let answer = MemberListResponse { header: answer.header, members: answer.members };
-        Ok(MemberChangeAnswer { id, change: "updated in", answer })
+    execute(invocation, async |client| {
+        let response = client.write(async |link| link.cluster().member_update(request.clone()).await).await?;
+        let response = MemberListResponse { header: response.header, members: response.members };
+        Ok(MemberChangeOutput { id, change: "updated in", response })
     })
 }

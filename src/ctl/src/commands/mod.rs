@@ -35,7 +35,7 @@ use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::{GrpcClient, with_client};
 use crate::failure::Failure;
 use crate::options::{GLOBAL, GlobalOptions};
-use crate::output::Answer;
+use crate::output::Printable;
 
 /// The root of the command table: the program with its global flags and all its commands.
 pub static ROOT: Command = Command {
@@ -100,11 +100,11 @@ pub static ROOT: Command = Command {
 const AVAILABLE: &str = "Available Commands:";
 
 /// Reads the global options, runs `work` with a client, and prints the answer.
-fn answer<A: Answer>(
+fn execute<A: Printable>(
     invocation: &Invocation,
     work: impl AsyncFnOnce(GrpcClient) -> Result<A, Failure>,
 ) -> Result<(), Failure> {
     let options = GlobalOptions::read(invocation)?;
-    let answer = with_client(&options, work)?;
-    options.printer.print(&answer)
+    let response = with_client(&options, work)?;
+    options.printer.print(&response)
 }

@@ -7,7 +7,7 @@ use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_runtime};
 use crate::failure::Failure;
 use crate::options::GlobalOptions;
-use crate::output::MoveLeaderAnswer;
+use crate::output::MoveLeaderOutput;
 use crate::text::parse_id;
 
 /// `move-leader`
@@ -33,8 +33,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
             let from = status.leader;
             if status.header.unwrap_or_default().member_id == from {
                 let request = MoveLeaderRequest { target_id: to };
-                let answer = client.write(async |link| link.maintenance().move_leader(request).await).await?;
-                return Ok(MoveLeaderAnswer { from, to, answer });
+                let response = client.write(async |link| link.maintenance().move_leader(request).await).await?;
+                return Ok(MoveLeaderOutput { from, to, response });
             }
         }
         Err(Failure::arguments(format!("no leader endpoint given at [{}]", options.endpoints.join(" "))))

@@ -9,10 +9,10 @@ use quorate_proto::etcdserverpb::{
     AuthRoleRevokePermissionRequest,
 };
 
-use super::{AVAILABLE, answer};
+use super::{AVAILABLE, execute};
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::failure::Failure;
-use crate::output::{Confirmation, RoleAnswer, RoleListAnswer};
+use crate::output::{Confirmation, RoleListOutput, RoleOutput};
 use crate::text::prefix_end;
 
 static GRANT_PREFIX: Flag<bool> = Flag::switch("prefix", "grant a prefix permission");
@@ -93,7 +93,7 @@ fn only_name(invocation: &Invocation, command: &str) -> Result<String, Failure> 
 
 fn add(invocation: &Invocation) -> Result<(), Failure> {
     let name = only_name(invocation, "add")?;
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let request = AuthRoleAddRequest { name: name.clone() };
         let added = client.write(async |link| link.auth().role_add(request.clone()).await).await?;
         Ok(Confirmation { header: added.header, text: format!("Role {name} created") })
@@ -102,7 +102,7 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
 
 fn delete(invocation: &Invocation) -> Result<(), Failure> {
     let role = only_name(invocation, "delete")?;
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let request = AuthRoleDeleteRequest { role: role.clone() };
         let deleted = client.write(async |link| link.auth().role_delete(request.clone()).await).await?;
         Ok(Confirmation { header: deleted.header, text: format!("Role {role} deleted") })
@@ -111,10 +111,10 @@ fn delete(invocation: &Invocation) -> Result<(), Failure> {
 
 fn get(invocation: &Invocation) -> Result<(), Failure> {
     let name = only_name(invocation, "get")?;
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let request = AuthRoleGetRequest { role: name.clone() };
-        let answer = client.read(async |link| link.auth().role_get(request.clone()).await).await?;
-        Ok(RoleAnswer { name, answer })
+        let response = client.read(async |link| link.auth().role_get(request.clone()).await).await?;
+        Ok(RoleOutput { name, response })
     })
 }
 
@@ -122,8 +122,8 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.arguments.is_empty() {
         return Err(Failure::arguments("role list command requires no arguments"));
     }
-    answer(invocation, async |client| {
-        Ok(RoleListAnswer(client.read(async |link| link.auth().role_list(AuthRoleListRequest {}).await).await?))
+    execute(invocation, async |client| {
+        Ok(RoleListOutput(client.read(async |link| link.auth().role_list(AuthRoleListRequest {}).await).await?))
     })
 }
 
@@ -138,7 +138,7 @@ fn grant_permission(invocation: &Invocation) -> Result<(), Failure> {
     let name = invocation.text(0);
     let permission = Permission { perm_type: kind.into(), key, range_end };
     let request = AuthRoleGrantPermissionRequest { name, perm: Some(permission) };
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let granted = client.write(async |link| link.auth().role_grant_permission(request.clone()).await).await?;
         Ok(Confirmation { header: granted.header, text: format!("Role {} updated", request.name) })
     })
@@ -161,7 +161,7 @@ fn revoke_permission(invocation: &Invocation) -> Result<(), Failure> {
     };
     let text = format!("Permission of {what} is revoked from role {role}");
     let request = AuthRoleRevokePermissionRequest { role, key, range_end };
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let revoked = client.write(async |link| link.auth().role_revoke_permission(request.clone()).await).await?;
         Ok(Confirmation { header: revoked.header, text })
     })

@@ -18,7 +18,7 @@ use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::{GrpcLink, with_client};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
-use crate::output::TxnAnswer;
+use crate::output::TxnOutput;
 use crate::screen::say;
 use crate::text::{parse_int, quoted, unquote};
 
@@ -78,8 +78,8 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         link.check_size(&transaction)?;
         link.kv().txn(transaction.clone()).await
     };
-    let answer = with_client(&options, async |client| Ok(client.write(call).await?))?;
-    options.printer.print(&TxnAnswer(answer))
+    let response = with_client(&options, async |client| Ok(client.write(call).await?))?;
+    options.printer.print(&TxnOutput(response))
 }
 
 fn invalid(text: String) -> Failure {

@@ -7,12 +7,12 @@ use quorate_proto::etcdserverpb::{
     AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
 };
 
-use super::{AVAILABLE, answer};
+use super::{AVAILABLE, execute};
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::with_client;
 use crate::failure::Failure;
 use crate::options::GlobalOptions;
-use crate::output::{Confirmation, RoleAnswer, UserAnswer, UserListAnswer};
+use crate::output::{Confirmation, RoleOutput, UserListOutput, UserOutput};
 use crate::password::{ask_for_new, read_line};
 use crate::screen::{print, say};
 
@@ -123,7 +123,7 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
     };
     let options = Some(UserAddOptions { no_password });
     let request = AuthUserAddRequest { name: name.clone(), password, options, hashed_password: String::new() };
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let added = client.write(async |link| link.auth().user_add(request.clone()).await).await?;
         Ok(Confirmation { header: added.header, text: format!("User {name} created") })
     })
@@ -131,7 +131,7 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
 
 fn delete(invocation: &Invocation) -> Result<(), Failure> {
     let name = only_name(invocation, "delete")?;
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let request = AuthUserDeleteRequest { name: name.clone() };
         let deleted = client.write(async |link| link.auth().user_delete(request.clone()).await).await?;
         Ok(Confirmation { header: deleted.header, text: format!("User {name} deleted") })
@@ -144,16 +144,16 @@ fn get(invocation: &Invocation) -> Result<(), Failure> {
     let printer = options.printer;
     with_client(&options, async |client| {
         let request = AuthUserGetRequest { name: name.clone() };
-        let answer = client.read(async |link| link.auth().user_get(request.clone()).await).await?;
+        let response = client.read(async |link| link.auth().user_get(request.clone()).await).await?;
         if !invocation.flag(&DETAIL) {
-            return printer.print(&UserAnswer { name, answer });
+            return printer.print(&UserOutput { name, response });
         }
         say!("User: {name}");
-        for role in answer.roles {
+        for role in response.roles {
             print(b"\n");
             let request = AuthRoleGetRequest { role: role.clone() };
-            let answer = client.read(async |link| link.auth().role_get(request.clone()).await).await?;
-            printer.print(&RoleAnswer { name: role, answer })?;
+            let response = client.read(async |link| link.auth().role_get(request.clone()).await).await?;
+            printer.print(&RoleOutput { name: role, response })?;
         }
         Ok(())
     })
@@ -163,8 +163,8 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.arguments.is_empty() {
         return Err(Failure::arguments("user list command requires no arguments"));
     }
-    answer(invocation, async |client| {
-        Ok(UserListAnswer(client.read(async |link| link.auth().user_list(AuthUserListRequest {}).await).await?))
+    execute(invocation, async |client| {
+        Ok(UserListOutput(client.read(async |link| link.auth().user_list(AuthUserListRequest {}).await).await?))
     })
 }
 
@@ -172,7 +172,7 @@ fn passwd(invocation: &Invocation) -> Result<(), Failure> {
     let name = only_name(invocation, "passwd")?;
     let password = new_password(&name, invocation.flag(&CHANGE_INTERACTIVE))?;
     let request = AuthUserChangePasswordRequest { name, password, hashed_password: String::new() };
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let changed = client.write(async |link| link.auth().user_change_password(request.clone()).await).await?;
         Ok(Confirmation { header: changed.header, text: "Password updated".into() })
     })
@@ -183,7 +183,7 @@ fn grant_role(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::arguments("user grant command requires user name and role name as its argument"));
     }
     let request = AuthUserGrantRoleRequest { user: invocation.text(0), role: invocation.text(1) };
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let granted = client.write(async |link| link.auth().user_grant_role(request.clone()).await).await?;
         Ok(Confirmation {
             header: granted.header,
@@ -197,7 +197,7 @@ fn revoke_role(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::arguments("user revoke-role requires user name and role name as its argument"));
     }
     let request = AuthUserRevokeRoleRequest { name: invocation.text(0), role: invocation.text(1) };
-    answer(invocation, async |client| {
+    execute(invocation, async |client| {
         let revoked = client.write(async |link| link.auth().user_revoke_role(request.clone()).await).await?;
         Ok(Confirmation {
             header: revoked.header,

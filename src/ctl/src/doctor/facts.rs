@@ -132,7 +132,7 @@ impl Facts {
     }
 
     /// The members that answer, each with its newest answers.
-    pub fn answering(&self) -> impl Iterator<Item = (&MemberFacts, &Look)> + Clone {
+    pub fn responding(&self) -> impl Iterator<Item = (&MemberFacts, &Look)> + Clone {
         self.members.iter().filter_map(|member| Some((member, member.look()?)))
     }
 
@@ -143,7 +143,7 @@ impl Facts {
 
     /// The member that leads in the highest term, if it answers.
     pub fn leader(&self) -> Option<&MemberFacts> {
-        self.answering().filter(|(_, look)| look.leads()).max_by_key(|(_, look)| look.term()).map(|(member, _)| member)
+        self.responding().filter(|(_, look)| look.leads()).max_by_key(|(_, look)| look.term()).map(|(member, _)| member)
     }
 
     /// The name of the member `id`.

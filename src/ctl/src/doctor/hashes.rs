@@ -36,9 +36,9 @@ const NEEDS_ROOT: &str = "hashes need the role root (--user)";
 
 /// Sets the verdict of the members that are compared. `limit` is the time for one hash.
 pub async fn compare(asker: &Asker<'_>, facts: &mut Facts, compared: Compared, limit: Duration) {
-    let answering = (0..facts.members.len()).filter(|at| facts.members[*at].look().is_some());
+    let responding = (0..facts.members.len()).filter(|at| facts.members[*at].look().is_some());
     let (learners, mut voters): (Vec<usize>, Vec<usize>) =
-        answering.partition(|at| facts.members[*at].listed.is_learner);
+        responding.partition(|at| facts.members[*at].listed.is_learner);
     if compared == Compared::Nothing || (compared == Compared::Learners && learners.is_empty()) {
         return;
     }
@@ -106,13 +106,13 @@ async fn hash(asker: &Asker<'_>, member: &MemberFacts, revision: i64, limit: Dur
         let asking = asker.call(&member.endpoint, limit, async |it| {
             MaintenanceClient::with_origin(it.clone(), it.origin()).hash_kv(HashKvRequest { revision }).await
         });
-        let answer = asking.await.map_err(|status| {
+        let response = asking.await.map_err(|status| {
             let is_refused =
                 [Error::PermissionDenied, Error::UserEmpty].iter().any(|it| it.message() == status.message());
             if is_refused { NEEDS_ROOT } else { status.message() }.to_owned()
         })?;
-        let revisions = (hashed(answer.header.unwrap_or_default().revision), answer.compact_revision);
-        return Ok(Hash { revisions, sum: answer.hash.into() });
+        let revisions = (hashed(response.header.unwrap_or_default().revision), response.compact_revision);
+        return Ok(Hash { revisions, sum: response.hash.into() });
     }
     // A learner refuses that call. Quorate has a page for it, and etcd answers at its peer port.
     let (path, body) = (format!("/debug/hashkv?revision={revision}"), format!(r#"{{"revision":{revision}}}"#));

@@ -35,18 +35,18 @@ impl Report<'_> {
 
     fn summary(&self) -> String {
         let facts = self.facts;
-        let (answering, all) = (facts.answering().count(), facts.members.len());
+        let (responding, all) = (facts.responding().count(), facts.members.len());
         let leader = match facts.leader() {
             Some(leader) => format!("{} leads", leader.name()),
             None if facts.members.iter().any(MemberFacts::has_leader) => "the leader is not among them".into(),
             None => "none leads".into(),
         };
         let what = if facts.is_listed { "members" } else { "endpoints" };
-        match answering {
+        match responding {
             0 => "no member answers.".into(),
             1 if all == 1 && facts.is_listed => format!("the only member answers, and {leader}."),
             1 => format!("1 of {all} {what} answers, and {leader}."),
-            _ => format!("{answering} of {all} {what} answer, and {leader}."),
+            _ => format!("{responding} of {all} {what} answer, and {leader}."),
         }
     }
 
@@ -72,7 +72,7 @@ impl Report<'_> {
         let worst = self.findings.first().filter(|it| it.level > Level::Note).map(|it| format!(" ({})", it.kind));
         let first = format!("{}{}: {}", self.status().1.to_uppercase(), worst.unwrap_or_default(), self.summary());
         let mut text = paragraph("", &first);
-        if self.facts.is_listed || self.facts.answering().next().is_some() {
+        if self.facts.is_listed || self.facts.responding().next().is_some() {
             let headings = ["MEMBER", "STATE", "PROGRAM", "TERM", "INDEX", "SIZE", "SYNC"].map(str::to_owned).to_vec();
             let rows: Vec<_> = [headings].into_iter().chain(self.facts.members.iter().map(row)).collect();
             text += &format!("\n{}", layout::table("<<<>>>>", 0, &rows));
@@ -89,7 +89,7 @@ impl Report<'_> {
 
     /// A sentence about the fullest database.
     fn space(&self) -> Option<String> {
-        let (member, look) = self.facts.answering().max_by_key(|(_, look)| space::percent(look))?;
+        let (member, look) = self.facts.responding().max_by_key(|(_, look)| space::percent(look))?;
         let trend = match space::growth(self.facts, member) {
             Some(growth) => format!(
                 " At {} a second, it lasts {} without a compaction.",

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use quorate_runtime::select;
 
 use crate::failure::Failure;
-use crate::output::{Printer, RangeAnswer};
+use crate::output::{Printer, RangeOutput};
 use crate::signals::Interrupt;
 use program::GuardedProgram;
 pub use queue::QueuePlace;
@@ -28,11 +28,11 @@ use session::{Deadlines, Loss};
 /// Prints the key of `place`, whose turn it is, and holds it until the user interrupts.
 pub async fn hold(place: &QueuePlace, printer: Printer, interrupt: &Interrupt) -> Result<(), Failure> {
     let holding = async {
-        let answer = place.read().await?;
-        if answer.kvs.is_empty() {
+        let response = place.read().await?;
+        if response.kvs.is_empty() {
             return Err(Loss::Taken.into());
         }
-        printer.print(&RangeAnswer { answer, values_only: false })?;
+        printer.print(&RangeOutput { response, values_only: false })?;
         std::future::pending().await
     };
     let held = select! {

@@ -39,13 +39,13 @@ impl GuardedProgram {
             let descendants = Descendants::adopt()?;
             let (socket, inherited) = UnixStream::pair()?;
             fcntl_setfd(&inherited, FdFlags::empty())?;
-            let answers = socket.try_clone()?;
+            let responses = socket.try_clone()?;
             // This path still works after an upgrade has replaced the file.
             let own = ["/proc/self/exe".into(), GUARD.into(), inherited.as_raw_fd().to_string().into()];
             let guard = child::command(&[&own[..], words].concat(), variables).arg0("quoratectl").spawn()?;
             let worker = rt.worker("command");
             let ended = Box::pin(async move {
-                let ending = run_on(&*worker, move || wait_for(guard, answers, &descendants)).await;
+                let ending = run_on(&*worker, move || wait_for(guard, responses, &descendants)).await;
                 ending.unwrap_or_else(|_| Ending { was_stopped: false, status: Err("the process is stopping".into()) })
             });
             Ok(Self { socket, ended })
@@ -68,8 +68,8 @@ impl GuardedProgram {
 }
 
 /// Waits for the guard's end. If the guard has failed, this process has adopted the program's processes, and kills them.
-fn wait_for(mut guard: Child, answers: UnixStream, descendants: &Descendants) -> Ending {
-    let ending = Ending::deserialize(&mut serde_json::Deserializer::from_reader(BufReader::new(answers)));
+fn wait_for(mut guard: Child, responses: UnixStream, descendants: &Descendants) -> Ending {
+    let ending = Ending::deserialize(&mut serde_json::Deserializer::from_reader(BufReader::new(responses)));
     let _ = guard.wait();
     let status = Err("the guard process has died, so the program was killed".into());
     let ending = ending.unwrap_or(Ending { was_stopped: false, status });

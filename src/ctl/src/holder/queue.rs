@@ -54,8 +54,8 @@ impl QueuePlace {
         let prefix = [name, b"/"].concat();
         let key: Bytes = [&prefix[..], format!("{lease:x}").as_bytes()].concat().into();
         let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
-        let answer = client.write(async |link| link.kv().put(put.clone()).await).await?;
-        let revision = answer.header.unwrap_or_default().revision;
+        let response = client.write(async |link| link.kv().put(put.clone()).await).await?;
+        let revision = response.header.unwrap_or_default().revision;
         Ok(Self { client, session, prefix, key, revision })
     }
 
@@ -67,12 +67,12 @@ impl QueuePlace {
             has_waited = true;
         }
         // Without the key, an empty queue ahead means nothing.
-        let answer = self.read().await?;
-        if answer.kvs.is_empty() {
+        let response = self.read().await?;
+        if response.kvs.is_empty() {
             return Err(Loss::Taken.into());
         }
         self.session.fresh().await;
-        Ok(if has_waited { answer.header.unwrap_or_default().revision } else { self.revision })
+        Ok(if has_waited { response.header.unwrap_or_default().revision } else { self.revision })
     }
 
     /// Waits for this place's turn, and returns a revision at which it had come. A client that waits holds nothing, so
@@ -114,11 +114,11 @@ impl QueuePlace {
 
     /// Returns true when this place's key is deleted, and false if the server cancels the watch.
     async fn watch_own_key(&self) -> Result<bool, Failure> {
-        let answer = self.read().await?;
-        if answer.kvs.first().is_none_or(|pair| crate::output::decoded(pair).create_revision != self.revision) {
+        let response = self.read().await?;
+        if response.kvs.first().is_none_or(|pair| crate::output::decoded(pair).create_revision != self.revision) {
             return Ok(true);
         }
-        wait_for_deletion(&self.client, self.key.clone(), answer.header.unwrap_or_default().revision + 1).await
+        wait_for_deletion(&self.client, self.key.clone(), response.header.unwrap_or_default().revision + 1).await
     }
 
     /// The deadlines of the holder, which each renewal moves.
@@ -143,9 +143,9 @@ impl QueuePlace {
             keys_only: true,
             ..RangeRequest::default()
         };
-        let answer = self.client.read(async |link| link.kv().range(request.clone()).await).await?;
-        let revision = answer.header.unwrap_or_default().revision;
-        Ok(answer.kvs.first().map(|pair| (crate::output::decoded(pair).key, revision)))
+        let response = self.client.read(async |link| link.kv().range(request.clone()).await).await?;
+        let revision = response.header.unwrap_or_default().revision;
+        Ok(response.kvs.first().map(|pair| (crate::output::decoded(pair).key, revision)))
     }
 
     /// Reads this place's key.

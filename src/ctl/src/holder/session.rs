@@ -111,22 +111,22 @@ impl Session {
     pub async fn keep(&self) {
         let rt = self.client.rt();
         let renewal = || timeout(&**rt, self.ttl, Box::pin(renew(&self.client, self.lease)));
-        let (mut renewals, mut is_answered) = (FuturesUnordered::new(), true);
+        let (mut renewals, mut is_served) = (FuturesUnordered::new(), true);
         let mut due = rt.sleep(self.time_left().saturating_sub(3 * self.interval()));
         loop {
             select! {
                 biased;
-                Some(answer) = renewals.next() => match answer {
+                Some(response) = renewals.next() => match response {
                     Ok(Ok(Some((LeaseKeepAliveResponse { ttl, .. }, sent_at)))) => {
                         self.deadlines.send_modify(|known| *known = Deadlines::after(sent_at, ttl).max(*known));
-                        is_answered = true;
+                        is_served = true;
                     }
                     Ok(Ok(None)) => return,
                     // Only the deadlines decide when failures have lasted too long.
                     Ok(Err(_)) | Err(_) => {}
                 },
                 () = &mut due => {
-                    if !std::mem::take(&mut is_answered) {
+                    if !std::mem::take(&mut is_served) {
                         self.client.reconnect();
                         self.moved.notify_waiters();
                     }

@@ -8,7 +8,7 @@ use quorate_proto::etcdserverpb::{
 };
 
 use super::json::json;
-use super::{Answer, Fields, to_json};
+use super::{Fields, Printable, to_json};
 use crate::text::{prefix_end, quoted};
 
 /// The role that may do everything.
@@ -16,29 +16,29 @@ const ROOT: &str = "root";
 
 /// A user's roles.
 #[derive(Clone, Debug)]
-pub struct UserAnswer {
+pub struct UserOutput {
     /// The user's name.
     pub name: String,
     /// The answer.
-    pub answer: AuthUserGetResponse,
+    pub response: AuthUserGetResponse,
 }
 
 /// All users.
 #[derive(Clone, Debug)]
-pub struct UserListAnswer(pub AuthUserListResponse);
+pub struct UserListOutput(pub AuthUserListResponse);
 
 /// A role's permissions.
 #[derive(Clone, Debug)]
-pub struct RoleAnswer {
+pub struct RoleOutput {
     /// The role's name.
     pub name: String,
     /// The answer.
-    pub answer: AuthRoleGetResponse,
+    pub response: AuthRoleGetResponse,
 }
 
 /// All roles.
 #[derive(Clone, Debug)]
-pub struct RoleListAnswer(pub AuthRoleListResponse);
+pub struct RoleListOutput(pub AuthRoleListResponse);
 
 /// Whether authentication is on.
 #[derive(Clone, Debug)]
@@ -48,22 +48,22 @@ fn lines(names: &[String]) -> Vec<u8> {
     names.iter().map(|name| name.clone() + "\n").collect::<String>().into_bytes()
 }
 
-impl Answer for UserAnswer {
+impl Printable for UserOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
-        let roles: String = self.answer.roles.iter().map(|role| format!(" {role}")).collect();
+        let roles: String = self.response.roles.iter().map(|role| format!(" {role}")).collect();
         format!("User: {}\nRoles:{roles}\n", self.name).into_bytes()
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.answer)
+        to_json(&self.response)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.answer.encode_to_vec())
+        Some(self.response.encode_to_vec())
     }
 }
 
-impl Answer for UserListAnswer {
+impl Printable for UserListOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
         lines(&self.0.users)
     }
@@ -77,7 +77,7 @@ impl Answer for UserListAnswer {
     }
 }
 
-impl Answer for RoleListAnswer {
+impl Printable for RoleListOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
         lines(&self.0.roles)
     }
@@ -98,25 +98,25 @@ impl Answer for RoleListAnswer {
     }
 }
 
-impl Answer for RoleAnswer {
+impl Printable for RoleOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
         let mut text = format!("Role {}\n", self.name).into_bytes();
         for (heading, wanted) in [("KV Read:\n", Type::Read), ("KV Write:\n", Type::Write)] {
             text.extend(heading.as_bytes());
-            if self.name == ROOT && self.answer.perm.is_empty() {
+            if self.name == ROOT && self.response.perm.is_empty() {
                 text.extend(b"\t[, <open ended>\n");
             }
             let allowed = |permission: &&Permission| {
                 permission.perm_type == wanted as i32 || permission.perm_type == Type::Readwrite as i32
             };
-            self.answer.perm.iter().filter(allowed).for_each(|permission| add_range(&mut text, permission));
+            self.response.perm.iter().filter(allowed).for_each(|permission| add_range(&mut text, permission));
         }
         text
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
-        let mut fields = Fields::new(self.answer.header.as_ref(), hex);
-        for permission in &self.answer.perm {
+        let mut fields = Fields::new(self.response.header.as_ref(), hex);
+        for permission in &self.response.perm {
             // etcdctl prints two blanks before this value.
             fields.value("PermType", format_args!(" {}", permission.perm_type().as_str_name()));
             fields.text("Key", &permission.key);
@@ -126,11 +126,11 @@ impl Answer for RoleAnswer {
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.answer)
+        to_json(&self.response)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.answer.encode_to_vec())
+        Some(self.response.encode_to_vec())
     }
 }
 
@@ -149,7 +149,7 @@ fn add_range(text: &mut Vec<u8>, Permission { key, range_end, .. }: &Permission)
     text.push(b'\n');
 }
 
-impl Answer for AuthStatus {
+impl Printable for AuthStatus {
     fn simple(&self, _: bool) -> Vec<u8> {
         let AuthStatusResponse { enabled, auth_revision, .. } = self.0;
         format!("Authentication Status: {enabled}\nAuthRevision: {auth_revision}\n").into_bytes()

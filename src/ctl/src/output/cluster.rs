@@ -7,56 +7,56 @@ use quorate_proto::etcdserverpb::{
 };
 
 use super::json::{Json, Object, json};
-use super::{Answer, Fields, Table, to_json};
+use super::{Fields, Printable, Table, to_json};
 
 /// A new member.
 #[derive(Clone, Debug)]
-pub struct MemberAddAnswer(pub MemberAddResponse);
+pub struct MemberAddOutput(pub MemberAddResponse);
 
 /// A change of one member. The answers to removing, updating and promoting have the same fields.
 #[derive(Clone, Debug)]
-pub struct MemberChangeAnswer {
+pub struct MemberChangeOutput {
     /// The id of the member.
     pub id: u64,
     /// The words for the change in the output, such as `removed from`.
     pub change: &'static str,
     /// The answer.
-    pub answer: MemberListResponse,
+    pub response: MemberListResponse,
 }
 
 /// The members of a cluster.
 #[derive(Clone, Debug)]
-pub struct MemberListAnswer(pub MemberListResponse);
+pub struct MemberListOutput(pub MemberListResponse);
 
 /// The alarms that are active, or that were disarmed.
 #[derive(Clone, Debug)]
-pub struct AlarmListAnswer(pub AlarmResponse);
+pub struct AlarmListOutput(pub AlarmResponse);
 
 /// The result of a leadership transfer.
 #[derive(Clone, Debug)]
-pub struct MoveLeaderAnswer {
+pub struct MoveLeaderOutput {
     /// The id of the old leader.
     pub from: u64,
     /// The id of the new leader.
     pub to: u64,
     /// The answer.
-    pub answer: MoveLeaderResponse,
+    pub response: MoveLeaderResponse,
 }
 
 /// A step of a downgrade.
 #[derive(Clone, Debug)]
-pub struct DowngradeAnswer {
+pub struct DowngradeOutput {
     /// The name of the step: `validate`, `enable` or `cancel`.
     pub step: &'static str,
     /// The answer.
-    pub answer: DowngradeResponse,
+    pub response: DowngradeResponse,
 }
 
 fn cluster_of(header: Option<&ResponseHeader>) -> u64 {
     header.copied().unwrap_or_default().cluster_id
 }
 
-impl Answer for MemberAddAnswer {
+impl Printable for MemberAddOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
         let member = self.0.member.clone().unwrap_or_default();
         let role = if member.is_learner { " as learner" } else { "" };
@@ -80,22 +80,22 @@ impl Answer for MemberAddAnswer {
     }
 }
 
-impl Answer for MemberChangeAnswer {
+impl Printable for MemberChangeOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
-        let cluster = cluster_of(self.answer.header.as_ref());
+        let cluster = cluster_of(self.response.header.as_ref());
         format!("Member {:16x} {} cluster {cluster:16x}\n", self.id, self.change).into_bytes()
     }
 
     fn json(&self, hex: bool) -> String {
-        members_json(&self.answer, hex)
+        members_json(&self.response, hex)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.answer.encode_to_vec())
+        Some(self.response.encode_to_vec())
     }
 }
 
-impl MemberListAnswer {
+impl MemberListOutput {
     fn rows(&self) -> Vec<Vec<String>> {
         let row = |member: &Member| {
             vec![
@@ -111,7 +111,7 @@ impl MemberListAnswer {
     }
 }
 
-impl Answer for MemberListAnswer {
+impl Printable for MemberListOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
         self.rows().iter().map(|row| row.join(", ") + "\n").collect::<String>().into_bytes()
     }
@@ -143,7 +143,7 @@ impl Answer for MemberListAnswer {
     }
 }
 
-impl Answer for AlarmListAnswer {
+impl Printable for AlarmListOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
         let line = |alarm: &AlarmMember| format!("memberID:{} alarm:{}\n", alarm.member_id, alarm_name(alarm));
         self.0.alarms.iter().map(line).collect::<String>().into_bytes()
@@ -173,31 +173,31 @@ pub fn alarm_name(alarm: &AlarmMember) -> String {
     AlarmType::try_from(alarm.alarm).map_or_else(|_| alarm.alarm.to_string(), |kind| kind.as_str_name().into())
 }
 
-impl Answer for MoveLeaderAnswer {
+impl Printable for MoveLeaderOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
         format!("Leadership transferred from {:x} to {:x}\n", self.from, self.to).into_bytes()
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.answer)
+        to_json(&self.response)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.answer.encode_to_vec())
+        Some(self.response.encode_to_vec())
     }
 }
 
-impl Answer for DowngradeAnswer {
+impl Printable for DowngradeOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
-        format!("Downgrade {} success, cluster version {}\n", self.step, self.answer.version).into_bytes()
+        format!("Downgrade {} success, cluster version {}\n", self.step, self.response.version).into_bytes()
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.answer)
+        to_json(&self.response)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.answer.encode_to_vec())
+        Some(self.response.encode_to_vec())
     }
 }
 
@@ -213,13 +213,13 @@ json! {
     DowngradeResponse { header "header" version "version" }
 }
 
-fn members_json(answer: &MemberListResponse, hex: bool) -> String {
+fn members_json(response: &MemberListResponse, hex: bool) -> String {
     if !hex {
-        return to_json(answer);
+        return to_json(response);
     }
     let mut text = String::new();
-    let object = Object::new(&mut text).always("header", &answer.header.as_ref().map(HexHeader));
-    object.always("members", &hex_members(&answer.members)).end();
+    let object = Object::new(&mut text).always("header", &response.header.as_ref().map(HexHeader));
+    object.always("members", &hex_members(&response.members)).end();
     text
 }
 

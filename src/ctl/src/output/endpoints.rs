@@ -4,7 +4,7 @@ use quorate_proto::etcdserverpb::{DowngradeInfo, HashKvResponse, StatusResponse}
 use quorate_types::HumanBytes;
 
 use super::json::{Json, Object, json};
-use super::{Answer, Fields, Table, to_json};
+use super::{Fields, Printable, Table, to_json};
 
 /// Whether an endpoint is healthy.
 #[derive(Clone, Debug)]
@@ -21,7 +21,7 @@ pub struct EndpointHealth {
 
 /// The health of all endpoints.
 #[derive(Clone, Debug)]
-pub struct HealthAnswers(pub Vec<EndpointHealth>);
+pub struct HealthOutput(pub Vec<EndpointHealth>);
 
 /// The status of one endpoint.
 #[derive(Clone, Debug)]
@@ -29,12 +29,12 @@ pub struct EndpointStatus {
     /// The endpoint.
     pub endpoint: String,
     /// Its answer.
-    pub answer: StatusResponse,
+    pub response: StatusResponse,
 }
 
 /// The statuses of all endpoints that have answered.
 #[derive(Clone, Debug)]
-pub struct StatusAnswers(pub Vec<EndpointStatus>);
+pub struct StatusOutput(pub Vec<EndpointStatus>);
 
 /// The hash of an endpoint's keys.
 #[derive(Clone, Debug)]
@@ -42,18 +42,18 @@ pub struct EndpointHash {
     /// The endpoint.
     pub endpoint: String,
     /// Its answer.
-    pub answer: HashKvResponse,
+    pub response: HashKvResponse,
 }
 
 /// The hashes of all endpoints.
 #[derive(Clone, Debug)]
-pub struct HashAnswers(pub Vec<EndpointHash>);
+pub struct HashOutput(pub Vec<EndpointHash>);
 
 fn lines(rows: &[Vec<String>]) -> Vec<u8> {
     rows.iter().map(|row| row.join(", ") + "\n").collect::<String>().into_bytes()
 }
 
-impl Answer for HealthAnswers {
+impl Printable for HealthOutput {
     /// Unhealthy endpoints are reported on standard error.
     fn simple(&self, _: bool) -> Vec<u8> {
         let mut text = String::new();
@@ -96,28 +96,28 @@ impl Answer for HealthAnswers {
     }
 }
 
-impl StatusAnswers {
+impl StatusOutput {
     fn rows(&self) -> Vec<Vec<String>> {
         let bytes = |bytes: i64| HumanBytes(bytes.unsigned_abs()).to_string();
-        let row = |EndpointStatus { endpoint, answer }: &EndpointStatus| {
-            let id = answer.header.unwrap_or_default().member_id;
-            let downgrade = answer.downgrade_info.clone().unwrap_or_default();
-            let unused = 100 - (answer.db_size_in_use * 100).checked_div(answer.db_size).unwrap_or(100);
+        let row = |EndpointStatus { endpoint, response }: &EndpointStatus| {
+            let id = response.header.unwrap_or_default().member_id;
+            let downgrade = response.downgrade_info.clone().unwrap_or_default();
+            let unused = 100 - (response.db_size_in_use * 100).checked_div(response.db_size).unwrap_or(100);
             vec![
                 endpoint.clone(),
                 format!("{id:x}"),
-                answer.version.clone(),
-                answer.storage_version.clone(),
-                bytes(answer.db_size),
-                bytes(answer.db_size_in_use),
+                response.version.clone(),
+                response.storage_version.clone(),
+                bytes(response.db_size),
+                bytes(response.db_size_in_use),
                 format!("{unused}%"),
-                bytes(answer.db_size_quota),
-                (answer.leader == id).to_string(),
-                answer.is_learner.to_string(),
-                answer.raft_term.to_string(),
-                answer.raft_index.to_string(),
-                answer.raft_applied_index.to_string(),
-                answer.errors.join(", "),
+                bytes(response.db_size_quota),
+                (response.leader == id).to_string(),
+                response.is_learner.to_string(),
+                response.raft_term.to_string(),
+                response.raft_index.to_string(),
+                response.raft_applied_index.to_string(),
+                response.errors.join(", "),
                 downgrade.target_version,
                 downgrade.enabled.to_string(),
             ]
@@ -126,26 +126,26 @@ impl StatusAnswers {
     }
 }
 
-impl Answer for StatusAnswers {
+impl Printable for StatusOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
         lines(&self.rows())
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
         let mut fields = Fields::empty(hex);
-        for EndpointStatus { endpoint, answer } in &self.0 {
-            let downgrade = answer.downgrade_info.clone().unwrap_or_default();
-            fields.header(answer.header.as_ref());
-            fields.text("Version", answer.version.as_bytes());
-            fields.text("StorageVersion", answer.storage_version.as_bytes());
-            fields.value("DBSize", answer.db_size);
-            fields.value("DBSizeInUse", answer.db_size_in_use);
-            fields.value("DBSizeQuota", answer.db_size_quota);
-            fields.value("Leader", answer.leader);
-            fields.value("IsLearner", answer.is_learner);
-            fields.value("RaftIndex", answer.raft_index);
-            fields.value("RaftAppliedIndex", answer.raft_applied_index);
-            fields.value("Errors", format_args!("[{}]", answer.errors.join(" ")));
+        for EndpointStatus { endpoint, response } in &self.0 {
+            let downgrade = response.downgrade_info.clone().unwrap_or_default();
+            fields.header(response.header.as_ref());
+            fields.text("Version", response.version.as_bytes());
+            fields.text("StorageVersion", response.storage_version.as_bytes());
+            fields.value("DBSize", response.db_size);
+            fields.value("DBSizeInUse", response.db_size_in_use);
+            fields.value("DBSizeQuota", response.db_size_quota);
+            fields.value("Leader", response.leader);
+            fields.value("IsLearner", response.is_learner);
+            fields.value("RaftIndex", response.raft_index);
+            fields.value("RaftAppliedIndex", response.raft_applied_index);
+            fields.value("Errors", format_args!("[{}]", response.errors.join(" ")));
             fields.text("Endpoint", endpoint.as_bytes());
             fields.text("DowngradeTargetVersion", downgrade.target_version.as_bytes());
             fields.value("DowngradeEnabled", downgrade.enabled);
@@ -185,27 +185,27 @@ impl Answer for StatusAnswers {
     }
 }
 
-impl HashAnswers {
+impl HashOutput {
     fn rows(&self) -> Vec<Vec<String>> {
-        let row = |EndpointHash { endpoint, answer }: &EndpointHash| {
-            vec![endpoint.clone(), answer.hash.to_string(), answer.hash_revision.to_string()]
+        let row = |EndpointHash { endpoint, response }: &EndpointHash| {
+            vec![endpoint.clone(), response.hash.to_string(), response.hash_revision.to_string()]
         };
         self.0.iter().map(row).collect()
     }
 }
 
-impl Answer for HashAnswers {
+impl Printable for HashOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
         lines(&self.rows())
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
         let mut fields = Fields::empty(hex);
-        for EndpointHash { endpoint, answer } in &self.0 {
-            fields.header(answer.header.as_ref());
+        for EndpointHash { endpoint, response } in &self.0 {
+            fields.header(response.header.as_ref());
             fields.text("Endpoint", endpoint.as_bytes());
-            fields.value("Hash", answer.hash);
-            fields.value("HashRevision", answer.hash_revision);
+            fields.value("Hash", response.hash);
+            fields.value("HashRevision", response.hash_revision);
             fields.gap();
         }
         Some(fields)
@@ -243,12 +243,12 @@ impl Json for EndpointHealth {
 
 impl Json for EndpointStatus {
     fn write(&self, out: &mut String) {
-        Object::new(out).always("Endpoint", &self.endpoint).always("Status", &self.answer).end();
+        Object::new(out).always("Endpoint", &self.endpoint).always("Status", &self.response).end();
     }
 }
 
 impl Json for EndpointHash {
     fn write(&self, out: &mut String) {
-        Object::new(out).always("Endpoint", &self.endpoint).always("HashKV", &self.answer).end();
+        Object::new(out).always("Endpoint", &self.endpoint).always("HashKV", &self.response).end();
     }
 }

@@ -10,32 +10,32 @@ use quorate_proto::mvccpb::event::EventType;
 use quorate_proto::mvccpb::{Event, KeyValue};
 
 use super::json::{Json, Object, json};
-use super::{Answer, Fields, to_json};
+use super::{Fields, Printable, to_json};
 
 /// Keys that were read.
 #[derive(Clone, Debug)]
-pub struct RangeAnswer {
+pub struct RangeOutput {
     /// The answer.
-    pub answer: RangeResponse,
+    pub response: RangeResponse,
     /// Whether the form `simple` prints only the values, without the keys.
     pub values_only: bool,
 }
 
 /// A key that was written.
 #[derive(Clone, Debug)]
-pub struct PutAnswer(pub PutResponse);
+pub struct PutOutput(pub PutResponse);
 
 /// Keys that were deleted.
 #[derive(Clone, Debug)]
-pub struct DeleteAnswer(pub DeleteRangeResponse);
+pub struct DeleteOutput(pub DeleteRangeResponse);
 
 /// The answer to a transaction.
 #[derive(Clone, Debug)]
-pub struct TxnAnswer(pub TxnResponse);
+pub struct TxnOutput(pub TxnResponse);
 
 /// A response of a watch, with its events.
 #[derive(Clone, Debug)]
-pub struct EventsAnswer(pub WatchResponse);
+pub struct EventsOutput(pub WatchResponse);
 
 /// Decodes a key-value pair, which messages contain in encoded form. An absent pair decodes as an empty pair.
 pub fn decoded(encoded: &Bytes) -> KeyValue {
@@ -63,36 +63,36 @@ fn add_pair(text: &mut Vec<u8>, encoded: &Bytes, hex: bool, values_only: bool) {
     add(&pair.value);
 }
 
-impl Answer for RangeAnswer {
+impl Printable for RangeOutput {
     fn simple(&self, hex: bool) -> Vec<u8> {
         let mut text = Vec::new();
-        self.answer.kvs.iter().for_each(|pair| add_pair(&mut text, pair, hex, self.values_only));
+        self.response.kvs.iter().for_each(|pair| add_pair(&mut text, pair, hex, self.values_only));
         text
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
         let mut fields = Fields::empty(hex);
-        range_fields(&mut fields, &self.answer);
+        range_fields(&mut fields, &self.response);
         Some(fields)
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.answer)
+        to_json(&self.response)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.answer.encode_to_vec())
+        Some(self.response.encode_to_vec())
     }
 }
 
-fn range_fields(fields: &mut Fields, answer: &RangeResponse) {
-    fields.header(answer.header.as_ref());
-    answer.kvs.iter().for_each(|pair| fields.key_value("", &decoded(pair)));
-    fields.value("More", answer.more);
-    fields.value("Count", answer.count);
+fn range_fields(fields: &mut Fields, response: &RangeResponse) {
+    fields.header(response.header.as_ref());
+    response.kvs.iter().for_each(|pair| fields.key_value("", &decoded(pair)));
+    fields.value("More", response.more);
+    fields.value("Count", response.count);
 }
 
-impl Answer for PutAnswer {
+impl Printable for PutOutput {
     fn simple(&self, hex: bool) -> Vec<u8> {
         let mut text = b"OK\n".to_vec();
         if !self.0.prev_kv.is_empty() {
@@ -116,14 +116,14 @@ impl Answer for PutAnswer {
     }
 }
 
-fn put_fields(fields: &mut Fields, answer: &PutResponse) {
-    fields.header(answer.header.as_ref());
-    if !answer.prev_kv.is_empty() {
-        fields.key_value("Prev", &decoded(&answer.prev_kv));
+fn put_fields(fields: &mut Fields, response: &PutResponse) {
+    fields.header(response.header.as_ref());
+    if !response.prev_kv.is_empty() {
+        fields.key_value("Prev", &decoded(&response.prev_kv));
     }
 }
 
-impl Answer for DeleteAnswer {
+impl Printable for DeleteOutput {
     fn simple(&self, hex: bool) -> Vec<u8> {
         let mut text = format!("{}\n", self.0.deleted).into_bytes();
         self.0.prev_kvs.iter().for_each(|pair| add_pair(&mut text, pair, hex, false));
@@ -145,22 +145,22 @@ impl Answer for DeleteAnswer {
     }
 }
 
-fn delete_fields(fields: &mut Fields, answer: &DeleteRangeResponse) {
-    fields.header(answer.header.as_ref());
-    fields.value("Deleted", answer.deleted);
-    answer.prev_kvs.iter().for_each(|pair| fields.key_value("Prev", &decoded(pair)));
+fn delete_fields(fields: &mut Fields, response: &DeleteRangeResponse) {
+    fields.header(response.header.as_ref());
+    fields.value("Deleted", response.deleted);
+    response.prev_kvs.iter().for_each(|pair| fields.key_value("Prev", &decoded(pair)));
 }
 
-impl Answer for TxnAnswer {
+impl Printable for TxnOutput {
     fn simple(&self, hex: bool) -> Vec<u8> {
         let mut text = if self.0.succeeded { b"SUCCESS\n".to_vec() } else { b"FAILURE\n".to_vec() };
         for ResponseOp { response } in &self.0.responses {
             text.push(b'\n');
             text.extend(match response.clone() {
-                Some(Response::ResponseRange(answer)) => RangeAnswer { answer, values_only: false }.simple(hex),
-                Some(Response::ResponsePut(answer)) => PutAnswer(answer).simple(hex),
-                Some(Response::ResponseDeleteRange(answer)) => DeleteAnswer(answer).simple(hex),
-                Some(Response::ResponseTxn(answer)) => TxnAnswer(answer).simple(hex),
+                Some(Response::ResponseRange(response)) => RangeOutput { response, values_only: false }.simple(hex),
+                Some(Response::ResponsePut(response)) => PutOutput(response).simple(hex),
+                Some(Response::ResponseDeleteRange(response)) => DeleteOutput(response).simple(hex),
+                Some(Response::ResponseTxn(response)) => TxnOutput(response).simple(hex),
                 None => Vec::new(),
             });
         }
@@ -182,21 +182,21 @@ impl Answer for TxnAnswer {
     }
 }
 
-fn txn_fields(fields: &mut Fields, answer: &TxnResponse) {
-    fields.header(answer.header.as_ref());
-    fields.value("Succeeded", answer.succeeded);
-    for ResponseOp { response } in &answer.responses {
+fn txn_fields(fields: &mut Fields, response: &TxnResponse) {
+    fields.header(response.header.as_ref());
+    fields.value("Succeeded", response.succeeded);
+    for ResponseOp { response } in &response.responses {
         match response {
-            Some(Response::ResponseRange(answer)) => range_fields(fields, answer),
-            Some(Response::ResponsePut(answer)) => put_fields(fields, answer),
-            Some(Response::ResponseDeleteRange(answer)) => delete_fields(fields, answer),
-            Some(Response::ResponseTxn(answer)) => txn_fields(fields, answer),
+            Some(Response::ResponseRange(response)) => range_fields(fields, response),
+            Some(Response::ResponsePut(response)) => put_fields(fields, response),
+            Some(Response::ResponseDeleteRange(response)) => delete_fields(fields, response),
+            Some(Response::ResponseTxn(response)) => txn_fields(fields, response),
             None => {}
         }
     }
 }
 
-impl Answer for EventsAnswer {
+impl Printable for EventsOutput {
     fn simple(&self, hex: bool) -> Vec<u8> {
         let mut text = Vec::new();
         for event in &self.0.events {
@@ -308,10 +308,10 @@ impl Json for OperationJson<'_> {
     fn write(&self, out: &mut String) {
         let object = Object::new(out);
         match self.0 {
-            Some(Response::ResponseRange(answer)) => object.field("response_range", answer),
-            Some(Response::ResponsePut(answer)) => object.field("response_put", answer),
-            Some(Response::ResponseDeleteRange(answer)) => object.field("response_delete_range", answer),
-            Some(Response::ResponseTxn(answer)) => object.field("response_txn", answer),
+            Some(Response::ResponseRange(response)) => object.field("response_range", response),
+            Some(Response::ResponsePut(response)) => object.field("response_put", response),
+            Some(Response::ResponseDeleteRange(response)) => object.field("response_delete_range", response),
+            Some(Response::ResponseTxn(response)) => object.field("response_txn", response),
             None => object,
         }
         .end();

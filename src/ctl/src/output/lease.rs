@@ -8,28 +8,28 @@ use quorate_proto::etcdserverpb::{
 };
 
 use super::json::{Object, json};
-use super::{Answer, Fields};
+use super::{Fields, Printable};
 
 /// A new lease.
 #[derive(Clone, Debug)]
-pub struct LeaseGrantAnswer(pub LeaseGrantResponse);
+pub struct LeaseGrantOutput(pub LeaseGrantResponse);
 
 /// A lease that was renewed.
 #[derive(Clone, Debug)]
-pub struct LeaseRenewalAnswer(pub LeaseKeepAliveResponse);
+pub struct LeaseRenewalOutput(pub LeaseKeepAliveResponse);
 
 /// How long a lease will last.
 #[derive(Clone, Debug)]
-pub struct TimeToLiveAnswer {
+pub struct TimeToLiveOutput {
     /// The answer.
-    pub answer: LeaseTimeToLiveResponse,
+    pub response: LeaseTimeToLiveResponse,
     /// Whether the user has asked for the lease's keys (`--keys`).
     pub with_keys: bool,
 }
 
 /// All leases.
 #[derive(Clone, Debug)]
-pub struct LeaseListAnswer(pub LeaseLeasesResponse);
+pub struct LeaseListOutput(pub LeaseLeasesResponse);
 
 fn line(text: String) -> Vec<u8> {
     (text + "\n").into_bytes()
@@ -41,7 +41,7 @@ fn with_header<'a>(out: &'a mut String, header: Option<&ResponseHeader>) -> Obje
     object.field("revision", &header.revision).field("raft_term", &header.raft_term)
 }
 
-impl Answer for LeaseGrantAnswer {
+impl Printable for LeaseGrantOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
         line(format!("lease {:016x} granted with TTL({}s)", self.0.id, self.0.ttl))
     }
@@ -65,7 +65,7 @@ impl Answer for LeaseGrantAnswer {
     }
 }
 
-impl Answer for LeaseRenewalAnswer {
+impl Printable for LeaseRenewalOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
         line(format!("lease {:016x} keepalived with TTL({})", self.0.id, self.0.ttl))
     }
@@ -89,16 +89,16 @@ impl Answer for LeaseRenewalAnswer {
     }
 }
 
-impl Answer for TimeToLiveAnswer {
+impl Printable for TimeToLiveOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
-        let LeaseTimeToLiveResponse { id, ttl, granted_ttl, .. } = self.answer;
+        let LeaseTimeToLiveResponse { id, ttl, granted_ttl, .. } = self.response;
         if granted_ttl == 0 && ttl == -1 {
             return line(format!("lease {id:016x} already expired"));
         }
         let mut text = format!("lease {id:016x} granted with TTL({granted_ttl}s), remaining({ttl}s)").into_bytes();
         if self.with_keys {
             text.extend(b", attached keys([");
-            text.extend(self.answer.keys.join(&b' '));
+            text.extend(self.response.keys.join(&b' '));
             text.extend(b"])");
         }
         text.push(b'\n');
@@ -106,29 +106,30 @@ impl Answer for TimeToLiveAnswer {
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
-        let mut fields = Fields::new(self.answer.header.as_ref(), hex);
-        fields.lease("ID", self.answer.id);
-        fields.value("TTL", self.answer.ttl);
-        fields.value("GrantedTTL", self.answer.granted_ttl);
-        self.answer.keys.iter().for_each(|key| fields.text("Key", key));
+        let mut fields = Fields::new(self.response.header.as_ref(), hex);
+        fields.lease("ID", self.response.id);
+        fields.value("TTL", self.response.ttl);
+        fields.value("GrantedTTL", self.response.granted_ttl);
+        self.response.keys.iter().for_each(|key| fields.text("Key", key));
         Some(fields)
     }
 
     fn json(&self, _: bool) -> String {
         let mut text = String::new();
-        let answer = &self.answer;
-        let object = with_header(&mut text, answer.header.as_ref()).always("id", &answer.id).always("ttl", &answer.ttl);
-        let keys = (!answer.keys.is_empty()).then_some(&answer.keys);
-        object.always("granted-ttl", &answer.granted_ttl).always("keys", &keys).end();
+        let response = &self.response;
+        let object =
+            with_header(&mut text, response.header.as_ref()).always("id", &response.id).always("ttl", &response.ttl);
+        let keys = (!response.keys.is_empty()).then_some(&response.keys);
+        object.always("granted-ttl", &response.granted_ttl).always("keys", &keys).end();
         text
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.answer.encode_to_vec())
+        Some(self.response.encode_to_vec())
     }
 }
 
-impl Answer for LeaseListAnswer {
+impl Printable for LeaseListOutput {
     fn simple(&self, _: bool) -> Vec<u8> {
         let ids = self.0.leases.iter().map(|lease| format!("\n{:016x}", lease.id));
         line(format!("found {} leases{}", self.0.leases.len(), ids.collect::<String>()))

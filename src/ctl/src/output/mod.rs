@@ -19,15 +19,15 @@ use quorate_proto::etcdserverpb::ResponseHeader;
 
 use crate::failure::{Exit, Failure};
 use crate::screen::print;
-pub use auth::{AuthStatus, RoleAnswer, RoleListAnswer, UserAnswer, UserListAnswer};
+pub use auth::{AuthStatus, RoleListOutput, RoleOutput, UserListOutput, UserOutput};
 pub use cluster::{
-    AlarmListAnswer, DowngradeAnswer, MemberAddAnswer, MemberChangeAnswer, MemberListAnswer, MoveLeaderAnswer,
+    AlarmListOutput, DowngradeOutput, MemberAddOutput, MemberChangeOutput, MemberListOutput, MoveLeaderOutput,
     alarm_name,
 };
-pub use endpoints::{EndpointHash, EndpointHealth, EndpointStatus, HashAnswers, HealthAnswers, StatusAnswers};
+pub use endpoints::{EndpointHash, EndpointHealth, EndpointStatus, HashOutput, HealthOutput, StatusOutput};
 pub use fields::Fields;
-pub use kv::{DeleteAnswer, EventsAnswer, PutAnswer, RangeAnswer, TxnAnswer, decoded, event_name};
-pub use lease::{LeaseGrantAnswer, LeaseListAnswer, LeaseRenewalAnswer, TimeToLiveAnswer};
+pub use kv::{DeleteOutput, EventsOutput, PutOutput, RangeOutput, TxnOutput, decoded, event_name};
+pub use lease::{LeaseGrantOutput, LeaseListOutput, LeaseRenewalOutput, TimeToLiveOutput};
 pub use table::Table;
 
 /// A form of output (`--write-out`).
@@ -60,7 +60,7 @@ impl OutputForm {
 }
 
 /// An answer that can be printed. A method returns `None` if etcdctl refuses that form for this answer.
-pub trait Answer {
+pub trait Printable {
     /// Lines for people.
     fn simple(&self, hex: bool) -> Vec<u8>;
 
@@ -92,13 +92,13 @@ pub struct Printer {
 
 impl Printer {
     /// Prints `answer` on standard output.
-    pub fn print(self, answer: &dyn Answer) -> Result<(), Failure> {
+    pub fn print(self, response: &dyn Printable) -> Result<(), Failure> {
         let (text, name) = match self.form {
-            OutputForm::Simple => (Some(answer.simple(self.hex)), "simple"),
-            OutputForm::Fields => (answer.fields(self.hex).map(Fields::into_bytes), "fields"),
-            OutputForm::Json => (Some((answer.json(self.hex) + "\n").into_bytes()), "json"),
-            OutputForm::Protobuf => (answer.protobuf(), "protobuf"),
-            OutputForm::Table => (answer.table().map(|table| table.to_string().into_bytes()), "table"),
+            OutputForm::Simple => (Some(response.simple(self.hex)), "simple"),
+            OutputForm::Fields => (response.fields(self.hex).map(Fields::into_bytes), "fields"),
+            OutputForm::Json => (Some((response.json(self.hex) + "\n").into_bytes()), "json"),
+            OutputForm::Protobuf => (response.protobuf(), "protobuf"),
+            OutputForm::Table => (response.table().map(|table| table.to_string().into_bytes()), "table"),
         };
         let refused = || Failure::Text(Exit::BadFeature, format!("{name} not supported as output format"));
         print(&text.ok_or_else(refused)?);
@@ -115,7 +115,7 @@ pub struct Confirmation {
     pub text: String,
 }
 
-impl Answer for Confirmation {
+impl Printable for Confirmation {
     fn simple(&self, _: bool) -> Vec<u8> {
         (self.text.clone() + "\n").into_bytes()
     }

@@ -22,16 +22,16 @@ fn pair(value: &'static str) -> Bytes {
 }
 
 /// The text in the forms simple, fields and JSON.
-fn forms(answer: &dyn Answer, hex: bool) -> [String; 3] {
+fn forms(response: &dyn Printable, hex: bool) -> [String; 3] {
     let text = |bytes| String::from_utf8(bytes).unwrap();
-    let fields = answer.fields(hex).map_or_else(|| "refused".into(), |fields| text(fields.into_bytes()));
-    [text(answer.simple(hex)), fields, answer.json(hex)]
+    let fields = response.fields(hex).map_or_else(|| "refused".into(), |fields| text(fields.into_bytes()));
+    [text(response.simple(hex)), fields, response.json(hex)]
 }
 
 #[test]
 fn keys_are_printed_as_text_or_as_hex() {
-    let answer = RangeResponse { header: HEADER, kvs: vec![pair("1\n")], more: false, count: 1 };
-    let found = RangeAnswer { answer, values_only: false };
+    let response = RangeResponse { header: HEADER, kvs: vec![pair("1\n")], more: false, count: 1 };
+    let found = RangeOutput { response, values_only: false };
     let [simple, fields, json] = forms(&found, false);
     assert_eq!(simple, "a\n1\n\n");
     assert_eq!(
@@ -51,10 +51,10 @@ fn keys_are_printed_as_text_or_as_hex() {
 }
 
 #[test]
-fn a_transaction_prints_its_outcome_and_each_answer() {
+fn a_transaction_prints_its_outcome_and_each_response() {
     let put = PutResponse { header: None, prev_kv: pair("old") };
     let responses = vec![ResponseOp { response: Some(Response::ResponsePut(put)) }];
-    let [simple, _, json] = forms(&TxnAnswer(TxnResponse { header: HEADER, succeeded: true, responses }), false);
+    let [simple, _, json] = forms(&TxnOutput(TxnResponse { header: HEADER, succeeded: true, responses }), false);
     assert_eq!(simple, "SUCCESS\n\nOK\na\nold\n");
     assert!(json.contains(r#""succeeded":true,"responses":[{"Response":{"response_put":{"prev_kv":{"key":"YQ=="#));
 }
@@ -62,8 +62,8 @@ fn a_transaction_prints_its_outcome_and_each_answer() {
 #[test]
 fn a_watch_event_is_printed_with_the_previous_pair() {
     let deleted = Event { r#type: 1, kv: pair(""), prev_kv: pair("old") };
-    let answer = WatchResponse { header: HEADER, events: vec![deleted], ..WatchResponse::default() };
-    let [simple, fields, json] = forms(&EventsAnswer(answer), false);
+    let response = WatchResponse { header: HEADER, events: vec![deleted], ..WatchResponse::default() };
+    let [simple, fields, json] = forms(&EventsOutput(response), false);
     assert_eq!(simple, "DELETE\na\nold\na\n\n");
     assert!(fields.contains("\"Type\" : DELETE\n\"PrevKey\" : \"a\"\n"));
     assert!(json.contains(r#""Events":[{"type":1,"kv":{"key":"YQ=="#));
@@ -75,7 +75,7 @@ fn members_are_printed_with_their_ids_in_hex() {
     let urls = |port| vec![format!("http://10.0.0.1:{port}")];
     let member =
         Member { id: 16, name: "m1".into(), peer_ur_ls: urls(2380), client_ur_ls: urls(2379), is_learner: false };
-    let members = MemberListAnswer(MemberListResponse { header: HEADER, members: vec![member] });
+    let members = MemberListOutput(MemberListResponse { header: HEADER, members: vec![member] });
     let [simple, _, json] = forms(&members, true);
     assert_eq!(simple, "10, started, m1, http://10.0.0.1:2380, http://10.0.0.1:2379, false\n");
     assert_eq!(
@@ -87,12 +87,12 @@ fn members_are_printed_with_their_ids_in_hex() {
 #[test]
 fn a_lease_prints_its_remaining_time_or_that_it_has_expired() {
     let keys = vec!["a".into(), "b".into()];
-    let answer = LeaseTimeToLiveResponse { header: HEADER, id: 0x1234, ttl: 9, granted_ttl: 10, keys };
-    let [simple, _, json] = forms(&TimeToLiveAnswer { answer, with_keys: true }, false);
+    let response = LeaseTimeToLiveResponse { header: HEADER, id: 0x1234, ttl: 9, granted_ttl: 10, keys };
+    let [simple, _, json] = forms(&TimeToLiveOutput { response, with_keys: true }, false);
     assert_eq!(simple, "lease 0000000000001234 granted with TTL(10s), remaining(9s), attached keys([a b])\n");
     assert!(json.ends_with(r#""raft_term":2,"id":4660,"ttl":9,"granted-ttl":10,"keys":["YQ==","Yg=="]}"#));
-    let answer = LeaseTimeToLiveResponse { id: 0x1234, ttl: -1, ..LeaseTimeToLiveResponse::default() };
-    let [simple, ..] = forms(&TimeToLiveAnswer { answer, with_keys: true }, false);
+    let response = LeaseTimeToLiveResponse { id: 0x1234, ttl: -1, ..LeaseTimeToLiveResponse::default() };
+    let [simple, ..] = forms(&TimeToLiveOutput { response, with_keys: true }, false);
     assert_eq!(simple, "lease 0000000000001234 already expired\n");
 }
 
@@ -104,7 +104,7 @@ fn a_role_lists_the_ranges_that_it_may_read_and_write() {
         range_end: range_end.into(),
     };
     let perm = vec![permission(0, "k", ""), permission(2, "a/", "a0"), permission(1, "z", "\0")];
-    let role = RoleAnswer { name: "r1".into(), answer: AuthRoleGetResponse { header: HEADER, perm } };
+    let role = RoleOutput { name: "r1".into(), response: AuthRoleGetResponse { header: HEADER, perm } };
     let [simple, ..] = forms(&role, false);
     assert_eq!(
         simple,
@@ -114,7 +114,7 @@ fn a_role_lists_the_ranges_that_it_may_read_and_write() {
 
 #[test]
 fn a_form_that_etcdctl_refuses_is_refused() {
-    let users = UserListAnswer(AuthUserListResponse { header: None, users: vec!["ann".into()] });
+    let users = UserListOutput(AuthUserListResponse { header: None, users: vec!["ann".into()] });
     assert_eq!(forms(&users, false), ["ann\n", "refused", r#"{"users":["ann"]}"#]);
     let refused = Printer { form: OutputForm::Table, hex: false }.print(&users).unwrap_err();
     assert_eq!(refused, Failure::Text(Exit::BadFeature, "table not supported as output format".into()));

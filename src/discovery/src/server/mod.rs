@@ -4,9 +4,9 @@
 //! It keeps its tokens in one file (`journal`), which a single task writes (`store`). `registry` has the rules, and
 //! `answers` the routes.
 
-mod answers;
 pub(crate) mod journal;
 mod registry;
+mod routes;
 mod store;
 
 use std::convert::Infallible;
@@ -21,7 +21,7 @@ use quorate_runtime::net::{Incoming, Listener};
 use quorate_runtime::sync::Semaphore;
 use quorate_runtime::{Rt, pin, select};
 
-use answers::DiscoveryRoutes;
+use routes::DiscoveryRoutes;
 use store::{RegistryStore, RegistryWriter};
 
 /// The limit on open connections. Connections beyond it are closed at once.
@@ -43,7 +43,7 @@ pub struct DiscoveryServer {
     rt: Rt,
     dir: PathBuf,
     writer: RegistryWriter,
-    answers: Arc<DiscoveryRoutes>,
+    routes: Arc<DiscoveryRoutes>,
 }
 
 impl DiscoveryServer {
@@ -54,14 +54,14 @@ impl DiscoveryServer {
     pub async fn open(rt: &Rt, dir: &Path, advertise_url: &str, limits: &Limits) -> Result<Self, String> {
         let (store, writer) = RegistryStore::open(rt, dir, limits).await?;
         let advertise_url = advertise_url.trim_end_matches('/').to_owned();
-        let answers = Arc::new(DiscoveryRoutes { rt: rt.clone(), pace: Default::default(), store, advertise_url });
-        Ok(Self { rt: rt.clone(), dir: dir.to_owned(), writer, answers })
+        let routes = Arc::new(DiscoveryRoutes { rt: rt.clone(), pace: Default::default(), store, advertise_url });
+        Ok(Self { rt: rt.clone(), dir: dir.to_owned(), writer, routes })
     }
 
     /// Serves clients until the disk fails, and returns the reason.
     pub async fn serve(self, mut listener: Box<dyn Listener>) -> String {
-        let Self { rt, dir, writer, answers } = self;
-        let advertise_url = answers.advertise_url.as_str();
+        let Self { rt, dir, writer, routes } = self;
+        let advertise_url = routes.advertise_url.as_str();
         tracing::info!(address = %listener.local_address(), advertise_url, data_dir = %dir.display(), "serving discovery");
         let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
         let writing = writer.run();
@@ -83,24 +83,24 @@ impl DiscoveryServer {
                 tracing::warn!(peer = %incoming.peer_address(), "closed a connection, because there are too many");
                 continue;
             };
-            let (own_rt, answers) = (rt.clone(), answers.clone());
+            let (own_rt, routes) = (rt.clone(), routes.clone());
             rt.spawn(Box::pin(async move {
-                serve_one(&own_rt, incoming, answers).await;
+                serve_one(&own_rt, incoming, routes).await;
                 drop(place);
             }));
         }
     }
 }
 
-async fn serve_one(rt: &Rt, incoming: Box<dyn Incoming>, answers: Arc<DiscoveryRoutes>) {
+async fn serve_one(rt: &Rt, incoming: Box<dyn Incoming>, routes: Arc<DiscoveryRoutes>) {
     let peer = incoming.peer_address();
     let stream = match incoming.into_stream() {
         Ok(stream) => stream,
         Err(error) => return tracing::debug!(%peer, %error, "the connection failed before it was served"),
     };
     let service = service_fn(move |request| {
-        let answers = answers.clone();
-        async move { Ok::<_, Infallible>(answers.answer(request).await) }
+        let routes = routes.clone();
+        async move { Ok::<_, Infallible>(routes.handle(request).await) }
     });
     let mut builder = http1::Builder::new();
     // No `Date` header is sent, because hyper would take the date from the host's clock.

@@ -67,9 +67,9 @@ impl RegistryStore {
 
     /// Makes a change, and returns when it is on disk. The outer error means that the disk has failed.
     pub async fn change(&self, wish: ChangeRequest) -> Result<Result<RegistryRecord, RegistryError>, DiskFailure> {
-        let (answer, answered) = oneshot::channel();
-        self.wishes.send((wish, answer)).await.map_err(|_| DiskFailure)?;
-        answered.await.map_err(|_| DiskFailure)
+        let (response, responded) = oneshot::channel();
+        self.wishes.send((wish, response)).await.map_err(|_| DiskFailure)?;
+        responded.await.map_err(|_| DiskFailure)
     }
 
     /// Returns a channel with the index of the newest change, on which a request can wait for the next change.
@@ -106,14 +106,14 @@ impl RegistryWriter {
                 () = self.rt.sleep_until(note_time_at) => None,
             };
             let at_secs = self.begun_secs + (self.rt.mono_now() - self.begun_at).as_secs();
-            let (record, answer) = match wish {
-                Some((wish, answer)) => {
+            let (record, response) = match wish {
+                Some((wish, response)) => {
                     let checked = lock(&self.registry).check(wish, at_secs);
                     match checked {
-                        Ok(record) => (record, Some(answer)),
+                        Ok(record) => (record, Some(response)),
                         Err(refusal) => {
                             // Fails if the client has given up.
-                            let _ = answer.send(Err(refusal));
+                            let _ = response.send(Err(refusal));
                             continue;
                         }
                     }
@@ -132,8 +132,8 @@ impl RegistryWriter {
                 registry.index()
             };
             self.changed.send_replace(index);
-            if let Some(answer) = answer {
-                let _ = answer.send(Ok(record));
+            if let Some(response) = response {
+                let _ = response.send(Ok(record));
             }
         }
     }

@@ -81,14 +81,14 @@ impl ServiceClient {
     pub async fn get(&mut self, key: &str, is_prefix: bool) -> Result<(Vec<KeyValue>, i64), ServiceError> {
         let range_end = if is_prefix { prefix_end(key) } else { Vec::new() };
         let request = RangeRequest { key: key.to_owned().into(), range_end: range_end.into(), ..Default::default() };
-        let answer = self.call(move |mut kv| {
+        let response = self.call(move |mut kv| {
             let request = request.clone();
             Box::pin(async move { kv.range(request).await })
         });
-        let answer = answer.await?;
-        let pairs = answer.kvs.into_iter().map(KeyValue::decode).collect::<Result<Vec<_>, _>>();
+        let response = response.await?;
+        let pairs = response.kvs.into_iter().map(KeyValue::decode).collect::<Result<Vec<_>, _>>();
         let pairs = pairs.map_err(|error| ServiceError::Failed(format!("the answer is not a key-value: {error}")))?;
-        Ok((pairs, answer.header.map_or(0, |header| header.revision)))
+        Ok((pairs, response.header.map_or(0, |header| header.revision)))
     }
 
     /// Writes a key. The write may be executed twice, because it is repeated if a server is unavailable.
@@ -115,12 +115,12 @@ impl ServiceClient {
             ..Default::default()
         };
         let watching = async {
-            let mut answers = WatchStream::with_watch(&connection, true, watch).await?;
-            while let Some(answer) = answers.next().await? {
-                if answer.canceled {
-                    return Err(Status::aborted(answer.cancel_reason));
+            let mut responses = WatchStream::with_watch(&connection, true, watch).await?;
+            while let Some(response) = responses.next().await? {
+                if response.canceled {
+                    return Err(Status::aborted(response.cancel_reason));
                 }
-                if !answer.events.is_empty() {
+                if !response.events.is_empty() {
                     return Ok(());
                 }
             }
@@ -151,7 +151,7 @@ impl ServiceClient {
                 };
                 let origin = connection.origin();
                 match call(KvClient::with_origin(connection, origin)).await {
-                    Ok(answer) => return Ok(answer.into_inner()),
+                    Ok(response) => return Ok(response.into_inner()),
                     Err(status) => {
                         // The next attempt also logs in anew.
                         self.connection = None;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use http::{Method, StatusCode, Uri};
 use serde::Deserialize;
 
-use super::requests::{HttpAnswer, HttpClient, parse_url};
+use super::requests::{HttpClient, HttpResponse, parse_url};
 use crate::form;
 
 /// How long a request may take, as in etcd's client.
@@ -93,16 +93,16 @@ impl TokenDirectory {
 
     /// Reads an entry; the directory itself if `name` is empty. Also returns the service's index.
     pub async fn get(&self, name: &str) -> Result<(Node, u64), KeysError> {
-        let answer = self.send(Method::GET, name, "", "", REQUEST_LIMIT).await?;
-        let index = answer.index.unwrap_or_default();
-        Ok((node(&answer)?, index))
+        let response = self.send(Method::GET, name, "", "", REQUEST_LIMIT).await?;
+        let index = response.index.unwrap_or_default();
+        Ok((node(&response)?, index))
     }
 
     /// Creates a file. Fails with [`KEY_EXISTS`] if it exists.
     pub async fn create(&self, name: &str, value: &str) -> Result<(), KeysError> {
         let form = form::encode("value", value);
-        let answer = self.send(Method::PUT, name, "?prevExist=false", &form, REQUEST_LIMIT).await?;
-        node(&answer).map(drop)
+        let response = self.send(Method::PUT, name, "?prevExist=false", &form, REQUEST_LIMIT).await?;
+        node(&response).map(drop)
     }
 
     /// Waits until an entry changes, from `index` on. It may also return without a change.
@@ -118,22 +118,22 @@ impl TokenDirectory {
         query: &str,
         form: &str,
         limit: Duration,
-    ) -> Result<HttpAnswer, KeysError> {
+    ) -> Result<HttpResponse, KeysError> {
         let slash = if name.is_empty() && !self.path.is_empty() { "" } else { "/" };
         let url = format!("{}{}{slash}{name}{query}", self.service, self.path);
         let url: Uri = url.parse().map_err(|_| KeysError::NotTheProtocol)?;
-        let answer = self.http.send(method, url, form, limit).await.map_err(KeysError::Unavailable)?;
-        match answer.status {
+        let response = self.http.send(method, url, form, limit).await.map_err(KeysError::Unavailable)?;
+        match response.status {
             status if status.is_server_error() => {
                 Err(KeysError::Unavailable(format!("{} returns server error [{status}]", self.service)))
             }
-            StatusCode::OK | StatusCode::CREATED => Ok(answer),
-            _ => Err(serde_json::from_slice(&answer.body).map_or(KeysError::NotTheProtocol, KeysError::Refused)),
+            StatusCode::OK | StatusCode::CREATED => Ok(response),
+            _ => Err(serde_json::from_slice(&response.body).map_or(KeysError::NotTheProtocol, KeysError::Refused)),
         }
     }
 }
 
-fn node(answer: &HttpAnswer) -> Result<Node, KeysError> {
-    let event: Event = serde_json::from_slice(&answer.body).map_err(|_| KeysError::NotTheProtocol)?;
+fn node(response: &HttpResponse) -> Result<Node, KeysError> {
+    let event: Event = serde_json::from_slice(&response.body).map_err(|_| KeysError::NotTheProtocol)?;
     Ok(event.node)
 }

@@ -16,11 +16,11 @@ use quorate_types::io_error_text;
 use quorate_types::secrets::without_url_passwords;
 
 /// The longest answer that is read.
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const REDIRECTS_MAX: usize = 10;
 
 /// An answer of the service.
-pub struct HttpAnswer {
+pub struct HttpResponse {
     pub status: StatusCode,
     /// etcd's index, if the answer has it.
     pub index: Option<u64>,
@@ -41,7 +41,7 @@ impl HttpClient {
             "" => None,
             given => Some(parse_proxy(given).map_err(|why| invalid_proxy(given, &why))?),
         };
-        Ok(Self { rt: rt.clone(), client: Client::new(rt, Box::new(tls), proxy, ANSWER_BYTES_MAX) })
+        Ok(Self { rt: rt.clone(), client: Client::new(rt, Box::new(tls), proxy, RESPONSE_BYTES_MAX) })
     }
 
     /// Sends a request with an optional form, and reads the whole answer. Follows redirections. `limit` is the time
@@ -49,16 +49,16 @@ impl HttpClient {
     ///
     /// # Errors
     /// There is no complete answer. The service may have executed the request.
-    pub async fn send(&self, method: Method, url: Uri, form: &str, limit: Duration) -> Result<HttpAnswer, String> {
+    pub async fn send(&self, method: Method, url: Uri, form: &str, limit: Duration) -> Result<HttpResponse, String> {
         let sending = async {
             let mut url = url;
             for _ in 0..=REDIRECTS_MAX {
-                let answer = self.client.send_once(request(&method, &url, form)?).await;
-                let (head, body) = answer.map_err(|error| io_error_text(&error))?.into_parts();
+                let response = self.client.send_once(request(&method, &url, form)?).await;
+                let (head, body) = response.map_err(|error| io_error_text(&error))?.into_parts();
                 let header = |name: &str| head.headers.get(name).and_then(|value| value.to_str().ok());
                 if !head.status.is_redirection() {
                     let index = header("x-etcd-index").and_then(|index| index.parse().ok());
-                    return Ok(HttpAnswer { status: head.status, index, body });
+                    return Ok(HttpResponse { status: head.status, index, body });
                 }
                 let to = header("location").ok_or("location header not set")?;
                 url = absolute(&url, to.parse().map_err(|_| format!("location header not valid URL: {to}"))?)?;

@@ -152,8 +152,8 @@ fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
     let by = Vec::from_iter(BTreeSet::from_iter(group.iter().map(|complaint| complaint.by)));
     let (name, by) = (night.name(about), names(night, &by));
     let time = if until - from >= SECOND { format!(" for {}", span(until - from)) } else { String::new() };
-    use Failure::{Closed, Name, NoAnswer, Refused, Silent, Tls, Unserved};
-    let kinds = [Tls, Refused, Name, NoAnswer, Unserved, Silent, Closed];
+    use Failure::{Closed, Name, NoResponse, Refused, Silent, Tls, Unserved};
+    let kinds = [Tls, Refused, Name, NoResponse, Unserved, Silent, Closed];
     let (cause, what) = match kinds.into_iter().find(|failure| proof(*failure).is_some()) {
         Some(Failure::Tls) => {
             (Cause::TlsFailure, format!("{by} could not connect to {name}{time}, because the TLS handshake failed."))
@@ -204,7 +204,7 @@ fn frozen_while_missed(night: &Night, group: &[&Complaint]) -> Option<Trouble> {
     let last = group.iter().map(|complaint| complaint.until).max()?;
     let back = group.iter().filter(|complaint| complaint.is_over).map(|complaint| complaint.until).min();
     let is_missed =
-        has(Failure::Silent) || has(Failure::Unserved) || (has(Failure::NoAnswer) && last - from > 3 * SECOND);
+        has(Failure::Silent) || has(Failure::Unserved) || (has(Failure::NoResponse) && last - from > 3 * SECOND);
     if !is_missed {
         return None;
     }
@@ -218,12 +218,12 @@ fn frozen_while_missed(night: &Night, group: &[&Complaint]) -> Option<Trouble> {
     let is_silent = silence.wake.is_none() || (lasts && silence.outlasts_timer(night, began));
     // A member whose database is blocked does not respond either. It logs the timeouts of its requests meanwhile.
     let is_blocked = !has(Failure::Silent)
-        && !has(Failure::NoAnswer)
+        && !has(Failure::NoResponse)
         && (silence.until < last || silence.until - silence.from < LAG);
     // etcd 3.6 does not log that a peer responds again, and an idle member may log nothing for hours.
     let back = back.or((!has(Failure::Silent) && silence.until > last + 2 * LAG).then_some(last));
     let proofs = group.iter().filter_map(|complaint| {
-        [Failure::Silent, Failure::NoAnswer, Failure::Unserved].iter().find_map(|how| complaint.failures.get(how))
+        [Failure::Silent, Failure::NoResponse, Failure::Unserved].iter().find_map(|how| complaint.failures.get(how))
     });
     (is_silent && !is_blocked).then(|| silence.judge(night, began, back).shown_by(proofs.copied().take(2)))
 }

@@ -69,7 +69,7 @@ pub fn find(night: &Night, complaints: &[Complaint], away: &Away, warnings: &[Tr
         } else if let Some(proof) = proof(Failure::Silent) {
             signs.push(sign(Strength::Certain, proof, night.event(proof).at - 4 * SECOND));
         } else if let Some(proof) =
-            [Failure::NoAnswer, Failure::Refused, Failure::Unserved, Failure::Closed].into_iter().find_map(proof)
+            [Failure::NoResponse, Failure::Refused, Failure::Unserved, Failure::Closed].into_iter().find_map(proof)
         {
             signs.push(sign(Strength::Either, proof, from));
         }
@@ -249,12 +249,12 @@ fn campaigns_in_vain(night: &Night, member: usize, away: &Away) -> Vec<Sign> {
         };
         let is_unheard = |at: Micros| takes_part(at) && at <= end + LAG && !peer.heard(own, at - slack, at + slack);
         let is_deaf = |at: Micros| {
-            let has_answered = night
+            let has_responded = night
                 .lines_between(other, at - slack, at + slack)
                 .any(|(_, event)| event.fact.kind == Kind::Voted && event.fact.peer == own.id);
             let leads =
                 night.leader_at(at) == Some(other) && !peer.logged(Kind::Campaign, at - 3 * night.election_timeout, at);
-            takes_part(at) && at <= end + LAG && (leads || has_answered) && !own.heard(peer, at - slack, at + slack)
+            takes_part(at) && at <= end + LAG && (leads || has_responded) && !own.heard(peer, at - slack, at + slack)
         };
         let tests = [(&is_unheard as &dyn Fn(Micros) -> bool, member, other), (&is_deaf, other, member)];
         for (is_vain, sender, receiver) in tests {
@@ -367,7 +367,7 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
     let refusal = refusals().next().filter(|_| links.keys().all(is_refused));
     let has_lost_some = signs
         .iter()
-        .any(|sign| matches!(failure(&sign), Some(Failure::Silent | Failure::NoAnswer | Failure::Unserved)));
+        .any(|sign| matches!(failure(&sign), Some(Failure::Silent | Failure::NoResponse | Failure::Unserved)));
     if let Some(refusal) = refusal.filter(|_| trouble.cause == Cause::Partition && !has_lost_some) {
         let sides = match trouble.members[..] {
             [one] => format!("between {} and its peers", night.name(one)),

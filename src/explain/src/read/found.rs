@@ -169,7 +169,7 @@ impl Found<'_> {
             "No route",
             "unreachable",
         ]) {
-            if reads_stream || error.starts_with("failed to read") { Failure::Silent } else { Failure::NoAnswer }
+            if reads_stream || error.starts_with("failed to read") { Failure::Silent } else { Failure::NoResponse }
         } else {
             Failure::Closed
         };

@@ -83,7 +83,7 @@ fn records_are_read_one_a_line_and_as_one_array() {
 }
 
 #[test]
-fn answers_of_queries_are_read() {
+fn responses_of_queries_are_read() {
     let night = long_night();
     let stream = |member: usize| {
         let own = night.iter().filter(|line| line.0 == member).rev();

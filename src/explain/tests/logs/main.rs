@@ -136,7 +136,7 @@ fn assert_slow_disk(night: &Night, form: &str) {
 }
 
 #[test]
-fn every_form_of_a_line_gives_the_same_answer() {
+fn every_form_of_a_line_gives_the_same_verdict() {
     let rfc = |line: &Line| format!("2024-05-06T{}000Z", clock(line.1));
     let syslog =
         |line: &Line, shift: f64| format!("{} {} etcd[7{}]: ", &clock(line.1 + shift)[..8], NAMES[line.0], line.0);
@@ -313,7 +313,7 @@ fn broken_rules_of_raft_are_found() {
 }
 
 #[test]
-fn short_excerpts_of_one_member_get_an_answer() {
+fn short_excerpts_of_one_member_get_a_verdict() {
     let campaigns = [0, 2, 3]
         .map(|second| format!("raft2024/05/06 12:00:0{second} INFO: $a is starting a new election at term 1{second}\n"))
         .concat();

@@ -31,19 +31,19 @@ pub struct Client {
     tls: Box<dyn TlsClient>,
     proxy: Option<Proxy>,
     pool: Pool,
-    answer_bytes_max: usize,
+    response_bytes_max: usize,
 }
 
 impl Client {
     /// A client that reads answers of at most `answer_bytes_max`.
-    pub fn new(rt: &Rt, tls: Box<dyn TlsClient>, proxy: Option<Proxy>, answer_bytes_max: usize) -> Self {
-        Self { rt: rt.clone(), tls, proxy, pool: Pool::new(rt, None), answer_bytes_max }
+    pub fn new(rt: &Rt, tls: Box<dyn TlsClient>, proxy: Option<Proxy>, response_bytes_max: usize) -> Self {
+        Self { rt: rt.clone(), tls, proxy, pool: Pool::new(rt, None), response_bytes_max }
     }
 
     /// Sends a request over a connection of its own, so that it arrives at most once, and reads the whole answer.
     pub async fn send_once(&self, request: Request<Bytes>) -> io::Result<Response<Bytes>> {
         let (url, request) = self.addressed(request)?;
-        Connection::fetch(Box::pin(self.connect(&url)).await?, request, self.answer_bytes_max).await
+        Connection::fetch(Box::pin(self.connect(&url)).await?, request, self.response_bytes_max).await
     }
 
     /// Sends a request that may arrive several times, and reads the whole answer. Connections are used again.
@@ -51,7 +51,7 @@ impl Client {
         let (url, request) = self.addressed(request)?;
         let server = format!("{}://{}", scheme(&url), host_and_port(&url));
         let response = self.pool.send(&server, request, true, Box::pin(self.connect(&url))).await?;
-        whole(response, self.answer_bytes_max).await
+        whole(response, self.response_bytes_max).await
     }
 
     /// The URL of `request`, and the request with the target and the headers for the next hop.
@@ -156,7 +156,7 @@ mod tests {
     }
 
     /// The first bytes of a tunnel whose proxy sends `answer`.
-    fn through_proxy(answer: &'static str) -> Result<String, String> {
+    fn through_proxy(response: &'static str) -> Result<String, String> {
         TokioRuntime::run(1, async move |_| {
             let (ours, mut theirs) = tokio::io::duplex(1024);
             let proxy =
@@ -166,7 +166,7 @@ mod tests {
                 let mut asked = vec![0; expected.len()];
                 theirs.read_exact(&mut asked).await.unwrap();
                 assert_eq!(asked, expected);
-                theirs.write_all(answer.as_bytes()).await.unwrap();
+                theirs.write_all(response.as_bytes()).await.unwrap();
             };
             let (stream, ()) = join!(tunnel(Box::new(ours), &proxy, "h:443"), serving);
             let mut first = [0; 5];
@@ -177,12 +177,12 @@ mod tests {
 
     #[test]
     fn any_success_opens_a_tunnel_and_loses_no_byte() {
-        for answer in [
+        for response in [
             "HTTP/1.1 200 OK\r\n\r\nhello",
             "HTTP/1.0 200 Connection established\r\nContent-Length: 0\r\n\r\nhello",
             "HTTP/1.1 201 Created\r\n\r\nhello",
         ] {
-            assert_eq!(through_proxy(answer).as_deref(), Ok("hello"), "{answer}");
+            assert_eq!(through_proxy(response).as_deref(), Ok("hello"), "{response}");
         }
         let refused = through_proxy("HTTP/1.1 407 Who\r\nContent-Length: 9\r\n\r\n").unwrap_err();
         assert!(refused.starts_with("it answers 407 Proxy Authentication Required for h:443"), "{refused}");

@@ -50,8 +50,8 @@ where
     /// Sends `request`, and waits for the head of the answer. Its body comes while the connection is
     /// [driven](Self::drive).
     pub async fn send(&mut self, request: Request<B>) -> Result<Response<Incoming>, hyper::Error> {
-        let answer = self.sender.send_request(request);
-        self.drive(answer).await
+        let response = self.sender.send_request(request);
+        self.drive(response).await
     }
 
     /// Sends `request` as the only one over `stream`, and reads an answer of at most `limit_bytes`.

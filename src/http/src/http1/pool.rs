@@ -25,7 +25,7 @@ const IDLE_MAX: usize = 128;
 #[derive(Clone)]
 pub struct Pool {
     rt: Rt,
-    answer_limit: Option<Duration>,
+    response_limit: Option<Duration>,
     idle: Arc<Mutex<BTreeMap<String, Vec<Sender>>>>,
 }
 
@@ -37,8 +37,8 @@ struct SendFailure {
 
 impl Pool {
     /// A pool without connections. Its requests wait at most `answer_limit` for the head of their answer.
-    pub fn new(rt: &Rt, answer_limit: Option<Duration>) -> Self {
-        Self { rt: rt.clone(), answer_limit, idle: Arc::default() }
+    pub fn new(rt: &Rt, response_limit: Option<Duration>) -> Self {
+        Self { rt: rt.clone(), response_limit, idle: Arc::default() }
     }
 
     /// Sends `request` over an unused connection to `server`, or else over the stream of `connecting`. Returns when the
@@ -70,7 +70,7 @@ impl Pool {
         request: Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, SendFailure> {
         let sending = sender.send_request(request);
-        let sent = match self.answer_limit {
+        let sent = match self.response_limit {
             None => sending.await,
             Some(limit) => timeout(&*self.rt, limit, sending)
                 .await

@@ -176,7 +176,7 @@ fn data_from_the_server_clears_all_strikes() {
 }
 
 #[test]
-fn answers_to_the_servers_own_pings_and_http1_pass() {
+fn responses_to_the_servers_own_pings_and_http1_pass() {
     let mut connection = PingedConnection::opened(100, true);
     assert!(connection.receive(&PING_ACK.repeat(20)));
     let mut http1 = PingedConnection::new(100);

@@ -53,7 +53,7 @@ impl Waiters {
 
     /// Keeps the outcome of a request until [`Waiters::send_due`], if a caller of this member waits for it. `took` is the
     /// time of applying it.
-    pub(crate) fn answer_later(&mut self, request_id: u64, outcome: ProposalOutcome, took: Duration) {
+    pub(crate) fn respond_later(&mut self, request_id: u64, outcome: ProposalOutcome, took: Duration) {
         if let Some((ProposalWaiter { reactor, reply, admitted, .. }, _)) = self.by_request.remove(&request_id) {
             admitted.into_iter().for_each(|admitted| admitted.applied_in(took));
             self.due.keep(reactor, reply, outcome);
@@ -117,9 +117,9 @@ mod tests {
                 outcome
             };
             let (published, applied, waiting) = (add(1), add(2), add(3));
-            waiters.answer_later(1, Error::KeyNotFound.into(), Duration::ZERO);
+            waiters.respond_later(1, Error::KeyNotFound.into(), Duration::ZERO);
             waiters.send_due();
-            waiters.answer_later(2, Error::KeyNotFound.into(), Duration::ZERO);
+            waiters.respond_later(2, Error::KeyNotFound.into(), Duration::ZERO);
             waiters.fail_all();
             assert_eq!(published.await.unwrap().result.unwrap_err(), Error::KeyNotFound);
             assert_eq!(applied.await.unwrap().result.unwrap_err(), Error::Stopped);

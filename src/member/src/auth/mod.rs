@@ -29,7 +29,7 @@ use quorate_jwt::{TokenClaims, TokenKind};
 use quorate_proto::etcdserverpb::{InternalAuthenticateRequest, InternalRaftRequest, RequestHeader};
 use quorate_runtime::Rt;
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_store::{Auth, AuthAnswer, AuthInfo, KeyAccess, Response, StoreReader};
+use quorate_store::{Auth, AuthInfo, AuthOutcome, KeyAccess, Response, StoreReader};
 use quorate_types::{Error, LeaseId};
 use sha2::{Digest as _, Sha256};
 
@@ -174,8 +174,9 @@ impl Logins {
                 simple_token: prefix.clone(),
             };
             let request = InternalRaftRequest { authenticate: Some(authenticate), ..InternalRaftRequest::default() };
-            let answer = self.proposer.propose(request).await?;
-            let Response::Auth { answer: AuthAnswer::Authenticated { username, revision, index }, .. } = answer else {
+            let response = self.proposer.propose(request).await?;
+            let Response::Auth { response: AuthOutcome::Authenticated { username, revision, index }, .. } = response
+            else {
                 tracing::error!("a login got the response of another kind of request");
                 return Err(Error::AuthFailed);
             };
@@ -243,10 +244,10 @@ impl Logins {
         if self.reader.auth().check_admin(&info).is_ok() {
             return Ok(());
         }
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let question = ApplyCommand::CheckLeaseKeys { info, access, id, reply };
         self.apply_commands.send(question).map_err(|_gone| Error::Stopped)?;
-        answer.await.map_err(|_gone| Error::Stopped)?
+        response.await.map_err(|_gone| Error::Stopped)?
     }
 }
 

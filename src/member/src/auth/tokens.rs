@@ -10,7 +10,7 @@ use std::time::Duration;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::random::Random;
 use quorate_runtime::{Rt, bug, tunable};
-use quorate_store::{AuthAnswer, Command, Response};
+use quorate_store::{AuthOutcome, Command, Response};
 use quorate_types::{Error, LogIndex};
 use sha2::{Digest as _, Sha256};
 
@@ -106,10 +106,10 @@ impl SimpleTokens {
 
     /// Makes `change` if its entry was applied with success. The apply loop calls it before the client gets its answer.
     pub fn follow(&self, change: TokenChange, result: &Result<Response, Error>) {
-        let Ok(Response::Auth { answer, .. }) = result else { return };
+        let Ok(Response::Auth { response, .. }) = result else { return };
         match change {
             TokenChange::Granted(prefix) if !prefix.is_empty() => {
-                if let AuthAnswer::Authenticated { username, index, .. } = answer {
+                if let AuthOutcome::Authenticated { username, index, .. } = response {
                     self.remember(&token(&prefix, *index), username.clone());
                 }
             }

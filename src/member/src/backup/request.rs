@@ -31,7 +31,7 @@ pub enum SnapshotRequestError {
         "the member does not answer: it is still starting, or is busy with another backup. Try \
          again later, stop it first, or use `quoratectl snapshot save`"
     )]
-    NoAnswer,
+    NoResponse,
     /// The member's process has ended.
     #[error("the member has stopped during the backup: run the command again")]
     Stopped,
@@ -73,7 +73,7 @@ impl SnapshotRequest {
         }
         // The tool that made the earlier request has given up by now. Its file must not block the next backup.
         let _ = rt.remove_file(&path);
-        Err(SnapshotRequestError::NoAnswer)
+        Err(SnapshotRequestError::NoResponse)
     }
 
     /// The file of the request. The member must have the right to write it.
@@ -95,8 +95,8 @@ impl SnapshotRequest {
         loop {
             // The member may answer just before it stops, so the lock is examined first.
             let has_stopped = data_dir::lock(rt, &self.data_dir).is_ok();
-            if let Some(answer) = request_file::read_answer(&*self.file).map_err(at(&path))? {
-                return answer.map_err(SnapshotRequestError::Refused);
+            if let Some(response) = request_file::read_response(&*self.file).map_err(at(&path))? {
+                return response.map_err(SnapshotRequestError::Refused);
             }
             let len_bytes = self.file.len_bytes().map_err(at(&path))?;
             if len_bytes != written_bytes {
@@ -109,7 +109,7 @@ impl SnapshotRequest {
                     // An error is ignored: a leftover request only makes the member write one needless snapshot.
                     let _ = rt.remove_file(&path);
                 }
-                return Err(if has_stopped { SnapshotRequestError::Stopped } else { SnapshotRequestError::NoAnswer });
+                return Err(if has_stopped { SnapshotRequestError::Stopped } else { SnapshotRequestError::NoResponse });
             }
             rt.sleep(LOOK_INTERVAL).await;
         }

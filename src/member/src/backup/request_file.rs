@@ -22,7 +22,7 @@ const FAILED: u8 = 2;
 const REASON_BYTES_MAX: u64 = 4096;
 
 /// The id of the cluster whose snapshot is in the file, or the reason why there is no snapshot.
-pub type SnapshotAnswer = Result<ClusterId, String>;
+pub type SnapshotResult = Result<ClusterId, String>;
 
 /// The name of the file until the member has opened it.
 pub fn path(data_dir: &Path) -> PathBuf {
@@ -30,8 +30,8 @@ pub fn path(data_dir: &Path) -> PathBuf {
 }
 
 /// Writes the member's answer, which completes the file.
-pub fn write_answer(file: &dyn File, answer: &SnapshotAnswer) -> io::Result<()> {
-    match answer {
+pub fn write_response(file: &dyn File, response: &SnapshotResult) -> io::Result<()> {
+    match response {
         Ok(cluster_id) => {
             file.write_all_at(&cluster_id.0.to_be_bytes(), 1)?;
             file.write_all_at(&[DONE], 0)
@@ -45,7 +45,7 @@ pub fn write_answer(file: &dyn File, answer: &SnapshotAnswer) -> io::Result<()> 
 }
 
 /// Reads the member's answer. `None` while the file is not complete.
-pub fn read_answer(file: &dyn File) -> io::Result<Option<SnapshotAnswer>> {
+pub fn read_response(file: &dyn File) -> io::Result<Option<SnapshotResult>> {
     if file.len_bytes()? < CONTENT_OFFSET {
         return Ok(None);
     }

@@ -10,7 +10,7 @@ use quorate_runtime::{select, tunable};
 use quorate_store::StoreReader;
 use quorate_types::{ClusterId, Error};
 
-use super::request_file::{self, CONTENT_OFFSET, SnapshotAnswer};
+use super::request_file::{self, CONTENT_OFFSET, SnapshotResult};
 use crate::calls::linearizer::Linearizer;
 use crate::maintenance::disk_room::DiskRoom;
 use crate::maintenance::save::{self, SnapshotPiece};
@@ -42,13 +42,13 @@ impl BackupResponder {
             }
             // If a request exists and cannot be opened, the tool reports that it gets no answer.
             let Ok(file) = self.take_request().await else { continue };
-            let answer = self.write_snapshot(&file).await;
-            match &answer {
+            let response = self.write_snapshot(&file).await;
+            match &response {
                 Ok(_) => tracing::info!("wrote a snapshot for a backup"),
                 Err(error) => tracing::warn!(error, "failed to write a snapshot for a backup"),
             }
-            let answering = self.disk_room.on_worker(move |_, _| request_file::write_answer(&*file, &answer));
-            if let Err(error) = answering.await {
+            let responding = self.disk_room.on_worker(move |_, _| request_file::write_response(&*file, &response));
+            if let Err(error) = responding.await {
                 tracing::warn!(%error, "failed to answer the request for a backup");
             }
         }
@@ -64,7 +64,7 @@ impl BackupResponder {
         taking.await
     }
 
-    async fn write_snapshot(&self, file: &Arc<dyn File>) -> SnapshotAnswer {
+    async fn write_snapshot(&self, file: &Arc<dyn File>) -> SnapshotResult {
         self.linearizer.linearize().await.map_err(|error| {
             format!(
                 "it cannot confirm that it has all acknowledged writes ({error}). If the quorum is lost, stop the member and \

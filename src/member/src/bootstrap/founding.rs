@@ -62,8 +62,8 @@ pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<FoundingPlan, StartE
 
     // Unlike in etcd, all are asked at once, so that members that do not answer cost one second together.
     let asked = initial_cluster::urls_of_others(config).into_iter().map(|url| others::members(rt, url, ASK_LIMIT));
-    for answer in join_all(asked).await {
-        match answer {
+    for response in join_all(asked).await {
+        match response {
             Ok(cluster)
                 if cluster.get(own).is_some_and(|member| !member.client_urls.is_empty())
                     && !bug!("empty-directory-taken-back") =>

@@ -153,10 +153,10 @@ pub async fn is_compatible(
     let is_voter = added.is_some_and(|own| !own.is_learner);
     let limit = config.request_timeout();
     let asked = others.iter().map(|member| others::versions(rt, member, limit));
-    let answers = join_all(asked).await;
+    let responses = join_all(asked).await;
     let own = EtcdVersion::parse(config.server_version).expect("a release has a version");
     let (mut oldest, mut newest) = (OLDEST_PEER, own);
-    let voters = others.iter().zip(&answers).filter(|(member, _)| !member.is_learner);
+    let voters = others.iter().zip(&responses).filter(|(member, _)| !member.is_learner);
     let (all, running) = (voters.clone().count() + 1, voters.filter(|(_, version)| version.is_some()).count());
     let limit = if is_voter && running <= all / 2 { ASK_WITHOUT_QUORUM_LIMIT } else { limit };
     if ask_about_downgrade(rt, others, limit).await {
@@ -168,8 +168,8 @@ pub async fn is_compatible(
     // A new cluster keeps its first version until all members have answered. If only members are missing that have never run,
     // they would wait for each other, so the members' own versions count.
     let is_awaited = |(member, told): (&StoredMember, &Option<_>)| told.is_none() && !member.name.is_empty();
-    let is_last = added.is_some() && !others.iter().zip(&answers).any(is_awaited);
-    for (member, told) in others.iter().zip(answers).filter_map(|(member, told)| Some((member, told?))) {
+    let is_last = added.is_some() && !others.iter().zip(&responses).any(is_awaited);
+    for (member, told) in others.iter().zip(responses).filter_map(|(member, told)| Some((member, told?))) {
         let version =
             if is_last && Version::parse(&told.cluster) == Some(OLDEST) { told.release } else { told.cluster };
         let remote_member_id = member.id;
@@ -208,8 +208,8 @@ pub async fn is_compatible(
 /// state is replicated.
 async fn ask_about_downgrade(rt: &Rt, others: &[StoredMember], limit: Duration) -> bool {
     for member in others {
-        if let Some(answer) = others::is_downgrading(rt, member, limit).await {
-            return answer;
+        if let Some(response) = others::is_downgrading(rt, member, limit).await {
+            return response;
         }
     }
     false

@@ -55,8 +55,8 @@ impl fmt::Display for ClusterListing {
 }
 
 async fn get(rt: &Rt, url: &str, path: &str, limit: Duration) -> Result<(StatusCode, HeaderMap, Bytes), String> {
-    let answer = peer_http::call(rt, url, Method::GET, path, HeaderMap::new(), Bytes::new(), limit).await;
-    answer.map_err(|error| error.to_string())
+    let response = peer_http::call(rt, url, Method::GET, path, HeaderMap::new(), Bytes::new(), limit).await;
+    response.map_err(|error| error.to_string())
 }
 
 /// Asks the member at `url` for the list of members (`GET /members`). The error names the URL and says what was wrong
@@ -79,7 +79,7 @@ pub async fn members(rt: &Rt, url: &str, limit: Duration) -> Result<ClusterListi
 /// Asks `member` for its own and the cluster's version (`GET /version`), at the first of its URLs that answers. Returns `None`, and
 /// warns, if none does.
 pub async fn versions(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<VersionResponse> {
-    first_answer(rt, member, "/version", limit, |body| {
+    first_response(rt, member, "/version", limit, |body| {
         serde_json::from_slice::<VersionResponse>(body).map_err(|error| error.to_string())
     })
     .await
@@ -88,7 +88,7 @@ pub async fn versions(rt: &Rt, member: &StoredMember, limit: Duration) -> Option
 /// Asks `member` whether the cluster is being downgraded (`GET /downgrade/enabled`). Returns `None`, and warns, if it
 /// does not answer.
 pub async fn is_downgrading(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<bool> {
-    first_answer(rt, member, "/downgrade/enabled", limit, |body| match body.trim_ascii() {
+    first_response(rt, member, "/downgrade/enabled", limit, |body| match body.trim_ascii() {
         b"true" => Ok(true),
         b"false" => Ok(false),
         other => Err(format!("neither true nor false: {}", String::from_utf8_lossy(other))),
@@ -97,7 +97,7 @@ pub async fn is_downgrading(rt: &Rt, member: &StoredMember, limit: Duration) -> 
 }
 
 /// The first answer from one of `member`'s URLs that `read` understands.
-async fn first_answer<T>(
+async fn first_response<T>(
     rt: &Rt,
     member: &StoredMember,
     path: &str,
@@ -105,12 +105,12 @@ async fn first_answer<T>(
     read: impl Fn(&[u8]) -> Result<T, String>,
 ) -> Option<T> {
     for url in &member.peer_urls {
-        let answer = match get(rt, url, path, limit).await {
+        let response = match get(rt, url, path, limit).await {
             Ok((_, _, body)) => read(&body),
             Err(error) => Err(error),
         };
-        match answer {
-            Ok(answer) => return Some(answer),
+        match response {
+            Ok(response) => return Some(response),
             Err(error) => {
                 let address = format!("{url}{path}");
                 tracing::warn!(address, remote_member_id = %member.id, error, "failed to reach the peer URL");

@@ -49,18 +49,18 @@ impl Linearizer {
         }
         // A caller that wants to know whether this member leads gains nothing from another leader's answer.
         let asks_again = self.asks_again && confirmed.is_none();
-        let answered = async {
+        let responded = async {
             loop {
-                let (applied, answer) = oneshot::channel();
+                let (applied, response) = oneshot::channel();
                 self.reads.send(ReadWaiter { confirmed: confirmed.take(), applied }).map_err(|_gone| Error::Stopped)?;
-                match answer.await.unwrap_or(Err(Error::Stopped)) {
+                match response.await.unwrap_or(Err(Error::Stopped)) {
                     Err(Error::LeaderChanged) if asks_again => {}
-                    answer => return answer,
+                    response => return response,
                 }
             }
         };
-        match clock::timeout(&*self.rt, self.request_timeout, answered).await {
-            Ok(answer) => answer,
+        match clock::timeout(&*self.rt, self.request_timeout, responded).await {
+            Ok(response) => response,
             Err(clock::Elapsed) => {
                 self.slow_read_indexes.inc();
                 Err(Error::Timeout)

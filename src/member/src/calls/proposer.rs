@@ -12,8 +12,8 @@ use quorate_proto::raftpb::ConfChange;
 use quorate_runtime::Rt;
 use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_store::v2::V2Answer;
-use quorate_store::{ApplyCost, Response, StoreError, StoreReader, UnreadAnswer};
+use quorate_store::v2::V2Outcome;
+use quorate_store::{ApplyCost, Response, StoreError, StoreReader, UnreadResponse};
 use quorate_types::{Error, MemberId, Term};
 
 use crate::admission::writes::{WriteBound, WriteCost};
@@ -94,12 +94,12 @@ impl Proposer {
         caller: Option<u64>,
         decision: Option<Box<LeaseDecision>>,
         mut request: Box<InternalRaftRequest>,
-    ) -> Result<(Response, Option<Box<UnreadAnswer>>), Error> {
+    ) -> Result<(Response, Option<Box<UnreadResponse>>), Error> {
         let (operation, begun_at) = (Operation::of(&request), self.rt.mono_now());
         let outcome = self.propose_untimed(caller, decision, &mut request, begun_at).await.unwrap_or_else(Into::into);
         let ProposalOutcome { result, apply_began_at, unread } = outcome;
         let now = self.rt.mono_now();
-        self.times.answered(operation, result.is_ok(), now - begun_at);
+        self.times.on_response(operation, result.is_ok(), now - begun_at);
         if let Some(apply_began_at) = apply_began_at
             && now - begun_at > trace::LONG
         {
@@ -109,7 +109,7 @@ impl Proposer {
     }
 
     /// Reads what the answer to an applied entry lacks. After an error the caller cannot know that it was applied.
-    async fn complete(&self, mut response: Response, unread: UnreadAnswer) -> Result<Response, Error> {
+    async fn complete(&self, mut response: Response, unread: UnreadResponse) -> Result<Response, Error> {
         let length = if unread.is_small() { ReadLength::Short } else { ReadLength::Long };
         self.readers.run(length, move || unread.fill(&mut response).map(|()| response)).await?.map_err(|error| {
             if !matches!(error, StoreError::Closed { .. }) {
@@ -155,7 +155,7 @@ impl Proposer {
     ///
     /// # Errors
     /// `LeaderChanged` if a request with an expiration was lost: it needs a new time.
-    pub(crate) async fn propose_v2(&self, mut request: Request) -> Result<V2Answer, Error> {
+    pub(crate) async fn propose_v2(&self, mut request: Request) -> Result<V2Outcome, Error> {
         request.id = self.request_ids.next();
         let data = Bytes::from(request.encode_to_vec());
         if data.len() > self.config.max_request_bytes.min(REQUEST_BYTES_MAX) {
@@ -170,7 +170,7 @@ impl Proposer {
         let conditions = Conditions { cost, repeats, ..Conditions::default() };
         let outcome = self.submit(request.id, conditions, self.rt.mono_now(), ProposalBody::Request(data)).await?;
         match outcome.result? {
-            Response::V2(answer) => Ok(answer),
+            Response::V2(response) => Ok(response),
             response => unreachable!("the answer to a request about v2 keys is {response:?}"),
         }
     }
@@ -185,7 +185,7 @@ impl Proposer {
         let conditions = Conditions { only_in: Some(term), ..Conditions::default() };
         let body = ProposalBody::Request(Bytes::from(request.encode_to_vec()));
         let result = self.submit(request_id, conditions, begun_at, body).await.and_then(|outcome| outcome.result);
-        self.times.answered(Operation::of(&request), result.is_ok(), self.rt.mono_now() - begun_at);
+        self.times.on_response(Operation::of(&request), result.is_ok(), self.rt.mono_now() - begun_at);
         result
     }
 
@@ -209,7 +209,7 @@ impl Proposer {
             return Err(Error::Stopped);
         }
         let (deadline, reactor) = (begun_at + self.config.request_timeout(), self.rt.current_reactor());
-        let answered = pin!(async {
+        let responded = pin!(async {
             loop {
                 let admitted = self.bound.enter(caller, cost).await;
                 let (reply, outcome) = oneshot::channel();
@@ -227,7 +227,7 @@ impl Proposer {
         // The member's loops know best why a request has timed out, and answer it at their next tick. But a loop has no
         // ticks while it waits for a stalled disk or applies a long transaction.
         let limit = self.config.request_timeout() + TICKS_MAX * Duration::from_millis(self.config.heartbeat_ms);
-        let outcome = clock::timeout(&*self.rt, limit, answered).await;
+        let outcome = clock::timeout(&*self.rt, limit, responded).await;
         let mut outcome = outcome.unwrap_or(Error::Timeout.into());
         if let Err(error @ Error::Timeout) = &mut outcome.result {
             *error = self.timeout_causes.of(begun_at);

@@ -119,10 +119,10 @@ pub(crate) fn tell_of_write(
 
 fn revision(response: &Response) -> Option<i64> {
     let header = match response {
-        Response::Put(answer) => &answer.header,
-        Response::DeleteRange(answer) => &answer.header,
-        Response::Txn(answer) => &answer.header,
-        Response::Compaction(answer) => &answer.header,
+        Response::Put(response) => &response.header,
+        Response::DeleteRange(response) => &response.header,
+        Response::Txn(response) => &response.header,
+        Response::Compaction(response) => &response.header,
         _ => return None,
     };
     header.as_ref().map(|header| header.revision)

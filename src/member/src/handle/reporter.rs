@@ -25,7 +25,7 @@ impl Member {
                 {
                     self.parts.core.status.health.findings().priorities.insert(id, priority);
                 }
-                let reply = Box::pin(disk_room::answer::to(
+                let reply = Box::pin(disk_room::respond::to(
                     &self.parts.core,
                     &self.parts.readers,
                     &self.parts.transport,

@@ -56,9 +56,9 @@ impl LeaderConnections {
         };
         let mut headers = HeaderMap::new();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/protobuf"));
-        let (status, _, answer) = connection.ask(&Method::POST, &Uri::from_static(path), headers, question).await?;
+        let (status, _, response) = connection.ask(&Method::POST, &Uri::from_static(path), headers, question).await?;
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).push(connection);
-        Ok((status, answer))
+        Ok((status, response))
     }
 
     /// Takes the most recently used connection that still works. Closes connections to other addresses.

@@ -31,9 +31,9 @@ const RETRY_AFTER: Duration = Duration::from_millis(50);
 const TIME_TO_LIVE: &str = "/leases/internal";
 
 /// The leader's refusals on its peer port. Members of every version, also of etcd, use the same texts.
-pub struct LeasePeerAnswer;
+pub struct LeaseRefusal;
 
-impl LeasePeerAnswer {
+impl LeaseRefusal {
     /// There is no such lease (status 404).
     pub const NOT_FOUND: &'static str = "lease not found";
     /// The leader has not applied everything that was committed within [`LeasePeerAnswer::LIMIT`] (status 408).
@@ -79,14 +79,14 @@ impl LeaderClient {
                 match here().await {
                     // This member was deposed meanwhile, so the new leader is asked next.
                     Err(Error::NotPrimary) if self.status.leads_in() != leads_in => was_deposed = true,
-                    answer => return answer,
+                    response => return response,
                 }
             } else {
                 let left = deadline.max(rt.mono_now()) - rt.mono_now();
                 select! {
                     biased;
-                    answer = there(left.min(self.config.peer_dial_timeout() + self.config.election_timeout())) => if let Some(answer) = answer {
-                        return answer;
+                    response = there(left.min(self.config.peer_dial_timeout() + self.config.election_timeout())) => if let Some(response) = response {
+                        return response;
                     },
                     () = self.leader_is_replaced(self.status.leader()) => continue,
                 }
@@ -127,10 +127,10 @@ impl LeaderClient {
             let turn = self.connections.turn().await;
             self.ask_leader(&turn, self.status.leader()?, TIME_TO_LIVE, question.encode_to_vec().into()).await
         };
-        let answer = clock::timeout(&*self.rt, limit, Box::pin(asking)).await.ok()??;
-        let left = answer.map(|body| {
-            let answer = LeaseInternalResponse::decode(body).ok()?.lease_time_to_live_response?;
-            Some(TimeToLive { granted_secs: answer.granted_ttl, left_secs: answer.ttl.max(0), keys: answer.keys })
+        let response = clock::timeout(&*self.rt, limit, Box::pin(asking)).await.ok()??;
+        let left = response.map(|body| {
+            let response = LeaseInternalResponse::decode(body).ok()?.lease_time_to_live_response?;
+            Some(TimeToLive { granted_secs: response.granted_ttl, left_secs: response.ttl.max(0), keys: response.keys })
         });
         left.transpose()
     }
@@ -153,7 +153,7 @@ impl LeaderClient {
                     mark!("leader_asked_about_a_lease");
                     return Some(Ok(body));
                 }
-                Ok((StatusCode::NOT_FOUND, body)) if says(&body, LeasePeerAnswer::NOT_FOUND) => {
+                Ok((StatusCode::NOT_FOUND, body)) if says(&body, LeaseRefusal::NOT_FOUND) => {
                     return Some(Err(Error::LeaseNotFound));
                 }
                 Ok((status, body)) => tracing::debug!(

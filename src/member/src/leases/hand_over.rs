@@ -63,8 +63,9 @@ impl LeaseRevoker {
             let body = Bytes::from(HandedLeases { term: term.0, ids, left_ms }.encode_to_vec());
             for url in &urls {
                 let (headers, limit) = (HeaderMap::new(), self.proposer.config.request_timeout());
-                let answer = peer_http::call(&self.rt, url, Method::POST, HAND_OVER_PATH, headers, body.clone(), limit);
-                if let Ok((StatusCode::OK, ..)) = answer.await {
+                let response =
+                    peer_http::call(&self.rt, url, Method::POST, HAND_OVER_PATH, headers, body.clone(), limit);
+                if let Ok((StatusCode::OK, ..)) = response.await {
                     continue 'requests;
                 }
             }

@@ -56,7 +56,7 @@ use expiry::propose_checkpoints;
 
 pub use connections::LeaderConnections;
 pub use expiry::LeaseRevoker;
-pub use forward::{LeaderClient, LeasePeerAnswer};
+pub use forward::{LeaderClient, LeaseRefusal};
 pub use hand_over::HAND_OVER_PATH;
 pub use lessor::{LeaseChange, Lessor, now};
 
@@ -145,7 +145,7 @@ impl LeaseHandler {
         let once_confirmed = || {
             // Looked up first: once a revocation is no longer listed, the count has followed it.
             let may_be_revoked = self.status.revocations.may_wait_for(id);
-            let Some(ttl_secs) = self.count_renewal(id) else { return Some(limit.min(LeasePeerAnswer::LIMIT)) };
+            let Some(ttl_secs) = self.count_renewal(id) else { return Some(limit.min(LeaseRefusal::LIMIT)) };
             renewed = Some(ttl_secs).filter(|_| !may_be_revoked);
             may_be_revoked.then_some(limit)
         };
@@ -193,7 +193,7 @@ impl LeaseHandler {
         with_keys: bool,
         limit: Duration,
     ) -> Result<TimeToLive, Error> {
-        self.confirm_lead(limit, || Some(limit.min(LeasePeerAnswer::LIMIT))).await?;
+        self.confirm_lead(limit, || Some(limit.min(LeaseRefusal::LIMIT))).await?;
         let keys = if with_keys { self.keys_on(id).await? } else { Vec::new() };
         if self.lessor.counts_in(&self.status).is_none() {
             return Err(Error::NotPrimary);
@@ -229,25 +229,25 @@ impl LeaseHandler {
         let (tell, told) = oneshot::channel();
         let applied = self.linearizer.linearize_confirming(Some(tell));
         pin!(applied);
-        let answer = select! {
+        let response = select! {
             biased;
             Ok(()) = told => {
                 let Some(limit) = confirmed() else { return Ok(()) };
-                let answer = clock::timeout(rt, limit, applied).await.unwrap_or(Err(Error::Timeout));
-                return answer.map_err(|error| if error == Error::Timeout { Error::TimeoutWaitAppliedIndex } else { error });
+                let response = clock::timeout(rt, limit, applied).await.unwrap_or(Err(Error::Timeout));
+                return response.map_err(|error| if error == Error::Timeout { Error::TimeoutWaitAppliedIndex } else { error });
             }
-            answer = clock::timeout(rt, limit, applied.as_mut()) => answer.unwrap_or(Err(Error::Timeout)),
+            response = clock::timeout(rt, limit, applied.as_mut()) => response.unwrap_or(Err(Error::Timeout)),
         };
-        answer.map_err(|error| match error {
+        response.map_err(|error| match error {
             Error::Timeout | Error::LeaderChanged => Error::NotPrimary,
             error => error,
         })
     }
 
     async fn keys_on(&self, id: LeaseId) -> Result<Vec<Bytes>, Error> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.apply_commands.send(ApplyCommand::LeaseKeys { id, reply }).map_err(|_gone| Error::Stopped)?;
-        answer.await.map_err(|_gone| Error::Stopped)
+        response.await.map_err(|_gone| Error::Stopped)
     }
 
     /// Writes to the log that a lease has its whole time again. That must be in the log before the holder hears of its

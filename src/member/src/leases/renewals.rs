@@ -39,7 +39,7 @@ struct Question {
 
 /// A `LeaseKeepAliveResponse`, and the time to live of each lease of the question.
 #[derive(Message)]
-struct Answer {
+struct Renewed {
     #[prost(int64, tag = "2")]
     id: i64,
     #[prost(int64, tag = "3")]
@@ -60,22 +60,22 @@ impl LeaderClient {
     /// Asks the leader to renew a lease, and returns the lease's time to live in seconds. `None` if there was no usable
     /// answer: then another try may help.
     pub(super) async fn ask_to_renew(&self, id: LeaseId, limit: Duration) -> Option<Result<i64, Error>> {
-        let (reply, mut answer) = oneshot::channel();
+        let (reply, mut response) = oneshot::channel();
         lock(&self.renewals).waiting.push_back((id, reply));
         // A caller sends whatever waits, until it has its own answer or nothing waits.
-        let answered = async {
+        let responded = async {
             // The other renewals of this caller's stream join first.
             self.rt.yield_now().await;
             while !lock(&self.renewals).waiting.is_empty() {
                 select! {
                     biased;
-                    answer = &mut answer => return answer,
+                    response = &mut response => return response,
                     turn = self.connections.turn() => Box::pin(self.send_waiting(turn)).await,
                 };
             }
-            answer.await
+            response.await
         };
-        clock::timeout(&*self.rt, limit, answered).await.ok()?.ok()
+        clock::timeout(&*self.rt, limit, responded).await.ok()?.ok()
     }
 
     /// Sends one request. The callers of renewals that get no answer see their channel close.
@@ -91,9 +91,9 @@ impl LeaderClient {
         let question = Question { id: *ids.first()?, ids };
         let ttls = match self.ask_leader(&turn, leader?, RENEW, question.encode_to_vec().into()).await? {
             Ok(body) => {
-                let answer = Answer::decode(body).ok()?;
-                lock(&self.renewals).takes_many = leader.filter(|_| !answer.ttls.is_empty());
-                if answer.ttls.is_empty() { vec![answer.ttl] } else { answer.ttls }
+                let response = Renewed::decode(body).ok()?;
+                lock(&self.renewals).takes_many = leader.filter(|_| !response.ttls.is_empty());
+                if response.ttls.is_empty() { vec![response.ttl] } else { response.ttls }
             }
             Err(_not_found) => vec![NOT_FOUND],
         };
@@ -121,8 +121,8 @@ impl LeaseHandler {
             };
             Ok(join_all(ids.iter().copied().map(renew)).await)
         };
-        let answer = |ttls: Vec<i64>| Answer { id, ttl: ttls[0], ttls: if ids.is_empty() { Vec::new() } else { ttls } };
-        Some(ttls.map(|ttls| answer(ttls).encode_to_vec()))
+        let wrap = |ttls: Vec<i64>| Renewed { id, ttl: ttls[0], ttls: if ids.is_empty() { Vec::new() } else { ttls } };
+        Some(ttls.map(|ttls| wrap(ttls).encode_to_vec()))
     }
 }
 

@@ -54,10 +54,10 @@ impl Defragmenter {
             .await;
         }
         self.check_room().await.map_err(|text: String| DefragmentError::Failed(text.into()))?;
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let asked = self.apply_commands.send(ApplyCommand::Defragment { reply });
         asked.map_err(|_gone| DefragmentError::Refused(Error::Stopped))?;
-        answer.await.unwrap_or(Err(DefragmentError::Refused(Error::Stopped)))
+        response.await.unwrap_or(Err(DefragmentError::Refused(Error::Stopped)))
     }
 
     /// Checks that the disk has room for the copy. A compaction that is under way may still make the copy small enough.
@@ -177,12 +177,12 @@ impl DefragmentQueue {
                     "finished defragmenting directory"
                 );
                 mark!("defragmented");
-                answer(replies, &Ok(()));
+                respond(replies, &Ok(()));
                 Some((defragmented, took))
             }
             Err(error) => {
                 tracing::warn!(%error, "failed to defragment; the database is as it was");
-                answer(replies, &Err(DefragmentError::Failed(error.to_string().into())));
+                respond(replies, &Err(DefragmentError::Failed(error.to_string().into())));
                 None
             }
         }
@@ -195,12 +195,12 @@ impl DefragmentQueue {
         replies.extend(self.current.take().into_iter().flat_map(|current| current.replies));
         if !replies.is_empty() {
             mark!("defragmentation_overtaken");
-            answer(replies, &Ok(()));
+            respond(replies, &Ok(()));
         }
     }
 }
 
-fn answer(replies: Vec<DefragmentReply>, result: &Result<(), DefragmentError>) {
+fn respond(replies: Vec<DefragmentReply>, result: &Result<(), DefragmentError>) {
     for reply in replies {
         // The caller may have gone away.
         let _ = reply.send(result.clone());

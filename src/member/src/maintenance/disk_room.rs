@@ -31,9 +31,9 @@
 //! A learner never raises the alarm: it may be a trial in the cluster of somebody else. The others take back the alarm of a
 //! member that was removed, is down or lacks room (`stand_in`).
 
-pub mod answer;
 pub(crate) mod monitor;
 pub mod others;
+pub mod respond;
 mod stand_in;
 pub mod volume;
 

@@ -133,9 +133,9 @@ impl Eraser {
     }
 
     async fn ask<T>(&self, command: impl FnOnce(oneshot::Sender<T>) -> RaftCommand) -> Result<T, Error> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.raft_commands.send(command(reply)).map_err(|_gone| Error::Stopped)?;
-        answer.await.map_err(|_gone| Error::Stopped)
+        response.await.map_err(|_gone| Error::Stopped)
     }
 }
 

@@ -45,7 +45,7 @@ use crate::peers::report::{Question, Reply, ask};
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 use context::ConfChangeContext;
-use promotion::{Unanswered, ask_to_promote, refusal_text};
+use promotion::{NoResponse, ask_to_promote, refusal_text};
 
 /// Pause before the leader is asked for a promotion again.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -184,8 +184,8 @@ impl Reconfigurer {
         let deadline = rt.mono_now() + self.config.request_timeout();
         // A try without an answer may take effect, so a later refusal does not prove that nothing has changed.
         let mut is_unsure = false;
-        let outcome = |answer: Result<_, Error>, is_unsure| {
-            answer.map_err(|error| if is_unsure { Error::TimeoutDueToConnectionLost } else { error })
+        let outcome = |response: Result<_, Error>, is_unsure| {
+            response.map_err(|error| if is_unsure { Error::TimeoutDueToConnectionLost } else { error })
         };
         loop {
             if self.stopping.is_asked() {
@@ -204,9 +204,9 @@ impl Reconfigurer {
                 leader => {
                     for url in self.peer_urls_of(leader) {
                         match ask_to_promote(rt, &url, token, id, deadline - rt.mono_now()).await {
-                            Ok(answer) => return outcome(answer, is_unsure),
-                            Err(Unanswered::Sent) => is_unsure = true,
-                            Err(Unanswered::NotSent) => {}
+                            Ok(response) => return outcome(response, is_unsure),
+                            Err(NoResponse::Sent) => is_unsure = true,
+                            Err(NoResponse::NotSent) => {}
                         }
                     }
                 }
@@ -235,9 +235,9 @@ impl Reconfigurer {
         // The promotion must see everything that was committed before it, above all the entry that has added the
         // learner.
         self.wait_until_applied(self.status.raft().committed).await?;
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         self.raft_commands.send(RaftCommand::Progress(reply)).map_err(|_gone| Error::Stopped)?;
-        let progress = answer.await.map_err(|_gone| Error::Stopped)?;
+        let progress = response.await.map_err(|_gone| Error::Stopped)?;
         let matched = |id| progress.iter().find(|peer| peer.id == id).map(|peer| peer.matched.0);
         let leader = matched(self.own).ok_or(Error::NotLeader)?;
         let learner = matched(id).ok_or(Error::MemberNotFound)?;

@@ -32,7 +32,7 @@ pub fn refusal_text(error: Error) -> &'static str {
 }
 
 /// A try that says nothing about the promotion. Another try may help.
-pub enum Unanswered {
+pub enum NoResponse {
     /// No connection was made, so nothing has changed.
     NotSent,
     /// The leader may have got the request.
@@ -47,18 +47,18 @@ pub async fn ask_to_promote(
     token: Option<&str>,
     id: MemberId,
     limit: Duration,
-) -> Result<Result<Vec<StoredMember>, Error>, Unanswered> {
+) -> Result<Result<Vec<StoredMember>, Error>, NoResponse> {
     let path = format!("/members/promote/{}", id.0);
     let token = token.and_then(|token| HeaderValue::from_str(token).ok());
     let headers: HeaderMap = token.map(|token| (AUTHORIZATION, token)).into_iter().collect();
-    let answer = peer_http::call(rt, url, Method::POST, &path, headers, Bytes::new(), limit).await;
-    let (status, body) = match answer {
+    let response = peer_http::call(rt, url, Method::POST, &path, headers, Bytes::new(), limit).await;
+    let (status, body) = match response {
         Ok((_, headers, _)) if headers.contains_key(UNKNOWN_TOKEN) => return Ok(Err(Error::InvalidAuthToken)),
         Ok((status, _, body)) => (status, body),
         Err(error) => {
             tracing::warn!(error = %error, "the leader cannot be asked for a promotion; trying again");
             let is_unsent = matches!(error.cause, PeerHttpCause::Call(CallError::Connect { .. }));
-            return Err(if is_unsent { Unanswered::NotSent } else { Unanswered::Sent });
+            return Err(if is_unsent { NoResponse::NotSent } else { NoResponse::Sent });
         }
     };
     let understood = understand(status, &body);
@@ -70,7 +70,7 @@ pub async fn ask_to_promote(
             "the leader did not promote; trying again"
         );
     }
-    understood.ok_or(Unanswered::Sent)
+    understood.ok_or(NoResponse::Sent)
 }
 
 /// Reads the leader's answer. Returns `None` if it says nothing about the promotion.
@@ -92,9 +92,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_of_the_leader_are_understood() {
+    fn responses_of_the_leader_are_understood() {
         let error = |status: u16, body: &str| {
-            understand(StatusCode::from_u16(status).unwrap(), body.as_bytes()).map(|answer| answer.unwrap_err())
+            understand(StatusCode::from_u16(status).unwrap(), body.as_bytes()).map(|response| response.unwrap_err())
         };
         assert_eq!(error(404, "membership: ID not found\n"), Some(Error::MemberNotFound));
         assert_eq!(error(412, "membership: can only promote a learner member\n"), Some(Error::MemberNotLearner));

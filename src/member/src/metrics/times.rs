@@ -226,7 +226,7 @@ impl Histograms {
 
 /// Metrics of the time that requests take.
 pub struct RequestTimes {
-    answered: Histograms,
+    served: Histograms,
     applied: Histograms,
     /// Time to read a range: first of failed reads, then of successful ones.
     ranges: [Histogram; 2],
@@ -241,7 +241,7 @@ impl RequestTimes {
             register(registry, HistogramVec::new(opts, labels))
         };
         let fine = || prometheus::exponential_buckets(0.0001, 2.0, 20);
-        let answered = histograms(
+        let served = histograms(
             "etcd_server_request_duration_seconds",
             "Time until a request is answered, for each type.",
             prometheus::exponential_buckets(0.001, 2.0, 14),
@@ -256,7 +256,7 @@ impl RequestTimes {
         let ranges = histograms("etcd_server_range_duration_seconds", "Time to read a range.", fine(), &["success"]);
         let slow = IntCounter::new("etcd_server_slow_apply_total", "Requests that took too long to read or to apply.");
         Self {
-            answered: Histograms { seconds: answered, first: &[], kept: Default::default() },
+            served: Histograms { seconds: served, first: &[], kept: Default::default() },
             applied: Histograms { seconds: applied, first: &["v3"], kept: Default::default() },
             ranges: ["false", "true"].map(|success| ranges.with_label_values(&[success])),
             slow: register(registry, slow),
@@ -264,8 +264,8 @@ impl RequestTimes {
     }
 
     /// Counts a request that was answered or refused after `took`.
-    pub fn answered(&self, operation: Operation, is_success: bool, took: Duration) {
-        self.answered.observe(operation, is_success, took);
+    pub fn on_response(&self, operation: Operation, is_success: bool, took: Duration) {
+        self.served.observe(operation, is_success, took);
     }
 
     /// Counts a read of a range that took `took`, successful or not.

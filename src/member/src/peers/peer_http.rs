@@ -16,7 +16,7 @@ use quorate_raft::transport::{CallError, Connection, PeerUrl, RequestBody};
 use quorate_runtime::{Rt, clock};
 
 /// The longest answer that is read. The list of a thousand members takes a tenth of it.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// A request that got no answer.
 #[derive(Debug, thiserror::Error)]
@@ -42,8 +42,8 @@ pub enum PeerHttpCause {
     #[error("the path cannot be used: {0}")]
     Path(#[from] http::uri::InvalidUri),
     /// The answer is longer than any member's answer should be.
-    #[error("the answer is longer than {ANSWER_BYTES_MAX} bytes")]
-    AnswerTooLong,
+    #[error("the answer is longer than {RESPONSE_BYTES_MAX} bytes")]
+    ResponseTooLong,
 }
 
 /// Sends one request to the peer URL `url`, and reads the whole answer, whatever its status. `path` may have a query.
@@ -72,7 +72,7 @@ pub async fn call(
 }
 
 /// The body of an answer that is read piece by piece.
-pub struct AnswerBody(http_body_util::combinators::UnsyncBoxBody<Bytes, CallError>);
+pub struct PeerBody(http_body_util::combinators::UnsyncBoxBody<Bytes, CallError>);
 
 /// An open connection to a peer port, for one request after another.
 pub struct PeerConnection {
@@ -97,16 +97,16 @@ impl PeerConnection {
     }
 
     /// Posts `body`, and waits for the head of the answer.
-    pub async fn post(&mut self, path: &'static str, body: Bytes) -> Result<(StatusCode, AnswerBody), PeerHttpCause> {
+    pub async fn post(&mut self, path: &'static str, body: Bytes) -> Result<(StatusCode, PeerBody), PeerHttpCause> {
         let mut request = Request::new(RequestBody::Whole(body));
         (*request.method_mut(), *request.uri_mut()) = (Method::POST, Uri::from_static(path));
         request.headers_mut().insert(HOST, self.connection.url().host_header());
         let (head, body) = self.connection.call_patiently(request).await?.into_parts();
-        Ok((head.status, AnswerBody(body.map_err(CallError::Http).boxed_unsync())))
+        Ok((head.status, PeerBody(body.map_err(CallError::Http).boxed_unsync())))
     }
 
     /// The next bytes of an answer on this connection. `None` at its end.
-    pub async fn next_data(&mut self, body: &mut AnswerBody) -> Result<Option<Bytes>, CallError> {
+    pub async fn next_data(&mut self, body: &mut PeerBody) -> Result<Option<Bytes>, CallError> {
         let frame = self.connection.drive(body.0.frame()).await.transpose()?;
         Ok(frame.and_then(|frame| frame.into_data().ok()))
     }
@@ -126,17 +126,17 @@ impl PeerConnection {
         request.headers_mut().insert(HOST, self.connection.url().host_header());
         let (head, mut body) = self.connection.call_patiently(request).await?.into_parts();
         let reading = async {
-            let mut answer = BytesMut::new();
+            let mut response = BytesMut::new();
             while let Some(frame) = body.frame().await {
                 let Ok(data) = frame.map_err(CallError::Http)?.into_data() else { continue };
-                if answer.len() + data.len() > ANSWER_BYTES_MAX {
-                    return Err(PeerHttpCause::AnswerTooLong);
+                if response.len() + data.len() > RESPONSE_BYTES_MAX {
+                    return Err(PeerHttpCause::ResponseTooLong);
                 }
-                answer.extend_from_slice(&data);
+                response.extend_from_slice(&data);
             }
-            Ok(answer.freeze())
+            Ok(response.freeze())
         };
-        let answer = self.connection.drive(reading).await?;
-        Ok((head.status, head.headers, answer))
+        let response = self.connection.drive(reading).await?;
+        Ok((head.status, head.headers, response))
     }
 }

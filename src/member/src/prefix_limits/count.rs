@@ -120,8 +120,8 @@ async fn follow(limits: &Arc<PrefixLimits>, core: &Core, linearizer: &Linearizer
     limits.stage.send_replace(Stage::Early);
     let (mut ended, mut unconfirmed) = (Vec::new(), Vec::new());
     loop {
-        ended.append(&mut limits.books().answered);
-        unconfirmed.append(&mut limits.books().unanswered);
+        ended.append(&mut limits.books().served);
+        unconfirmed.append(&mut limits.books().unserved);
         if !unconfirmed.is_empty() && linearizer.linearize().await.is_ok() {
             ended.append(&mut unconfirmed);
         }

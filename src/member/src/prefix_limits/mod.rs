@@ -86,8 +86,8 @@ struct Books {
     /// The prefixes that were written lately.
     gates: BTreeMap<Vec<u8>, Gate>,
     /// The parts of windows whose calls were answered, and of those that ended otherwise.
-    answered: Vec<WindowPart>,
-    unanswered: Vec<WindowPart>,
+    served: Vec<WindowPart>,
+    unserved: Vec<WindowPart>,
     next_log_at: MonoTime,
 }
 
@@ -117,13 +117,13 @@ type Costs = BTreeMap<Vec<u8>, Cost>;
 pub struct Admitted<'a> {
     limits: &'a PrefixLimits,
     held: Vec<WindowPart>,
-    is_answered: bool,
+    is_served: bool,
 }
 
 impl Admitted<'_> {
     /// Notes that this member has applied the write.
     pub fn applied(mut self) {
-        self.is_answered = true;
+        self.is_served = true;
     }
 }
 
@@ -134,7 +134,7 @@ impl Drop for Admitted<'_> {
         }
         let is_awaited = self.held.iter().any(|(window, _)| window.try_enter(0).is_none());
         let mut books = self.limits.books();
-        if self.is_answered { &mut books.answered } else { &mut books.unanswered }.append(&mut self.held);
+        if self.is_served { &mut books.served } else { &mut books.unserved }.append(&mut self.held);
         if is_awaited {
             self.limits.hurry.notify_one();
         }
@@ -150,8 +150,8 @@ impl PrefixLimits {
             recount: None,
             early: None,
             gates: BTreeMap::new(),
-            answered: Vec::new(),
-            unanswered: Vec::new(),
+            served: Vec::new(),
+            unserved: Vec::new(),
             next_log_at: core.rt.mono_now(),
         };
         let metrics = LimitMetrics::register(core.metrics.registry());
@@ -183,7 +183,7 @@ impl PrefixLimits {
         request.put.iter().for_each(|put| add_put(&mut costs, &rules, put));
         request.txn.iter().for_each(|txn| add_txn(&mut costs, &rules, txn));
         if costs.is_empty() {
-            return Ok(Admitted { limits: self, held: Vec::new(), is_answered: false });
+            return Ok(Admitted { limits: self, held: Vec::new(), is_served: false });
         }
         // A write without permission must not use up the rate of somebody else's prefix. Nor may it enter the log for free:
         // authentication may be off when it is applied.
@@ -266,7 +266,7 @@ impl PrefixLimits {
         if bug!("prefix-window-freed-before-the-count") {
             held.clear();
         }
-        Ok(Admitted { limits: self, held, is_answered: false })
+        Ok(Admitted { limits: self, held, is_served: false })
     }
 
     fn tell_of_refusal(&self, prefix: &[u8], rule: &Rule, limit: &str) {

@@ -307,18 +307,18 @@ mod tests {
     use super::*;
     use crate::messages::ProposalOutcome;
 
-    type Answer = oneshot::Receiver<ProposalOutcome>;
+    type PendingOutcome = oneshot::Receiver<ProposalOutcome>;
 
     fn at(secs: u64) -> MonoTime {
         MonoTime::from_nanos(0) + Duration::from_secs(secs)
     }
 
-    fn proposal(body: ProposalBody, deadline: MonoTime) -> (Proposal, Answer) {
-        let (reply, answer) = oneshot::channel();
-        (Proposal { body, waiter: ProposalWaiter::new(1, deadline, 0, reply) }, answer)
+    fn proposal(body: ProposalBody, deadline: MonoTime) -> (Proposal, PendingOutcome) {
+        let (reply, response) = oneshot::channel();
+        (Proposal { body, waiter: ProposalWaiter::new(1, deadline, 0, reply) }, response)
     }
 
-    fn request(bytes: usize, deadline: MonoTime) -> (Proposal, Answer) {
+    fn request(bytes: usize, deadline: MonoTime) -> (Proposal, PendingOutcome) {
         proposal(ProposalBody::Request(vec![0; bytes].into()), deadline)
     }
 
@@ -356,37 +356,37 @@ mod tests {
     #[test]
     fn a_caller_whose_deadline_has_passed_gets_an_error_and_the_others_wait_on() {
         let mut held = HeldProposals::default();
-        let (first, mut first_answer) = request(1, at(1));
-        let (second, mut second_answer) = request(2, at(3));
-        let (change, mut change_answer) = proposal(ProposalBody::ConfChange(Box::new(removal(7))), at(2));
+        let (first, mut first_response) = request(1, at(1));
+        let (second, mut second_response) = request(2, at(3));
+        let (change, mut change_response) = proposal(ProposalBody::ConfChange(Box::new(removal(7))), at(2));
         held.hold(first);
         held.hold(second);
         held.hold(change);
         held.hold_forwarded(forwarded_request(3), at(2));
         assert_eq!(held.expire(at(2)), 2);
-        assert_eq!(first_answer.try_recv().unwrap().result, Err(Error::ContextDeadlineExceeded));
-        assert_eq!(change_answer.try_recv().unwrap().result, Err(Error::Timeout));
-        assert_eq!(second_answer.try_recv().unwrap_err(), oneshot::error::TryRecvError::Empty);
+        assert_eq!(first_response.try_recv().unwrap().result, Err(Error::ContextDeadlineExceeded));
+        assert_eq!(change_response.try_recv().unwrap().result, Err(Error::Timeout));
+        assert_eq!(second_response.try_recv().unwrap_err(), oneshot::error::TryRecvError::Empty);
         assert_eq!(held.requests().len(), 1);
         assert!(held.next_change().is_none() && held.take_forwarded().is_none());
         held.fail_all(Error::Stopped);
-        assert_eq!(second_answer.try_recv().unwrap().result, Err(Error::Stopped));
+        assert_eq!(second_response.try_recv().unwrap().result, Err(Error::Stopped));
         assert_eq!(held.request_bytes, 0);
     }
 
     #[test]
     fn a_request_for_one_term_is_refused_in_another() {
         let mut held = HeldProposals::default();
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for (bytes, only_in) in [(1, None), (2, Some(Term(4))), (3, Some(Term(5)))] {
-            let (mut proposal, answer) = request(bytes, at(9));
+            let (mut proposal, response) = request(bytes, at(9));
             proposal.waiter.only_in = only_in;
             held.hold(proposal);
-            answers.push(answer);
+            responses.push(response);
         }
         held.refuse_other_terms(Some(Term(5)));
         assert_eq!(held.requests().map(|data| data.len()).collect::<Vec<_>>(), [1, 3]);
-        assert_eq!(answers[1].try_recv().unwrap().result, Err(Error::NotLeader));
+        assert_eq!(responses[1].try_recv().unwrap().result, Err(Error::NotLeader));
         held.refuse_other_terms(None);
         assert_eq!(held.requests().map(|data| data.len()).collect::<Vec<_>>(), [1]);
         assert_eq!((held.request_bytes, held.has_bound), (1, false));

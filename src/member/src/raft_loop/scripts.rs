@@ -154,8 +154,8 @@ impl Voter {
     /// Lets the loop run, and applies what it has committed.
     fn turn(&mut self, id: u64, output: &mut String) {
         assert!(self.running.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop())).is_pending());
-        self.waiting.retain(|number, answer| {
-            answer.try_recv().map(|result| writeln!(output, "    n{id} answers read {number}: {result:?}")).is_err()
+        self.waiting.retain(|number, response| {
+            response.try_recv().map(|result| writeln!(output, "    n{id} answers read {number}: {result:?}")).is_err()
         });
         while !self.hangs
             && let Ok(message) = self.from_raft.try_recv()
@@ -236,8 +236,8 @@ impl Script {
         let asking = &self.voters[&id];
         if asking.status.health.wants_survey.notified().now_or_never().is_some() {
             let (now, others) = (asking.disk.rt().mono_now(), self.voters.iter().filter(|(other, _)| **other != id));
-            let answers = others.map(|(other, voter)| (MemberId(*other), (now, voter.status.health.findings().own)));
-            asking.status.health.findings().peers = answers.collect();
+            let responses = others.map(|(other, voter)| (MemberId(*other), (now, voter.status.health.findings().own)));
+            asking.status.health.findings().peers = responses.collect();
         }
     }
 
@@ -266,8 +266,8 @@ impl goldenscript::Runner for Script {
         match command.name.as_str() {
             "wait" => return Ok(self.wait(id, number()??)),
             "read" => {
-                let (applied, answer) = oneshot::channel();
-                voter.waiting.insert(number()??, answer);
+                let (applied, response) = oneshot::channel();
+                voter.waiting.insert(number()??, response);
                 assert!(voter.reads.send(ReadWaiter { confirmed: None, applied }).is_ok());
             }
             "hang_database" => voter.hangs = true,

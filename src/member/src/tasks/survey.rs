@@ -30,9 +30,9 @@ pub async fn run(parts: Arc<MemberParts>) {
         loop {
             select! {
                 biased;
-                Some((id, port, has_answered)) = questions.next() => {
+                Some((id, port, has_responded)) = questions.next() => {
                     asked.remove(&(id, port));
-                    if port == Port::Peers && has_answered {
+                    if port == Port::Peers && has_responded {
                         silent.remove(&id);
                     }
                 }

@@ -16,7 +16,7 @@ use quorate_proto::etcdserverpb::Request;
 use quorate_runtime::clock::{MonoTime, WallTime};
 use quorate_runtime::{Rt, bug};
 use quorate_store::StoreReader;
-use quorate_store::v2::{self, ErrorCode, V2Answer, V2ReadError, V2Watcher};
+use quorate_store::v2::{self, ErrorCode, V2Outcome, V2ReadError, V2Watcher};
 use quorate_types::Error;
 
 use crate::calls::linearizer::Linearizer;
@@ -80,23 +80,23 @@ impl V2Handler {
             self.reader.view().v2_check_write(&request).map_err(|error| self.refusal(error))?;
         }
         self.readers.check().await?;
-        let answer = loop {
+        let response = loop {
             if request.expiration != 0 {
                 self.learn_time().await?;
             }
             match self.proposer.propose_v2(self.timed(request.clone(), called)).await {
                 // The cluster's time may have begun to run while this member did not hear of it.
                 Err(Error::LeaderChanged) => self.linearize().await?,
-                answer => break answer?,
+                response => break response?,
             }
         };
-        match answer {
-            V2Answer::Event(event) => {
+        match response {
+            V2Outcome::Event(event) => {
                 self.readers.remember(&self.proposer);
                 Ok(*event)
             }
-            V2Answer::Refused(error) => Err(error.into()),
-            V2Answer::Done => unreachable!("a write has an event"),
+            V2Outcome::Refused(error) => Err(error.into()),
+            V2Outcome::Done => unreachable!("a write has an event"),
         }
     }
 

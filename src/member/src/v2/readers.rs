@@ -74,9 +74,9 @@ impl V2Readers {
             return Err(error.clone());
         }
         let mut problem = None;
-        let answers = join_all(unknown.iter().map(async |member| (member.id, self.ask(member).await))).await;
-        for (id, answer) in answers {
-            match answer {
+        let responses = join_all(unknown.iter().map(async |member| (member.id, self.ask(member).await))).await;
+        for (id, response) in responses {
+            match response {
                 Ok(()) => drop(self.known.lock().unwrap_or_else(PoisonError::into_inner).insert(id)),
                 Err(what) => problem = Some(format!("member {id} {what}")),
             }

@@ -109,8 +109,8 @@ mod tests {
     fn the_lowest_priority_wins_and_weights_are_shares() {
         let mut all = endpoints(&[(2, 9), (1, 1), (1, 3), (1, 0)]);
         // The first random number decides whether an endpoint without a weight gets its rare turn.
-        let mut with = |answer: u64| {
-            all.pick(|below| if below == UNWEIGHTED_ONCE_IN { 1 } else { answer.min(below - 1) }).unwrap().0
+        let mut with = |response: u64| {
+            all.pick(|below| if below == UNWEIGHTED_ONCE_IN { 1 } else { response.min(below - 1) }).unwrap().0
         };
         assert_eq!([0, 1, 2, 3].map(&mut with), [1, 2, 2, 2]);
         assert_eq!(all.pick(|_| 0).unwrap().0, 3);

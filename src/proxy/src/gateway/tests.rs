@@ -42,16 +42,16 @@ async fn echo(rt: Rt, mut listener: Box<dyn Listener>, name: u8) {
 
 async fn ask(rt: &Rt, gateway: &Address, text: &[u8]) -> Vec<u8> {
     let mut stream = rt.connect(gateway.clone()).await.unwrap();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     // A gateway without endpoints closes the connection, perhaps before this write.
     if stream.write_all(text).await.is_ok() && stream.shutdown().await.is_ok() {
-        let _ = stream.read_to_end(&mut answer).await;
+        let _ = stream.read_to_end(&mut response).await;
     }
-    answer
+    response
 }
 
 #[test]
-fn a_client_that_has_closed_its_half_gets_the_whole_answer() {
+fn a_client_that_has_closed_its_half_gets_the_whole_response() {
     TokioRuntime::run(1, async |rt| {
         let (server, address) = listen(&rt).await;
         rt.spawn(Box::pin(echo(rt.clone(), server, b'a')));

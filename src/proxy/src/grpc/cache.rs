@@ -16,11 +16,11 @@ use quorate_runtime::clock::MonoTime;
 const AGE_MAX: Duration = Duration::from_secs(5);
 
 /// The most answers in the cache, as in etcd.
-const ANSWERS_MAX: usize = 2048;
+const RESPONSES_MAX: usize = 2048;
 
 /// The most bytes of all answers together, and of a single answer.
 const BYTES_MAX: usize = 64 << 20;
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// How many writes are remembered. See [`Cache::add`].
 const WRITES_MAX: usize = 256;
@@ -63,7 +63,7 @@ impl KeyRange {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WriteCount(u64);
 
-struct CachedAnswer {
+struct CachedResponse {
     message: Bytes,
     range: KeyRange,
     added_at: MonoTime,
@@ -74,7 +74,7 @@ struct CachedAnswer {
 /// The answers, by their requests.
 #[derive(Default)]
 pub struct Cache {
-    answers: BTreeMap<Bytes, CachedAnswer>,
+    responses: BTreeMap<Bytes, CachedResponse>,
     /// The requests, from the least to the most recently used.
     order: BTreeMap<u64, Bytes>,
     turn: u64,
@@ -87,16 +87,16 @@ pub struct Cache {
 impl Cache {
     /// The answer to `request`, if it is known.
     pub fn get(&mut self, request: &Bytes, now: MonoTime) -> Option<Bytes> {
-        let answer = self.answers.get_mut(request)?;
-        if now.since(answer.added_at) > AGE_MAX {
+        let response = self.responses.get_mut(request)?;
+        if now.since(response.added_at) > AGE_MAX {
             self.remove(&request.clone());
             return None;
         }
         self.turn += 1;
-        self.order.remove(&answer.turn);
-        answer.turn = self.turn;
+        self.order.remove(&response.turn);
+        response.turn = self.turn;
         self.order.insert(self.turn, request.clone());
-        Some(answer.message.clone())
+        Some(response.message.clone())
     }
 
     /// The number of writes so far. Call it before a read is sent to a member, and pass the result to `add`.
@@ -110,7 +110,7 @@ impl Cache {
     /// write to the range since `asked_at`, or if the cache does not remember all writes since then.
     pub fn add(&mut self, request: Bytes, message: Bytes, range: KeyRange, asked_at: WriteCount, now: MonoTime) {
         let writes = usize::try_from(self.write_count - asked_at.0).unwrap_or(usize::MAX);
-        if message.len() > ANSWER_BYTES_MAX
+        if message.len() > RESPONSE_BYTES_MAX
             || writes > self.writes.len()
             || self.writes.iter().rev().take(writes).any(|write| write.overlaps(&range))
         {
@@ -120,8 +120,8 @@ impl Cache {
         self.turn += 1;
         self.bytes += message.len();
         self.order.insert(self.turn, request.clone());
-        self.answers.insert(request, CachedAnswer { message, range, added_at: now, turn: self.turn });
-        while self.answers.len() > ANSWERS_MAX || self.bytes > BYTES_MAX {
+        self.responses.insert(request, CachedResponse { message, range, added_at: now, turn: self.turn });
+        while self.responses.len() > RESPONSES_MAX || self.bytes > BYTES_MAX {
             let Some((_, oldest)) = self.order.first_key_value() else { break };
             self.remove(&oldest.clone());
         }
@@ -130,9 +130,9 @@ impl Cache {
     /// Forgets all answers with keys of `range`. Call it when a write has been answered.
     pub fn invalidate(&mut self, range: KeyRange) {
         let outdated: Vec<Bytes> = self
-            .answers
+            .responses
             .iter()
-            .filter(|(_, answer)| answer.range.overlaps(&range))
+            .filter(|(_, response)| response.range.overlaps(&range))
             .map(|(request, _)| request.clone())
             .collect();
         outdated.iter().for_each(|request| self.remove(request));
@@ -150,13 +150,13 @@ impl Cache {
 
     /// The number of answers.
     pub fn len(&self) -> usize {
-        self.answers.len()
+        self.responses.len()
     }
 
     fn remove(&mut self, request: &Bytes) {
-        if let Some(answer) = self.answers.remove(request) {
-            self.order.remove(&answer.turn);
-            self.bytes -= answer.message.len();
+        if let Some(response) = self.responses.remove(request) {
+            self.order.remove(&response.turn);
+            self.bytes -= response.message.len();
         }
     }
 }
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_used_until_a_write_changes_its_keys() {
+    fn a_response_is_used_until_a_write_changes_its_keys() {
         let mut cache = Cache::default();
         let asked_at = cache.write_count();
         cache.add("one".into(), "1".into(), range("a", ""), asked_at, START);
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_that_a_write_has_overtaken_is_not_remembered() {
+    fn a_response_that_a_write_has_overtaken_is_not_remembered() {
         let mut cache = Cache::default();
         let asked_at = cache.write_count();
         cache.invalidate(range("b", ""));
@@ -222,15 +222,15 @@ mod tests {
     }
 
     #[test]
-    fn the_least_recently_used_answers_are_forgotten_first() {
+    fn the_least_recently_used_responses_are_forgotten_first() {
         let mut cache = Cache::default();
         let name = |number: usize| Bytes::from(number.to_string());
-        for number in 0..=ANSWERS_MAX {
+        for number in 0..=RESPONSES_MAX {
             cache.add(name(number), "1".into(), range("a", ""), cache.write_count(), START);
             assert!(cache.get(&name(0), START).is_some());
         }
-        assert_eq!((cache.len(), cache.get(&name(1), START)), (ANSWERS_MAX, None));
-        let large = Bytes::from(vec![0; ANSWER_BYTES_MAX]);
+        assert_eq!((cache.len(), cache.get(&name(1), START)), (RESPONSES_MAX, None));
+        let large = Bytes::from(vec![0; RESPONSE_BYTES_MAX]);
         for number in 0..100 {
             cache.add(name(number), large.clone(), range("a", ""), cache.write_count(), START);
         }

@@ -98,7 +98,7 @@ pub struct Upstream {
     /// The largest request that is sent to a member.
     pub request_bytes_max: usize,
     /// The largest answer that is accepted from a member.
-    pub answer_bytes_max: usize,
+    pub response_bytes_max: usize,
 }
 
 impl Upstream {
@@ -134,7 +134,7 @@ impl Upstream {
                 Err(status)
                     if status.message() == Error::NotSupportedForLearner.message()
                         && attempts < self.members.endpoints().len() * 4 => {}
-                answered => return answered,
+                handled => return handled,
             }
         }
     }
@@ -142,7 +142,7 @@ impl Upstream {
     async fn ask_once(&self, method: Method, caller: &Caller, framed: Bytes) -> Result<Bytes, Status> {
         let body = Body::new(Full::new(framed));
         let response = self.send(Uri::from_static(method.path()), caller.0.clone(), body).await?;
-        first_message(response, self.answer_bytes_max).await
+        first_message(response, self.response_bytes_max).await
     }
 
     /// Calls a method with a message, and decodes the answer.

@@ -31,7 +31,7 @@ impl Proxy {
         Some(match method {
             Method::Lock => {
                 let wrap = |names: &Namespace, lock: &mut LockRequest| names.wrap(&mut lock.name);
-                let unwrap = |names: &Namespace, answer: &mut LockResponse| unwrap_key(names, &mut answer.key);
+                let unwrap = |names: &Namespace, response: &mut LockResponse| unwrap_key(names, &mut response.key);
                 self.relay(method, caller, request, wrap, unwrap).await
             }
             Method::Unlock => {
@@ -40,8 +40,8 @@ impl Proxy {
             }
             Method::Campaign => {
                 let wrap = |names: &Namespace, campaign: &mut CampaignRequest| names.wrap(&mut campaign.name);
-                let unwrap = |names: &Namespace, answer: &mut CampaignResponse| {
-                    if let Some(LeaderKey { name, key, .. }) = &mut answer.leader {
+                let unwrap = |names: &Namespace, response: &mut CampaignResponse| {
+                    if let Some(LeaderKey { name, key, .. }) = &mut response.leader {
                         [name, key].into_iter().for_each(|key| unwrap_key(names, key));
                     }
                 };
@@ -57,7 +57,7 @@ impl Proxy {
             }
             Method::Leader => {
                 let wrap = |names: &Namespace, leader: &mut LeaderRequest| names.wrap(&mut leader.name);
-                let unwrap = |names: &Namespace, answer: &mut LeaderResponse| names.unwrap_row(&mut answer.kv);
+                let unwrap = |names: &Namespace, response: &mut LeaderResponse| names.unwrap_row(&mut response.kv);
                 self.relay(method, caller, request, wrap, unwrap).await
             }
             _ => return None,
@@ -76,10 +76,10 @@ impl Proxy {
     ) -> Result<Bytes, Status> {
         let mut request: Q = frame::decode(request)?;
         wrap(&self.namespace, &mut request);
-        let answer = self.upstream.ask(method, caller, request.encode_to_vec().into(), Repeats::No).await?;
-        let mut answer: A = frame::decode(answer.slice(PREFIX_BYTES..))?;
-        unwrap(&self.namespace, &mut answer);
-        frame::encode(&answer)
+        let response = self.upstream.ask(method, caller, request.encode_to_vec().into(), Repeats::No).await?;
+        let mut response: A = frame::decode(response.slice(PREFIX_BYTES..))?;
+        unwrap(&self.namespace, &mut response);
+        frame::encode(&response)
     }
 
     /// Election.Observe.

@@ -38,41 +38,41 @@ impl Proxy {
         let is_serializable = std::mem::replace(&mut range.serializable, true);
         let cached = caller.token().is_none().then(|| Bytes::from(range.encode_to_vec()));
         if let (Some(request), true) = (&cached, is_serializable) {
-            if let Some(answer) = self.cache().get(request, self.upstream.rt.mono_now()) {
+            if let Some(response) = self.cache().get(request, self.upstream.rt.mono_now()) {
                 self.metrics.cache_hits.inc();
-                return Ok(answer);
+                return Ok(response);
             }
             self.metrics.cache_misses.inc();
         }
         range.serializable = is_serializable;
-        if !is_serializable && let Some(answered) = self.read_owned(&caller, &range).await {
-            return answered;
+        if !is_serializable && let Some(handled) = self.read_owned(&caller, &range).await {
+            return handled;
         }
         let asked_at = self.cache().write_count();
         let keys = KeyRange { key: range.key.clone(), end: range.range_end.clone() };
-        let answer = self.read(&caller, range).await?;
+        let response = self.read(&caller, range).await?;
         if let Some(request) = cached {
             let mut cache = self.cache();
-            cache.add(request, answer.clone(), keys, asked_at, self.upstream.rt.mono_now());
+            cache.add(request, response.clone(), keys, asked_at, self.upstream.rt.mono_now());
             self.metrics.cache_keys.set(cache.len() as i64);
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Reads from a member. The answer has its gRPC prefix.
     pub async fn read(&self, caller: &Caller, mut range: RangeRequest) -> Result<Bytes, Status> {
         self.namespace.wrap_key(&mut range.key).map_err(status)?;
         self.namespace.wrap_end(&mut range.range_end);
-        let mut answer = self.upstream.ask(Method::Range, caller, range.encode_to_vec().into(), Repeats::Yes).await?;
-        if range.serializable && self.keeps_order && self.note_revision(&answer) == RevisionOrder::Older {
+        let mut response = self.upstream.ask(Method::Range, caller, range.encode_to_vec().into(), Repeats::Yes).await?;
+        if range.serializable && self.keeps_order && self.note_revision(&response) == RevisionOrder::Older {
             // The member that answered is behind a member that answered earlier. A linearizable read is never behind,
             // so the read is repeated as one.
             range.serializable = false;
-            answer = self.upstream.ask(Method::Range, caller, range.encode_to_vec().into(), Repeats::Yes).await?;
+            response = self.upstream.ask(Method::Range, caller, range.encode_to_vec().into(), Repeats::Yes).await?;
         }
-        self.note_revision(&answer);
-        self.translate(answer, |answer: &mut RangeResponse| {
-            answer.kvs.iter_mut().for_each(|row| self.namespace.unwrap_row(row));
+        self.note_revision(&response);
+        self.translate(response, |response: &mut RangeResponse| {
+            response.kvs.iter_mut().for_each(|row| self.namespace.unwrap_row(row));
         })
     }
 
@@ -84,11 +84,11 @@ impl Proxy {
         }
         let written = self.writes(vec![KeyRange { key: put.key.clone(), end: Bytes::new() }]);
         let request = self.wrapped(request, put, |put| self.namespace.wrap_key(&mut put.key))?;
-        let answer = self.upstream.ask(Method::Put, &caller, request, Repeats::No).await;
+        let response = self.upstream.ask(Method::Put, &caller, request, Repeats::No).await;
         drop(written);
-        let answer = answer?;
-        self.note_revision(&answer);
-        self.translate(answer, |answer: &mut PutResponse| self.namespace.unwrap_row(&mut answer.prev_kv))
+        let response = response?;
+        self.note_revision(&response);
+        self.translate(response, |response: &mut PutResponse| self.namespace.unwrap_row(&mut response.prev_kv))
     }
 
     /// KV.DeleteRange.
@@ -102,12 +102,12 @@ impl Proxy {
             self.namespace.wrap_end(&mut delete.range_end);
             self.namespace.wrap_key(&mut delete.key)
         })?;
-        let answer = self.upstream.ask(Method::DeleteRange, &caller, request, Repeats::No).await;
+        let response = self.upstream.ask(Method::DeleteRange, &caller, request, Repeats::No).await;
         drop(written);
-        let answer = answer?;
-        self.note_revision(&answer);
-        self.translate(answer, |answer: &mut DeleteRangeResponse| {
-            answer.prev_kvs.iter_mut().for_each(|row| self.namespace.unwrap_row(row));
+        let response = response?;
+        self.note_revision(&response);
+        self.translate(response, |response: &mut DeleteRangeResponse| {
+            response.prev_kvs.iter_mut().for_each(|row| self.namespace.unwrap_row(row));
         })
     }
 
@@ -128,19 +128,19 @@ impl Proxy {
         let repeats = if written.is_empty() { Repeats::Yes } else { Repeats::No };
         let written = self.writes(written);
         let request = self.wrapped(request, txn, |txn| self.namespace.wrap_txn(txn))?;
-        let answer = self.upstream.ask(Method::Txn, caller, request, repeats).await;
+        let response = self.upstream.ask(Method::Txn, caller, request, repeats).await;
         drop(written);
-        let answer = answer?;
-        self.note_revision(&answer);
-        self.translate(answer, |answer: &mut TxnResponse| self.namespace.unwrap_txn(answer))
+        let response = response?;
+        self.note_revision(&response);
+        self.translate(response, |response: &mut TxnResponse| self.namespace.unwrap_txn(response))
     }
 
     /// KV.Compact. Afterwards the members refuse reads of older revisions, so no cached answer may be used for them.
     pub async fn compact(self: Arc<Self>, caller: Caller, request: Bytes) -> Result<Bytes, Status> {
         let _: CompactionRequest = frame::decode(request.clone())?;
-        let answer = self.upstream.ask(Method::Compact, &caller, request, Repeats::No).await;
+        let response = self.upstream.ask(Method::Compact, &caller, request, Repeats::No).await;
         self.cache().clear();
-        answer
+        response
     }
 
     /// The request for a member. Without a namespace it is the client's `original`, with all its fields.
@@ -160,20 +160,20 @@ impl Proxy {
     /// Changes the keys in an answer if there is a namespace.
     fn translate<A: Message + Default + 'static>(
         &self,
-        answer: Bytes,
+        response: Bytes,
         change: impl FnOnce(&mut A),
     ) -> Result<Bytes, Status> {
         if self.namespace.is_empty() {
-            return Ok(answer);
+            return Ok(response);
         }
-        let mut decoded = frame::decode(answer.slice(PREFIX_BYTES..))?;
+        let mut decoded = frame::decode(response.slice(PREFIX_BYTES..))?;
         change(&mut decoded);
         frame::encode(&decoded)
     }
 
     /// Remembers the revision in the header of an answer.
-    fn note_revision(&self, answer: &Bytes) -> RevisionOrder {
-        let decoded = OnlyHeader::decode(answer.slice(PREFIX_BYTES..)).unwrap_or_default();
+    fn note_revision(&self, response: &Bytes) -> RevisionOrder {
+        let decoded = OnlyHeader::decode(response.slice(PREFIX_BYTES..)).unwrap_or_default();
         self.revision.see(decoded.header.unwrap_or_default().revision, self.upstream.rt.mono_now())
     }
 

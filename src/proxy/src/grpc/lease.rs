@@ -24,20 +24,20 @@ impl Proxy {
     /// Lease.LeaseRevoke.
     pub(crate) async fn revoke_lease(self: Arc<Self>, caller: Caller, request: Bytes) -> Result<Bytes, Status> {
         let revoke: LeaseRevokeRequest = frame::decode(request.clone())?;
-        let answer = self.upstream.ask(Method::LeaseRevoke, &caller, request, Repeats::No).await;
+        let response = self.upstream.ask(Method::LeaseRevoke, &caller, request, Repeats::No).await;
         self.renewals.forget(revoke.id);
         // The lease's keys are gone, too, and the proxy does not know them.
         self.cache().clear();
-        answer
+        response
     }
 
     /// Lease.LeaseTimeToLive. Only keys of the namespace are shown.
     pub async fn lease_time_to_live(self: Arc<Self>, caller: Caller, request: Bytes) -> Result<Bytes, Status> {
-        let answer = self.upstream.ask(Method::LeaseTimeToLive, &caller, request, Repeats::Yes).await?;
+        let response = self.upstream.ask(Method::LeaseTimeToLive, &caller, request, Repeats::Yes).await?;
         if self.namespace.is_empty() {
-            return Ok(answer);
+            return Ok(response);
         }
-        let mut decoded: LeaseTimeToLiveResponse = frame::decode(answer.slice(PREFIX_BYTES..))?;
+        let mut decoded: LeaseTimeToLiveResponse = frame::decode(response.slice(PREFIX_BYTES..))?;
         decoded.keys = decoded.keys.iter().filter_map(|key| self.namespace.unwrap(key)).collect();
         frame::encode(&decoded)
     }

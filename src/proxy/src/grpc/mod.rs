@@ -17,12 +17,12 @@
 //! The proxy forwards the client's token with each call, so the members know the user and check all permissions. Only
 //! calls of the same user share a watch or a renewal (`identity`).
 
-mod answer;
 mod cache;
 mod call;
 mod cluster;
 mod concurrency;
 mod endpoint_sync;
+mod http_response;
 mod identity;
 mod kv;
 mod lease;

@@ -185,13 +185,13 @@ mod tests {
     }
 
     #[test]
-    fn the_prefix_is_taken_off_rows_in_answers() {
+    fn the_prefix_is_taken_off_rows_in_responses() {
         let row = |key: &'static str| {
             Bytes::from(
                 KeyValue { key: key.into(), value: "v".into(), version: 3, ..Default::default() }.encode_to_vec(),
             )
         };
-        let answer = |of: fn(&'static str) -> &'static str| TxnResponse {
+        let response = |of: fn(&'static str) -> &'static str| TxnResponse {
             responses: vec![
                 ResponseOp {
                     response: Some(Response::ResponseRange(RangeResponse {
@@ -203,9 +203,9 @@ mod tests {
             ],
             ..Default::default()
         };
-        let mut txn = answer(|key| if key == "a" { "p/a" } else { "p/b" });
+        let mut txn = response(|key| if key == "a" { "p/a" } else { "p/b" });
         Namespace::new("p/").unwrap_txn(&mut txn);
-        assert_eq!(txn, answer(|key| key));
+        assert_eq!(txn, response(|key| key));
         assert_eq!(Namespace::new("p/").unwrap(&"q/a".into()), None);
     }
 }

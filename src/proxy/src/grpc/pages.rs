@@ -31,7 +31,7 @@ const METRICS_BYTES_MAX: usize = 64 << 20;
 const CHECKED_KEY: &[u8] = b"a";
 
 /// Answers a request for a page.
-pub async fn answer(proxy: &Arc<Proxy>, method: &Method, uri: &Uri, headers: &HeaderMap) -> Response<Body> {
+pub async fn handle(proxy: &Arc<Proxy>, method: &Method, uri: &Uri, headers: &HeaderMap) -> Response<Body> {
     match uri.path() {
         "/health" | "/proxy/health" if method != Method::GET => refuse_method(),
         "/health" => health(check_members(proxy).await),

@@ -90,7 +90,7 @@ async fn keep_alive(proxy: &Arc<Proxy>, id: i64, ttl_secs: i64) {
         let renewed: Result<LeaseKeepAliveResponse, _> =
             proxy.upstream.ask_for(Method::LeaseKeepAlive, &Caller::default(), &request, Repeats::Yes).await;
         match renewed {
-            Ok(answer) if answer.ttl <= 0 => return,
+            Ok(response) if response.ttl <= 0 => return,
             Ok(_) => renewed_at = proxy.upstream.rt.mono_now(),
             Err(error) => tracing::debug!(%error, "failed to renew the lease of the registration"),
         }
@@ -104,7 +104,7 @@ pub async fn registered(proxy: &Proxy) -> Vec<(String, String)> {
     let (key, range_end) = (Bytes::from(format!("{prefix}/")), Bytes::from(format!("{prefix}0")));
     let request = RangeRequest { key, range_end, serializable: true, ..Default::default() };
     let read = proxy.read(&Caller::default(), request).await;
-    let found = read.and_then(|answer| frame::decode::<RangeResponse>(answer.slice(PREFIX_BYTES..)));
+    let found = read.and_then(|response| frame::decode::<RangeResponse>(response.slice(PREFIX_BYTES..)));
     match found {
         Ok(found) => found.kvs.iter().filter_map(address).collect(),
         Err(error) => {

@@ -59,7 +59,7 @@ impl Renewals {
 fn is_shared(began_at: MonoTime, renewal: &Renewal, now: MonoTime) -> bool {
     let has_time_left = match renewal.peek() {
         None => true,
-        Some(answered) => answered.as_ref().is_ok_and(|answer| answer.ttl >= TTL_SHARED_MIN),
+        Some(handled) => handled.as_ref().is_ok_and(|response| response.ttl >= TTL_SHARED_MIN),
     };
     has_time_left && now.since(began_at) < SHARED_FOR
 }
@@ -67,10 +67,10 @@ fn is_shared(began_at: MonoTime, renewal: &Renewal, now: MonoTime) -> bool {
 impl Proxy {
     /// Renews a lease, or takes the answer to a recent renewal.
     pub async fn renew(self: Arc<Self>, caller: Caller, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
-        let (renewal, was_answered) = self.renewal(caller, id);
-        let mut answer = renewal.await?;
-        answer.ttl -= i64::from(was_answered);
-        Ok(answer)
+        let (renewal, was_served) = self.renewal(caller, id);
+        let mut response = renewal.await?;
+        response.ttl -= i64::from(was_served);
+        Ok(response)
     }
 
     /// Returns a recent renewal of the lease or a new one, and whether it has its answer already.
@@ -89,8 +89,8 @@ impl Proxy {
         let upstream = self.upstream.clone();
         let asking: BoxFuture<'static, _> = Box::pin(async move {
             let request = LeaseKeepAliveRequest { id }.encode_to_vec();
-            let answer = upstream.ask(Method::LeaseKeepAlive, &caller, request.into(), Repeats::Yes).await?;
-            frame::decode(answer.slice(PREFIX_BYTES..))
+            let response = upstream.ask(Method::LeaseKeepAlive, &caller, request.into(), Repeats::Yes).await?;
+            frame::decode(response.slice(PREFIX_BYTES..))
         });
         let renewal = asking.shared();
         known.renewals.insert(key, (now, renewal.clone()));

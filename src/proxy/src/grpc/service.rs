@@ -27,8 +27,8 @@ use quorate_serve::{Method, Process, knows_service};
 use tonic::Status;
 use tonic::body::Body;
 
-use super::answer::{streaming, unary};
 use super::call::{Caller, Repeats};
+use super::http_response::{streaming, unary};
 use super::message_log::{log_request, log_response};
 use super::state::Proxy;
 use super::{kv, pages, watch};
@@ -113,22 +113,22 @@ where
             }
             if traffic == Traffic::Both && is_grpc(request.headers()) {
                 return Ok(match Method::from_path(request.uri().path()).filter(|_| logs_messages) {
-                    Some(method) => log_response(method, answer_call(proxy, log_request(method, request)).await),
-                    None => answer_call(proxy, request).await,
+                    Some(method) => log_response(method, handle_call(proxy, log_request(method, request)).await),
+                    None => handle_call(proxy, request).await,
                 });
             }
             if let Some(process) = process.filter(|_| request.uri().path().starts_with(pprof::PREFIX)) {
                 let (parts, body) = request.into_parts();
                 return Ok(crate::page::boxed(
-                    pprof::answer(&proxy.upstream.rt, &process, pending(), &parts, body).await,
+                    pprof::handle(&proxy.upstream.rt, &process, pending(), &parts, body).await,
                 ));
             }
-            Ok(pages::answer(&proxy, request.method(), request.uri(), request.headers()).await)
+            Ok(pages::handle(&proxy, request.method(), request.uri(), request.headers()).await)
         })
     }
 }
 
-async fn answer_call<B>(proxy: Arc<Proxy>, request: Request<B>) -> Response<Body>
+async fn handle_call<B>(proxy: Arc<Proxy>, request: Request<B>) -> Response<Body>
 where
     B: http_body::Body<Data = Bytes, Error: Display> + Send + 'static,
 {
@@ -147,7 +147,7 @@ where
     let caller = Caller::of(request.headers());
     let body = request.into_body();
     match method {
-        Method::Watch => streaming(watch::answer(proxy, caller, MessageReader::new(body, encoding, REQUEST_BYTES_MAX))),
+        Method::Watch => streaming(watch::serve(proxy, caller, MessageReader::new(body, encoding, REQUEST_BYTES_MAX))),
         Method::LeaseKeepAlive => {
             streaming(proxy.keep_alive(caller, MessageReader::new(body, encoding, REQUEST_BYTES_MAX)))
         }
@@ -156,7 +156,7 @@ where
             let received = MessageReader::new(&mut body, encoding, REQUEST_BYTES_MAX).next().await;
             let rt = proxy.upstream.rt.clone();
             let response = match received {
-                Ok(Some(message)) => answer_message(proxy, method, caller, message).await,
+                Ok(Some(message)) => handle_message(proxy, method, caller, message).await,
                 Ok(None) => unary(Err(Status::internal(
                     "cardinality violation: received no request message from non-client-streaming RPC",
                 ))),
@@ -192,7 +192,7 @@ fn is_handled(proxy: &Proxy, method: Method) -> bool {
 }
 
 /// Answers a call with one request.
-async fn answer_message(proxy: Arc<Proxy>, method: Method, caller: Caller, message: Bytes) -> Response<Body> {
+async fn handle_message(proxy: Arc<Proxy>, method: Method, caller: Caller, message: Bytes) -> Response<Body> {
     unary(match method {
         Method::Range => proxy.range(caller, message).await,
         Method::RangeStream => Err(kv::refuse_range_stream()),
@@ -204,13 +204,13 @@ async fn answer_message(proxy: Arc<Proxy>, method: Method, caller: Caller, messa
         Method::LeaseTimeToLive => proxy.lease_time_to_live(caller, message).await,
         Method::Authenticate => authenticate(&proxy, caller, message).await,
         Method::AuthEnable => {
-            let answer = proxy.upstream.ask(method, &caller, message, Repeats::No).await;
+            let response = proxy.upstream.ask(method, &caller, message, Repeats::No).await;
             // From now on the members refuse clients without a login.
             proxy.cache().clear();
-            answer
+            response
         }
         Method::MemberList => match Arc::clone(&proxy).member_list().await {
-            Some(answer) => answer,
+            Some(response) => response,
             None => proxy.upstream.ask(method, &caller, message, Repeats::Yes).await,
         },
         Method::Observe => match proxy.observe(&caller, message).await {
@@ -218,7 +218,7 @@ async fn answer_message(proxy: Arc<Proxy>, method: Method, caller: Caller, messa
             Err(status) => Err(status),
         },
         method => match Arc::clone(&proxy).lock_or_elect(method, &caller, message.clone()).await {
-            Some(answer) => answer,
+            Some(response) => response,
             None => proxy.upstream.ask(method, &caller, message, Repeats::No).await,
         },
     })
@@ -227,10 +227,10 @@ async fn answer_message(proxy: Arc<Proxy>, method: Method, caller: Caller, messa
 /// Forwards Auth.Authenticate, and records which user the returned token belongs to.
 async fn authenticate(proxy: &Proxy, caller: Caller, message: Bytes) -> Result<Bytes, Status> {
     let AuthenticateRequest { name, .. } = frame::decode(message.clone())?;
-    let answer = proxy.upstream.ask(Method::Authenticate, &caller, message, Repeats::Yes).await?;
-    let AuthenticateResponse { token, .. } = frame::decode(answer.slice(PREFIX_BYTES..))?;
+    let response = proxy.upstream.ask(Method::Authenticate, &caller, message, Repeats::Yes).await?;
+    let AuthenticateResponse { token, .. } = frame::decode(response.slice(PREFIX_BYTES..))?;
     proxy.identities.learn(&token, name);
-    Ok(answer)
+    Ok(response)
 }
 
 /// Reads the rest of a request body after its call was answered. If the body were dropped unread, the HTTP library

@@ -37,7 +37,7 @@ pub struct ProxyOptions {
     /// The largest request that is sent to a member (`--max-send-bytes`).
     pub request_bytes_max: usize,
     /// The largest answer that is accepted from a member (`--max-recv-bytes`).
-    pub answer_bytes_max: usize,
+    pub response_bytes_max: usize,
     /// Whether serializable reads never return an older state than an earlier read
     /// (`--experimental-serializable-ordering`).
     pub keeps_order: bool,
@@ -77,8 +77,8 @@ impl Proxy {
         let metrics = Metrics::register(&own)?;
         registries.push(own);
         let namespace = Namespace::new(&options.namespace);
-        let (request_bytes_max, answer_bytes_max) = (options.request_bytes_max, options.answer_bytes_max);
-        let upstream = Upstream { rt: rt.clone(), members, request_bytes_max, answer_bytes_max };
+        let (request_bytes_max, response_bytes_max) = (options.request_bytes_max, options.response_bytes_max);
+        let upstream = Upstream { rt: rt.clone(), members, request_bytes_max, response_bytes_max };
         let revision = Arc::<NewestRevision>::default();
         let watches = FeedHub::new(upstream.clone(), namespace.clone(), Arc::clone(&revision), metrics.clone());
         Ok(Arc::new(Self {

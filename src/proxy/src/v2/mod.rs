@@ -118,7 +118,7 @@ impl V2Proxy {
         }
     }
 
-    async fn answer<B>(&self, client: &Address, request: Request<B>) -> Response<Body>
+    async fn handle<B>(&self, client: &Address, request: Request<B>) -> Response<Body>
     where
         B: http_body::Body<Data = Bytes, Error: Display> + Send + 'static,
     {
@@ -267,6 +267,6 @@ where
 
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let Self { proxy, client } = self.clone();
-        Box::pin(async move { Ok(proxy.answer(&client, request).await) })
+        Box::pin(async move { Ok(proxy.handle(&client, request).await) })
     }
 }

@@ -213,7 +213,7 @@ fn proxy(rt: &Rt, flags: &Values, endpoints: Vec<String>) -> Result<Arc<Proxy>, 
         registry: Some((flags.get(&RESOLVER_PREFIX), flags.get(&RESOLVER_TTL)))
             .filter(|(prefix, _)| !prefix.is_empty()),
         request_bytes_max: bytes(&MAX_SEND_BYTES),
-        answer_bytes_max: bytes(&MAX_RECV_BYTES),
+        response_bytes_max: bytes(&MAX_RECV_BYTES),
         keeps_order: flags.get(&SERIALIZABLE_ORDERING),
         sync_interval: flags.get(&SYNC_INTERVAL).positive(),
     };

@@ -20,8 +20,8 @@ pub fn utl(dir: &Path, line: &str) -> ProcessOutput {
 
 /// Writes a key, and returns its revision.
 pub fn put(dir: &Path, address: &str) -> i64 {
-    let answer: Value = serde_json::from_str(&printed(ask(dir, address, "put k v -w json"))).unwrap();
-    answer["header"]["revision"].as_i64().unwrap()
+    let response: Value = serde_json::from_str(&printed(ask(dir, address, "put k v -w json"))).unwrap();
+    response["header"]["revision"].as_i64().unwrap()
 }
 
 pub fn kill(daemon: Daemon) {
@@ -127,8 +127,8 @@ fn the_copy_of_a_stopped_member_has_no_token() {
     for line in ["user add root:secret", "user grant-role root root", "auth enable"] {
         printed(ask(dir, &address, line));
     }
-    let (_, answer) = send(&address, "POST", "/v3/auth/authenticate", r#"{"name":"root","password":"secret"}"#);
-    let secret = answer.split_once(r#""token":""#).unwrap().1.split('.').next().unwrap();
+    let (_, response) = send(&address, "POST", "/v3/auth/authenticate", r#"{"name":"root","password":"secret"}"#);
+    let secret = response.split_once(r#""token":""#).unwrap().1.split('.').next().unwrap();
     daemon.signal("-TERM");
     drop(daemon.wait());
     printed(utl(dir, "backup --data-dir data --to copy/data"));

@@ -75,7 +75,7 @@ fn proxies_tell_that_they_are_ready_and_die_of_their_signal() {
 }
 
 #[test]
-fn no_listener_answers_a_web_page() {
+fn no_listener_responds_to_a_web_page() {
     let (_member, address) = silent_member();
     let member = "--listen-client-urls=http://127.0.0.1:0 --advertise-client-urls=http://127.0.0.1:1 \
                   --listen-peer-urls=http://127.0.0.1:0";

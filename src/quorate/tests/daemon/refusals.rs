@@ -34,10 +34,10 @@ fn a_member_that_waits_sends_each_client_on_in_its_own_protocol() {
     assert!(send_with(&address, "OPTIONS", "/v3/kv/range", PAGE, "").0.starts_with("HTTP/1.1 200"));
     assert!(send_with(&address, "POST", "/v3/kv/range", "Origin: https://other\r\n", "").0.starts_with("HTTP/1.1 403"));
     for path in ["/v2/keys/a", "/v2/machines", "/version"] {
-        let (mut stream, mut answer) = (TcpStream::connect(&address).unwrap(), String::new());
+        let (mut stream, mut response) = (TcpStream::connect(&address).unwrap(), String::new());
         stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n").as_bytes()).unwrap();
-        stream.read_to_string(&mut answer).unwrap();
-        assert_eq!(answer, "", "{path}");
+        stream.read_to_string(&mut response).unwrap();
+        assert_eq!(response, "", "{path}");
     }
 }
 
@@ -46,8 +46,8 @@ fn a_refused_page_is_told_the_setting_that_allows_it_and_cannot_flood_the_log() 
     let dir = tempfile::tempdir().unwrap();
     let mut daemon = start(dir.path());
     let address = serving(&mut daemon);
-    let answers = Vec::from_iter((0..50).map(|_| send_with(&address, "GET", "/version", PAGE, "")));
-    let advice = String::from_utf8_lossy(&answers[0].1).into_owned();
+    let responses = Vec::from_iter((0..50).map(|_| send_with(&address, "GET", "/version", PAGE, "")));
+    let advice = String::from_utf8_lossy(&responses[0].1).into_owned();
     daemon.signal("-TERM");
     let lines = Vec::from_iter(daemon.wait().1.into_iter().filter(|line| line["msg"] == LOGGED));
     assert!(lines.len() == 1 && lines[0]["origin"] == "https://page:443", "{lines:?}");

@@ -483,7 +483,7 @@ fn profiles_name_the_functions_that_use_cpu_and_memory() {
     daemon.wait_for("pprof is enabled");
     let client = serving(&mut daemon);
     let ask = |path: &str| send_for_bytes(&client, "GET", &format!("/debug/pprof/{path}"), "");
-    let mut answers = std::thread::scope(|scope| {
+    let mut responses = std::thread::scope(|scope| {
         let asking = [(); 2].map(|()| scope.spawn(|| ask("profile?seconds=3")));
         // Puts create load that the profile can show.
         while !asking.iter().all(|thread| thread.is_finished()) {
@@ -492,8 +492,8 @@ fn profiles_name_the_functions_that_use_cpu_and_memory() {
         asking.map(|thread| thread.join().unwrap())
     });
     // The request that arrives first gets the profile.
-    answers.sort();
-    let [busy, second] = answers;
+    responses.sort();
+    let [busy, second] = responses;
     assert!(busy.0.starts_with("HTTP/1.1 200"), "{}", busy.0);
     let profile = unpacked(&busy.1);
     assert!(profile.contains("nanoseconds") && profile.contains("quorate/main.rs:"), "{profile}");

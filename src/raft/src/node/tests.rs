@@ -214,10 +214,10 @@ fn a_sole_voter_leads_once_its_log_is_on_disk() {
 
 /// etcd asks a follower whose answers were lost with the same empty append after each heartbeat.
 #[test]
-fn only_the_append_that_commits_confirmed_entries_gets_no_answer() {
+fn only_the_append_that_commits_confirmed_entries_gets_no_response() {
     const LEADER: u64 = 7;
     let mut node = follower_among(vec![LEADER, ME.0]);
-    let mut answers = |index, entries, commit| {
+    let mut responses = |index, entries, commit| {
         let (from, to, term) = (Some(LEADER), Some(ME.0), Some(1));
         let append = raftpb::Message { from, to, term, log_term: term, entries, ..raftpb::Message::default() };
         let kind = Some(raftpb::MessageType::MsgApp.into());
@@ -227,7 +227,7 @@ fn only_the_append_that_commits_confirmed_entries_gets_no_answer() {
         work.messages.len() + work.messages_when_durable.len()
     };
     let entry = raftpb::Entry { term: Some(1), index: Some(2), ..raftpb::Entry::default() };
-    assert_eq!([answers(1, vec![entry], 1), answers(2, vec![], 9), answers(2, vec![], 9)], [1, 0, 1]);
+    assert_eq!([responses(1, vec![entry], 1), responses(2, vec![], 9), responses(2, vec![], 9)], [1, 0, 1]);
 }
 
 #[test]

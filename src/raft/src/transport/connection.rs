@@ -97,7 +97,7 @@ impl Connection {
         limit: Duration,
     ) -> Result<Response<Incoming>, CallError> {
         match clock::timeout(&**rt, limit, self.call_patiently(request)).await {
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(clock::Elapsed) => Err(CallError::Timeout(limit)),
         }
     }

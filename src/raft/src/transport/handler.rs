@@ -47,9 +47,9 @@ impl Transport {
             PATH_POST => post(self, request).await,
             PATH_SNAPSHOT | PATH_PACKED_SNAPSHOT => snapshot(self, request).await,
             PATH_PROBING => {
-                let mut answer = Response::new(ResponseBody::whole(probe::answer(&self.local.rt)));
-                answer.headers_mut().insert(CONTENT_TYPE, TEXT);
-                answer
+                let mut response = Response::new(ResponseBody::whole(probe::response(&self.local.rt)));
+                response.headers_mut().insert(CONTENT_TYPE, TEXT);
+                response
             }
             _ => match path.strip_prefix(PATH_STREAM).and_then(|rest| rest.strip_prefix('/')) {
                 Some(rest) => stream(self, &request, rest),
@@ -61,17 +61,17 @@ impl Transport {
 
 /// Makes a refusal: a line of text with the headers that Go's HTTP server sends.
 fn refuse(status: StatusCode, text: &str) -> Response<ResponseBody> {
-    let mut answer = Response::new(ResponseBody::whole(format!("{text}\n")));
-    *answer.status_mut() = status;
-    answer.headers_mut().insert(CONTENT_TYPE, TEXT);
-    answer.headers_mut().insert(NO_SNIFF, HeaderValue::from_static("nosniff"));
-    answer
+    let mut response = Response::new(ResponseBody::whole(format!("{text}\n")));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, TEXT);
+    response.headers_mut().insert(NO_SNIFF, HeaderValue::from_static("nosniff"));
+    response
 }
 
 fn wrong_method(allowed: &'static str) -> Response<ResponseBody> {
-    let mut answer = refuse(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
-    answer.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
-    answer
+    let mut response = refuse(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed");
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
+    response
 }
 
 /// Remembers the URLs of an unknown sender, so that this member can answer it.
@@ -92,13 +92,13 @@ fn stream<B>(transport: &Transport, request: &Request<B>, rest: &str) -> Respons
         return wrong_method("GET");
     }
     let local = &transport.local;
-    let mut answer = match attach(transport, request.headers(), rest) {
+    let mut response = match attach(transport, request.headers(), rest) {
         Ok(body) => Response::new(ResponseBody::stream(body)),
         Err((status, text)) => refuse(status, text),
     };
-    answer.headers_mut().insert(SERVER_VERSION, local.headers.version());
-    answer.headers_mut().insert(CLUSTER_ID, local.headers.cluster());
-    answer
+    response.headers_mut().insert(SERVER_VERSION, local.headers.version());
+    response.headers_mut().insert(CLUSTER_ID, local.headers.cluster());
+    response
 }
 
 fn attach(transport: &Transport, headers: &HeaderMap, rest: &str) -> Result<StreamBody, (StatusCode, &'static str)> {
@@ -199,16 +199,16 @@ where
 }
 
 fn finish_post(transport: &Transport, result: Result<(), (StatusCode, String)>) -> Response<ResponseBody> {
-    let mut answer = match result {
+    let mut response = match result {
         Ok(()) => {
-            let mut answer = Response::new(ResponseBody::whole(Bytes::new()));
-            *answer.status_mut() = StatusCode::NO_CONTENT;
-            answer
+            let mut response = Response::new(ResponseBody::whole(Bytes::new()));
+            *response.status_mut() = StatusCode::NO_CONTENT;
+            response
         }
         Err((status, text)) => refuse(status, &text),
     };
-    answer.headers_mut().insert(CLUSTER_ID, transport.local.headers.cluster());
-    answer
+    response.headers_mut().insert(CLUSTER_ID, transport.local.headers.cluster());
+    response
 }
 
 /// Reads a whole body.

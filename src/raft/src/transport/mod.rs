@@ -29,7 +29,6 @@
 //! Each task belongs to one peer and ends with it. All time and all bytes come through the runtime, so the same code
 //! runs over sockets and in the simulation.
 
-mod answer;
 pub mod codec;
 mod connection;
 mod frame_receive;
@@ -42,6 +41,7 @@ mod local;
 mod old_form;
 mod outbox;
 mod peer;
+mod peer_response;
 mod pipeline;
 mod probe;
 mod probe_results;

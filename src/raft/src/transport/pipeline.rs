@@ -15,11 +15,11 @@ use prost::Message as _;
 use quorate_proto::raftpb;
 use quorate_runtime::{clock, select, tunable};
 
-use super::answer::{check_answer, read_text};
 use super::connection::{CallError, Connection};
 use super::headers::{EtcdVersion, READS_V2, plain_request};
 use super::old_form::{PeerProgram, has_old_entry};
 use super::peer::Peer;
+use super::peer_response::{check_response, read_text};
 use super::request_body::RequestBody;
 use super::settings::PATH_POST;
 use super::url::PeerUrl;
@@ -90,8 +90,8 @@ async fn post(peer: &Peer, kept: &mut Option<Connection>, message: &mut raftpb::
         let body = RequestBody::Whole(encoded);
         let request =
             peer.local().with_history(peer.local().headers.post(&url, PATH_POST, "application/protobuf", body));
-        let answer = connection.call(peer.rt(), request, peer.local().read_limit()).await?;
-        check_answer(peer, connection, answer).await?;
+        let response = connection.call(peer.rt(), request, peer.local().read_limit()).await?;
+        check_response(peer, connection, response).await?;
         Ok(sent_bytes)
     }
     .await;

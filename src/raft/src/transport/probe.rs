@@ -17,9 +17,9 @@ use quorate_runtime::clock::WallTime;
 use quorate_runtime::{Rt, clock, tunable};
 use quorate_types::GoDuration;
 
-use super::answer::read_text;
 use super::connection::{CallError, Connection};
 use super::peer::Peer;
+use super::peer_response::read_text;
 use super::settings::PATH_PROBING;
 
 /// Time between two probes.
@@ -54,7 +54,7 @@ pub async fn probe(peer: Arc<Peer>) {
             let result = ask(&peer, &mut connection).await;
             // If the peer's stream arrives meanwhile, a probe that is given up shows a slow link and no dead one.
             let round_trip = match &result {
-                Ok(answer) => answer.round_trip,
+                Ok(response) => response.round_trip,
                 Err(error) if error.is_timeout() && peer.heard() != heard => rt.mono_now() - now,
                 Err(_) => Duration::ZERO,
             };
@@ -65,7 +65,7 @@ pub async fn probe(peer: Arc<Peer>) {
             }
             let mut probed = peer.probed.lock().unwrap_or_else(PoisonError::into_inner);
             match result {
-                Ok(answer) => probed.record(answer.round_trip, answer.theirs_ns, answer.received),
+                Ok(response) => probed.record(response.round_trip, response.theirs_ns, response.received),
                 Err(error) => {
                     connection = None;
                     probed.fail(error.to_string());
@@ -75,13 +75,13 @@ pub async fn probe(peer: Arc<Peer>) {
     }
 }
 
-struct ProbeAnswer {
+struct ProbeResponse {
     round_trip: Duration,
     theirs_ns: i128,
     received: WallTime,
 }
 
-async fn ask(peer: &Peer, kept: &mut Option<Connection>) -> Result<ProbeAnswer, CallError> {
+async fn ask(peer: &Peer, kept: &mut Option<Connection>) -> Result<ProbeResponse, CallError> {
     let rt = peer.rt();
     let url = peer.urls.pick().map_err(CallError::Unusable)?;
     let usable = match kept {
@@ -104,8 +104,8 @@ async fn ask(peer: &Peer, kept: &mut Option<Connection>) -> Result<ProbeAnswer, 
     let text = connection.drive(clock::timeout(&**rt, limit, read_text(body))).await;
     let text = text.map_err(|_| CallError::Timeout(limit))??;
     let (received, round_trip) = (rt.wall_now(), rt.mono_now().since(started));
-    match (head.status, parse_answer(&text)) {
-        (StatusCode::OK, Some(theirs_ns)) => Ok(ProbeAnswer { round_trip, theirs_ns, received }),
+    match (head.status, parse_response(&text)) {
+        (StatusCode::OK, Some(theirs_ns)) => Ok(ProbeResponse { round_trip, theirs_ns, received }),
         (status, _) => Err(CallError::Refused(format!("answered {status}: {text}"))),
     }
 }
@@ -138,7 +138,7 @@ fn clock_warning(peer: quorate_types::MemberId, difference_ns: Option<i128>) -> 
 }
 
 /// Makes this member's answer to a probe: JSON with the time on its wall clock.
-pub fn answer(rt: &Rt) -> String {
+pub fn response(rt: &Rt) -> String {
     let now = i128::from(rt.wall_now().unix_nanos());
     // The conversion cannot fail: nanoseconds in a u64 end in the year 2554, and jiff can represent years up to 9999.
     let now = jiff::Timestamp::from_nanosecond(now).unwrap_or(jiff::Timestamp::MAX);
@@ -147,10 +147,10 @@ pub fn answer(rt: &Rt) -> String {
 
 /// Reads the peer's clock from its answer, in nanoseconds since 1970. `None` if the answer is malformed, or its field
 /// `OK` is not true.
-fn parse_answer(text: &str) -> Option<i128> {
-    let answer: serde_json::Value = serde_json::from_str(text).ok()?;
-    if answer.get("OK")?.as_bool()? {
-        let now = jiff::Timestamp::from_str(answer.get("Now")?.as_str()?).ok()?;
+fn parse_response(text: &str) -> Option<i128> {
+    let response: serde_json::Value = serde_json::from_str(text).ok()?;
+    if response.get("OK")?.as_bool()? {
+        let now = jiff::Timestamp::from_str(response.get("Now")?.as_str()?).ok()?;
         return Some(now.as_nanosecond());
     }
     None
@@ -161,14 +161,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_of_etcd_are_read() {
+    fn responses_of_etcd_are_read() {
         let text = "{\"OK\":true,\"Now\":\"2026-11-21T04:12:29.974321956Z\"}\n";
-        assert_eq!(parse_answer(text), Some(1_795_234_349_974_321_956));
+        assert_eq!(parse_response(text), Some(1_795_234_349_974_321_956));
         let zoned = "{\"OK\":true,\"Now\":\"2026-11-21T05:12:29.974321956+01:00\"}";
-        assert_eq!(parse_answer(zoned), parse_answer(text));
+        assert_eq!(parse_response(zoned), parse_response(text));
         for bad in ["", "{}", "{\"OK\":false,\"Now\":\"2026-11-21T04:12:29Z\"}", "{\"OK\":true,\"Now\":\"now\"}", "[1]"]
         {
-            assert_eq!(parse_answer(bad), None, "{bad}");
+            assert_eq!(parse_response(bad), None, "{bad}");
         }
     }
 

@@ -19,11 +19,11 @@ use quorate_runtime::clock::timeout;
 use quorate_runtime::sync::mpsc;
 use quorate_runtime::tunable;
 
-use super::answer::read_text;
 use super::codec::{CodecError, Decoder, Frame, StreamKind};
 use super::connection::{CallError, Connection};
 use super::headers;
 use super::peer::Peer;
+use super::peer_response::read_text;
 use super::settings::PATH_STREAM;
 use super::wait_limit::WaitLimit;
 
@@ -177,8 +177,8 @@ async fn dial(peer: &Peer, kind: StreamKind) -> Result<(Connection, Incoming), O
         let mut connection = Connection::dial(peer.rt(), url.clone(), local.dial_limit()).await?;
         let path = format!("{PATH_STREAM}/{}/{}", kind.name(), local.config.id);
         let request = local.with_history(local.headers.stream_request(&url, &path, peer.id()));
-        let answer = connection.call(peer.rt(), request, local.read_limit()).await?;
-        let (head, body) = answer.into_parts();
+        let response = connection.call(peer.rt(), request, local.read_limit()).await?;
+        let (head, body) = response.into_parts();
         if !headers::supports_streams(&head.headers, local.config.server_version) {
             return Err(OpenStreamError::Unsupported);
         }

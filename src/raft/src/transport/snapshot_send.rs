@@ -15,11 +15,11 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{select, tunable};
 use quorate_types::HumanBytes;
 
-use super::answer::check_answer;
 use super::codec::message::MessageEncoder;
 use super::connection::{CallError, Connection};
 use super::inbox::SnapshotWay;
 use super::peer::Peer;
+use super::peer_response::check_response;
 use super::request_body::RequestBody;
 use super::settings::{PATH_PACKED_SNAPSHOT, PATH_SNAPSHOT};
 use super::upload::{SnapshotBody, Upload, UploadProgress};
@@ -106,12 +106,12 @@ async fn post(peer: &Peer, message: &raftpb::Message, body: Box<dyn SnapshotBody
         let upload = Upload::new(head.freeze(), body, worker, progress.clone());
         let body = RequestBody::Upload(Box::new(upload));
         let request = local.with_history(local.headers.post(&url, path, "application/octet-stream", body));
-        let answer = select! {
+        let response = select! {
             biased;
-            answer = connection.call_patiently(request) => answer?,
+            response = connection.call_patiently(request) => response?,
             limit = progress.stalled() => return Err(CallError::Timeout(limit)),
         };
-        check_answer(peer, &mut connection, answer).await
+        check_response(peer, &mut connection, response).await
     }
     .await;
     peer.count_sent(usize::try_from(progress.sent_bytes()).unwrap_or(usize::MAX));

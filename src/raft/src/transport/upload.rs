@@ -17,7 +17,7 @@ use quorate_runtime::{BoxFuture, Rt, tunable};
 /// The transfer fails if the connection takes no chunk for this long.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
 /// The longest time between the last chunk and the answer. Meanwhile the peer syncs the file.
-const ANSWER_LIMIT: Duration = Duration::from_secs(300);
+const RESPONSE_LIMIT: Duration = Duration::from_secs(300);
 
 /// The database of a snapshot, which is read in chunks.
 pub trait SnapshotBody: Send + 'static {
@@ -62,7 +62,7 @@ impl UploadProgress {
 
     fn limit(&self) -> Duration {
         if self.complete.load(Ordering::Relaxed) {
-            ANSWER_LIMIT
+            RESPONSE_LIMIT
         } else {
             tunable!("upload-stall-limit", STALL_LIMIT, ms = 3_000..=30_000)
         }

@@ -69,7 +69,7 @@ fn message(to: MemberId, kind: MessageType, term: u64) -> raftpb::Message {
 }
 
 #[test]
-fn a_batch_becomes_one_frame_for_each_peer_and_an_unknown_sender_can_be_answered() {
+fn a_batch_becomes_one_frame_for_each_peer_and_an_unknown_sender_can_be_reached() {
     TokioRuntime::run(1, |rt| async move {
         let (one, two) = (TestMember::start(&rt, 1), TestMember::start(&rt, 2));
         one.transport.add_peer(two.id, vec![url(2)]);

@@ -313,9 +313,9 @@ pub async fn ask(rt: &Rt, to: &TestMember, request: Request<Full<Bytes>>) -> Res
     rt.spawn(Box::pin(async move {
         let _ = connection.await;
     }));
-    let answer = timeout(&**rt, PATIENCE, sender.send_request(request)).await.unwrap().unwrap();
+    let response = timeout(&**rt, PATIENCE, sender.send_request(request)).await.unwrap().unwrap();
     // The connection lives as long as its sender.
-    let (head, body) = answer.into_parts();
+    let (head, body) = response.into_parts();
     let rt = rt.clone();
     let held = rt.clone();
     rt.spawn(Box::pin(async move {
@@ -325,8 +325,8 @@ pub async fn ask(rt: &Rt, to: &TestMember, request: Request<Full<Bytes>>) -> Res
     Response::from_parts(head, body)
 }
 
-pub async fn text(answer: Response<Incoming>) -> (StatusCode, HeaderMap, String) {
-    let (head, body) = answer.into_parts();
+pub async fn text(response: Response<Incoming>) -> (StatusCode, HeaderMap, String) {
+    let (head, body) = response.into_parts();
     let text = String::from_utf8(body.collect().await.unwrap().to_bytes().to_vec()).unwrap();
     (head.status, head.headers, text)
 }

@@ -1,7 +1,7 @@
 //! Transports of several members over real sockets on this machine.
 
-mod answers;
 mod frames;
 mod harness;
+mod responses;
 mod snapshots;
 mod streams;

@@ -23,19 +23,19 @@ fn messages_of_both_streams_arrive_in_order_and_whole() {
         let (one, two) = pair(&rt).await;
         let data = Bytes::from(vec![7; 1000]);
         let appends: Vec<_> = (1..=3000).map(|index| append(&one, &two, index, &data)).collect();
-        let answers: Vec<_> = (1..=3000).map(|commit| heartbeat(&two, &one, commit)).collect();
-        for (appends, answers) in appends.chunks(100).zip(answers.chunks(100)) {
+        let responses: Vec<_> = (1..=3000).map(|commit| heartbeat(&two, &one, commit)).collect();
+        for (appends, responses) in appends.chunks(100).zip(responses.chunks(100)) {
             one.transport.send(appends.to_vec());
-            two.transport.send(answers.to_vec());
+            two.transport.send(responses.to_vec());
         }
         let arrived = two.until("3000 appends", |told| {
             (told.messages.len() >= appends.len()).then(|| std::mem::take(&mut told.messages))
         });
         assert_eq!(arrived.await, appends);
         let arrived = one.until("3000 heartbeats", |told| {
-            (told.messages.len() >= answers.len()).then(|| std::mem::take(&mut told.messages))
+            (told.messages.len() >= responses.len()).then(|| std::mem::take(&mut told.messages))
         });
-        assert_eq!(arrived.await, answers);
+        assert_eq!(arrived.await, responses);
         assert!(one.transport.active_since(two.id).is_some());
         let status = &one.transport.status()[&two.id];
         assert!(status.sent_bytes > 3_000_000 && status.received_bytes > 30_000, "{status:?}");
@@ -108,7 +108,7 @@ fn messages_to_unknown_members_are_dropped() {
 }
 
 #[test]
-fn an_unknown_sender_is_answered_by_post() {
+fn an_unknown_sender_gets_responses_by_post() {
     TokioRuntime::run(1, |rt| async move {
         let (leader, joiner) = (TestMember::start(&rt, 1).await, TestMember::start(&rt, 2).await);
         // The joiner knows no other member. It answers the leader's dials with 404, so the leader posts.
@@ -119,21 +119,21 @@ fn an_unknown_sender_is_answered_by_post() {
         let status = joiner.transport.status();
         assert!(!status[&leader.id].is_member);
         assert_eq!(joiner.transport.active_since(leader.id), None);
-        let answers: Vec<_> = (1..=20).map(|commit| heartbeat(&joiner, &leader, commit)).collect();
-        joiner.transport.send(answers.clone());
+        let responses: Vec<_> = (1..=20).map(|commit| heartbeat(&joiner, &leader, commit)).collect();
+        joiner.transport.send(responses.clone());
         let arrived =
             leader.until("20 answers", |told| (told.messages.len() == 20).then(|| std::mem::take(&mut told.messages)));
         let mut arrived = arrived.await;
         // Posts may overtake each other.
         arrived.sort_by_key(raftpb::Message::commit);
-        assert_eq!(arrived, answers);
+        assert_eq!(arrived, responses);
 
         // Then the joiner learns who the leader is, and streams replace the posts.
         joiner.knows(&leader);
         joiner.until_read_by(&leader).await;
         leader.until_read_by(&joiner).await;
         assert!(joiner.transport.status()[&leader.id].is_member);
-        joiner.transport.send(vec![answers[0].clone()]);
+        joiner.transport.send(vec![responses[0].clone()]);
         leader.until("an answer by stream", |told| told.messages.pop()).await;
     });
 }
@@ -214,8 +214,8 @@ fn a_stream_of_garbage_ends_and_is_dialed_again() {
             rt.spawn(Box::pin(async move {
                 let mut head = [0; 2000];
                 let _ = stream.read(&mut head).await;
-                let answer = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.1\r\nTransfer-Encoding: chunked\r\n\r\n";
-                let _ = stream.write_all(answer.as_bytes()).await;
+                let response = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.1\r\nTransfer-Encoding: chunked\r\n\r\n";
+                let _ = stream.write_all(response.as_bytes()).await;
                 // A frame that claims more bytes than there are.
                 let _ = stream.write_all(b"9\r\n\x02\xff\xff\xff\xff\xff\xff\xff\xff\r\n").await;
                 let _ = stream.read(&mut head).await;
@@ -240,8 +240,8 @@ fn a_silent_stream_is_given_up_and_dialed_again() {
         while accepted_at.len() < 5 {
             let mut stream = timeout(&*rt, PATIENCE, listener.accept()).await.unwrap().unwrap().into_stream().unwrap();
             accepted_at.push(rt.mono_now());
-            let answer = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.1\r\nTransfer-Encoding: chunked\r\n\r\n";
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            let response = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.1\r\nTransfer-Encoding: chunked\r\n\r\n";
+            stream.write_all(response.as_bytes()).await.unwrap();
             held.push(stream);
         }
         let again_after = accepted_at[3].since(accepted_at[0]);

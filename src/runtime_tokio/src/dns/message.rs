@@ -14,7 +14,7 @@ const ROOM_BYTES: u16 = 1232;
 
 /// A DNS server's answer to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum DnsAnswer {
+pub enum DnsResponse {
     /// The records, in the order of the message. There is at least one.
     Records(Vec<SrvRecord>),
     /// The names of an address, in the order of the message. There is at least one.
@@ -58,35 +58,36 @@ pub fn with_room(query: &[u8]) -> Vec<u8> {
 }
 
 /// Reads a packet as [`read_answer`] does. It may be cut off at any byte, if its header says so.
-pub fn read_packet(query: &[u8], packet: &[u8]) -> Option<DnsAnswer> {
+pub fn read_packet(query: &[u8], packet: &[u8]) -> Option<DnsResponse> {
     let is_cut = header_buffer::has_flags(packet, PacketFlag::RESPONSE | PacketFlag::TRUNCATION).ok()?;
     if is_cut && header_buffer::id(packet) == header_buffer::id(query) {
-        return Some(DnsAnswer::Truncated);
+        return Some(DnsResponse::Truncated);
     }
-    read_answer(query, packet)
+    read_response(query, packet)
 }
 
 /// Reads the whole answer to `query`. `None` if `message` is damaged, or answers something else.
-pub fn read_answer(query: &[u8], message: &[u8]) -> Option<DnsAnswer> {
-    let (query, answer) = (Packet::parse(query).ok()?, Packet::parse(message).ok()?);
-    let ([asked], [repeated]) = (&query.questions[..], &answer.questions[..]) else { return None };
+pub fn read_response(query: &[u8], message: &[u8]) -> Option<DnsResponse> {
+    let (query, response) = (Packet::parse(query).ok()?, Packet::parse(message).ok()?);
+    let ([asked], [repeated]) = (&query.questions[..], &response.questions[..]) else { return None };
     // Servers repeat the question, perhaps with other upper-case letters.
     let is_same_name = repeated.qname.to_string().eq_ignore_ascii_case(&asked.qname.to_string());
     let is_ours =
-        is_same_name && (answer.id(), repeated.qtype, repeated.qclass) == (query.id(), asked.qtype, asked.qclass);
-    if !is_ours || !answer.has_flags(PacketFlag::RESPONSE) {
+        is_same_name && (response.id(), repeated.qtype, repeated.qclass) == (query.id(), asked.qtype, asked.qclass);
+    if !is_ours || !response.has_flags(PacketFlag::RESPONSE) {
         return None;
     }
-    let knows = answer.has_flags(PacketFlag::AUTHORITATIVE_ANSWER) || answer.has_flags(PacketFlag::RECURSION_AVAILABLE);
-    match answer.rcode() {
-        RCODE::NoError if answer.answers.is_empty() && !knows => return Some(DnsAnswer::Referral),
+    let knows =
+        response.has_flags(PacketFlag::AUTHORITATIVE_ANSWER) || response.has_flags(PacketFlag::RECURSION_AVAILABLE);
+    match response.rcode() {
+        RCODE::NoError if response.answers.is_empty() && !knows => return Some(DnsResponse::Referral),
         RCODE::NoError => {}
-        RCODE::NameError => return Some(DnsAnswer::NoSuchName),
-        _ => return Some(DnsAnswer::Failed),
+        RCODE::NameError => return Some(DnsResponse::NoSuchName),
+        _ => return Some(DnsResponse::Failed),
     }
     let (mut records, mut names) = (Vec::new(), Vec::new());
     // A record's name is not checked: an alias (CNAME) may have led to another name.
-    for record in answer.answers.iter().filter(|record| record.class == CLASS::IN) {
+    for record in response.answers.iter().filter(|record| record.class == CLASS::IN) {
         match (&record.rdata, asked.qtype) {
             (RData::PTR(name), QTYPE::TYPE(TYPE::PTR)) => names.extend(host(name)),
             (RData::SRV(srv), QTYPE::TYPE(TYPE::SRV)) => records.extend(host(&srv.target).map(|target| SrvRecord {
@@ -99,9 +100,9 @@ pub fn read_answer(query: &[u8], message: &[u8]) -> Option<DnsAnswer> {
         }
     }
     Some(match (records.is_empty(), names.is_empty()) {
-        (false, _) => DnsAnswer::Records(records),
-        (_, false) => DnsAnswer::Names(names),
-        _ => DnsAnswer::NoSuchName,
+        (false, _) => DnsResponse::Records(records),
+        (_, false) => DnsResponse::Names(names),
+        _ => DnsResponse::NoSuchName,
     })
 }
 
@@ -115,16 +116,16 @@ fn host(name: &Name<'_>) -> Option<String> {
 pub(super) mod tests {
     use super::*;
 
-    const IS_ANSWER: u16 = 1 << 15;
+    const IS_RESPONSE: u16 = 1 << 15;
     const IS_TRUNCATED: u16 = 1 << 9;
     const OFFERS_RECURSION: u16 = 1 << 7;
 
     pub const NAME: &str = "_etcd-server._tcp.example.org";
 
     /// An answer to `query`, with these records after the question. `flags` are added to those of an answer.
-    pub fn answer(query: &[u8], flags: u16, records: &[&[u8]]) -> Vec<u8> {
+    pub fn response(query: &[u8], flags: u16, records: &[&[u8]]) -> Vec<u8> {
         let mut message = query.to_vec();
-        message[2..4].copy_from_slice(&(IS_ANSWER | OFFERS_RECURSION | flags).to_be_bytes());
+        message[2..4].copy_from_slice(&(IS_RESPONSE | OFFERS_RECURSION | flags).to_be_bytes());
         message[6..8].copy_from_slice(&(records.len() as u16).to_be_bytes());
         message[10..12].fill(0);
         records.iter().for_each(|record| message.extend(*record));
@@ -179,53 +180,53 @@ pub(super) mod tests {
         let query = write_query(7, NAME).unwrap();
         // The labels `example` and `org` of the question begin at byte 30.
         let records = [srv(0, 5, 2380, b"\x02m1\xc0\x1e"), record(5, b"\x01x\0"), srv(1, 0, 80, b"\x02M2\x03net\0")];
-        let message = answer(&query, 0, &[&records[0], &records[1], &records[2]]);
+        let message = response(&query, 0, &[&records[0], &records[1], &records[2]]);
         let expected = vec![found("m1.example.org", 2380, 0, 5), found("M2.net", 80, 1, 0)];
-        assert_eq!(read_answer(&query, &message), Some(DnsAnswer::Records(expected)));
+        assert_eq!(read_response(&query, &message), Some(DnsResponse::Records(expected)));
     }
 
     #[test]
-    fn an_answer_without_records_says_why() {
+    fn a_response_without_records_says_why() {
         let query = write_query(7, NAME).unwrap();
         for (flags, outcome) in [
-            (0, DnsAnswer::NoSuchName),
-            (3, DnsAnswer::NoSuchName),
-            (2, DnsAnswer::Failed),
-            (5, DnsAnswer::Failed),
-            (IS_TRUNCATED, DnsAnswer::Truncated),
+            (0, DnsResponse::NoSuchName),
+            (3, DnsResponse::NoSuchName),
+            (2, DnsResponse::Failed),
+            (5, DnsResponse::Failed),
+            (IS_TRUNCATED, DnsResponse::Truncated),
         ] {
-            assert_eq!(read_packet(&query, &answer(&query, flags, &[])), Some(outcome), "{flags:x}");
+            assert_eq!(read_packet(&query, &response(&query, flags, &[])), Some(outcome), "{flags:x}");
         }
-        let cut = answer(&query, IS_TRUNCATED, &[&srv(0, 0, 1, b"\x02m1\0")]);
-        assert_eq!(read_packet(&query, &cut[..cut.len() - 3]), Some(DnsAnswer::Truncated));
-        assert_eq!(read_answer(&query, &cut), Some(DnsAnswer::Records(vec![found("m1", 1, 0, 0)])));
+        let cut = response(&query, IS_TRUNCATED, &[&srv(0, 0, 1, b"\x02m1\0")]);
+        assert_eq!(read_packet(&query, &cut[..cut.len() - 3]), Some(DnsResponse::Truncated));
+        assert_eq!(read_response(&query, &cut), Some(DnsResponse::Records(vec![found("m1", 1, 0, 0)])));
         assert_eq!(
-            read_answer(&query, &answer(&query, 0, &[&srv(0, 0, 1, b"\x03a/b\0")])),
-            Some(DnsAnswer::NoSuchName)
+            read_response(&query, &response(&query, 0, &[&srv(0, 0, 1, b"\x03a/b\0")])),
+            Some(DnsResponse::NoSuchName)
         );
         // The root as a target means that the service does not exist.
-        assert_eq!(read_answer(&query, &answer(&query, 0, &[&srv(0, 0, 0, b"\0")])), Some(DnsAnswer::NoSuchName));
+        assert_eq!(read_response(&query, &response(&query, 0, &[&srv(0, 0, 0, b"\0")])), Some(DnsResponse::NoSuchName));
     }
 
     #[test]
-    fn an_answer_to_another_question_is_ignored() {
+    fn a_response_to_another_question_is_ignored() {
         let query = write_query(7, NAME).unwrap();
         let others = [write_query(8, NAME).unwrap(), write_query(7, "_etcd-server._tcp.example.net").unwrap()];
         for other in &others {
-            assert_eq!(read_answer(&query, &answer(other, 3, &[])), None);
+            assert_eq!(read_response(&query, &response(other, 3, &[])), None);
         }
-        assert_eq!(read_answer(&query, &query), None, "a query is no answer");
+        assert_eq!(read_response(&query, &query), None, "a query is no answer");
         let upper = write_query(7, &NAME.to_uppercase()).unwrap();
-        assert_eq!(read_answer(&query, &answer(&upper, 3, &[])), Some(DnsAnswer::NoSuchName));
+        assert_eq!(read_response(&query, &response(&upper, 3, &[])), Some(DnsResponse::NoSuchName));
     }
 
     #[test]
     fn a_name_that_points_to_itself_is_refused() {
         let query = write_query(7, NAME).unwrap();
         let target_at = (query.len() + 12 + 6) as u8;
-        let circle = answer(&query, 0, &[&srv(0, 0, 1, &[0xc0, target_at])]);
-        assert_eq!(read_answer(&query, &circle), None);
-        let ahead = answer(&query, 0, &[&srv(0, 0, 1, &[0xc0, target_at + 2, 1, b'a', 0])]);
-        assert_eq!(read_answer(&query, &ahead), None);
+        let circle = response(&query, 0, &[&srv(0, 0, 1, &[0xc0, target_at])]);
+        assert_eq!(read_response(&query, &circle), None);
+        let ahead = response(&query, 0, &[&srv(0, 0, 1, &[0xc0, target_at + 2, 1, b'a', 0])]);
+        assert_eq!(read_response(&query, &ahead), None);
     }
 }

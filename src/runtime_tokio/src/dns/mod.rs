@@ -22,7 +22,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
-use message::{DnsAnswer, read_answer, read_packet, write_query, write_reverse_query};
+use message::{DnsResponse, read_packet, read_response, write_query, write_reverse_query};
 use settings::{DnsSettings, FILE_VARIABLE};
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
@@ -62,7 +62,7 @@ fn names_in_hosts(hosts: &str, address: IpAddr) -> Vec<String> {
 
 async fn ask_for_names(settings: &DnsSettings, address: IpAddr, id: u16) -> io::Result<Vec<String>> {
     match ask_all(settings, &write_reverse_query(id, address), &address.to_string()).await? {
-        DnsAnswer::Names(names) => Ok(names),
+        DnsResponse::Names(names) => Ok(names),
         _ => unreachable!("an answer has the type of its query"),
     }
 }
@@ -85,7 +85,7 @@ async fn lookup(settings: &DnsSettings, name: &str, random: &impl Fn() -> u64) -
     for candidate in settings.candidates(name) {
         let Some(query) = write_query(random() as u16, &candidate) else { continue };
         match ask_all(settings, &query, name).await {
-            Ok(DnsAnswer::Records(records)) => return Ok(records),
+            Ok(DnsResponse::Records(records)) => return Ok(records),
             Ok(_) => unreachable!("an answer has the type of its query"),
             Err(error) => failure = error,
         }
@@ -95,15 +95,15 @@ async fn lookup(settings: &DnsSettings, name: &str, random: &impl Fn() -> u64) -
 
 /// Asks the servers about `name` until one knows the answer, and returns an answer with records. The error is that of
 /// the last server that was asked.
-async fn ask_all(settings: &DnsSettings, query: &[u8], name: &str) -> io::Result<DnsAnswer> {
+async fn ask_all(settings: &DnsSettings, query: &[u8], name: &str) -> io::Result<DnsResponse> {
     let mut failure = None;
     for server in settings.servers.iter().cycle().take(settings.attempts * settings.servers.len()) {
         let named = |kind, why: &str| io::Error::new(kind, format!("lookup {name} on {server}: {why}"));
         failure = Some(match ask(settings, *server, query).await {
-            Ok(found @ (DnsAnswer::Records(_) | DnsAnswer::Names(_))) => return Ok(found),
-            Ok(DnsAnswer::NoSuchName) => return Err(named(io::ErrorKind::NotFound, "no such host")),
-            Ok(DnsAnswer::Referral) => named(io::ErrorKind::Other, "lame referral"),
-            Ok(DnsAnswer::Failed | DnsAnswer::Truncated) => named(io::ErrorKind::Other, "server misbehaving"),
+            Ok(found @ (DnsResponse::Records(_) | DnsResponse::Names(_))) => return Ok(found),
+            Ok(DnsResponse::NoSuchName) => return Err(named(io::ErrorKind::NotFound, "no such host")),
+            Ok(DnsResponse::Referral) => named(io::ErrorKind::Other, "lame referral"),
+            Ok(DnsResponse::Failed | DnsResponse::Truncated) => named(io::ErrorKind::Other, "server misbehaving"),
             Err(error) => named(error.kind(), &error.to_string()),
         });
     }
@@ -111,12 +111,12 @@ async fn ask_all(settings: &DnsSettings, query: &[u8], name: &str) -> io::Result
 }
 
 /// Asks one server, in the ways that the length of its answer needs.
-async fn ask(settings: &DnsSettings, server: SocketAddr, query: &[u8]) -> io::Result<DnsAnswer> {
+async fn ask(settings: &DnsSettings, server: SocketAddr, query: &[u8]) -> io::Result<DnsResponse> {
     let too_late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout"));
     if !settings.uses_tcp {
         match timeout(settings.patience, ask_over_udp(server, query, query)).await.unwrap_or_else(too_late)? {
-            DnsAnswer::Truncated => {}
-            answer => return Ok(answer),
+            DnsResponse::Truncated => {}
+            response => return Ok(response),
         }
     }
     // Some networks block TCP to their servers, and some servers refuse EDNS. So both are tried at once.
@@ -124,20 +124,20 @@ async fn ask(settings: &DnsSettings, server: SocketAddr, query: &[u8]) -> io::Re
     let over_tcp = async { ask_over_tcp(server, query).await.map_err(|error| failure = Some(error)) };
     let either = async {
         select! {
-            Ok(answer) = over_tcp => Some(answer),
-            Ok(answer @ (DnsAnswer::Records(_) | DnsAnswer::Names(_))) = ask_over_udp(server, query, &with_room),
-                if !settings.uses_tcp => Some(answer),
+            Ok(response) = over_tcp => Some(response),
+            Ok(response @ (DnsResponse::Records(_) | DnsResponse::Names(_))) = ask_over_udp(server, query, &with_room),
+                if !settings.uses_tcp => Some(response),
             else => None,
         }
     };
     match timeout(settings.patience, either).await {
-        Ok(answer) => answer.ok_or_else(|| failure.expect("TCP has failed")),
+        Ok(response) => response.ok_or_else(|| failure.expect("TCP has failed")),
         Err(elapsed) => too_late(elapsed),
     }
 }
 
 /// Sends `sent`, a form of `query`, to `server`, and waits for the answer without a limit.
-async fn ask_over_udp(server: SocketAddr, query: &[u8], sent: &[u8]) -> io::Result<DnsAnswer> {
+async fn ask_over_udp(server: SocketAddr, query: &[u8], sent: &[u8]) -> io::Result<DnsResponse> {
     let any = if server.is_ipv4() { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
@@ -148,20 +148,20 @@ async fn ask_over_udp(server: SocketAddr, query: &[u8], sent: &[u8]) -> io::Resu
         match read_packet(query, &packet[..len_bytes]) {
             // A stray packet, or an attempt to forge an answer.
             None => {}
-            Some(answer) => return Ok(answer),
+            Some(response) => return Ok(response),
         }
     }
 }
 
 /// Sends `query` to `server` over TCP, where the length of each message precedes it.
-async fn ask_over_tcp(server: SocketAddr, query: &[u8]) -> io::Result<DnsAnswer> {
+async fn ask_over_tcp(server: SocketAddr, query: &[u8]) -> io::Result<DnsResponse> {
     let mut stream = TcpStream::connect(server).await?;
     let len_bytes = u16::try_from(query.len()).expect("a name has at most 255 bytes");
     stream.write_all(&[&len_bytes.to_be_bytes(), query].concat()).await?;
     let mut message = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut message).await?;
     // Some servers say over TCP too that the answer is cut off. As in Go, that is ignored.
-    read_answer(query, &message).ok_or_else(|| io::Error::other("cannot unmarshal DNS message"))
+    read_response(query, &message).ok_or_else(|| io::Error::other("cannot unmarshal DNS message"))
 }
 
 /// Sorts records by priority. Records of equal priority come in random order, and a record with a higher weight is more
@@ -192,7 +192,7 @@ mod tests {
     use quorate_runtime::join;
     use tokio::net::TcpListener;
 
-    use super::message::tests::{NAME, answer, found, ptr, srv};
+    use super::message::tests::{NAME, found, ptr, response, srv};
     use super::*;
 
     /// Runs `test` on an event loop, with the settings for these servers.
@@ -211,16 +211,16 @@ mod tests {
     }
 
     /// Answers one query with the messages that `answers` makes of it.
-    async fn serve_once(socket: &UdpSocket, answers: impl Fn(&[u8]) -> Vec<Vec<u8>>) {
+    async fn serve_once(socket: &UdpSocket, respond: impl Fn(&[u8]) -> Vec<Vec<u8>>) {
         let mut packet = [0; 512];
         let (len_bytes, client) = socket.recv_from(&mut packet).await.unwrap();
-        for answer in answers(&packet[..len_bytes]) {
-            socket.send_to(&answer, client).await.unwrap();
+        for response in respond(&packet[..len_bytes]) {
+            socket.send_to(&response, client).await.unwrap();
         }
     }
 
     fn one_record(query: &[u8]) -> Vec<u8> {
-        answer(query, 0, &[&srv(0, 5, 2380, b"\x02m1\0")])
+        response(query, 0, &[&srv(0, 5, 2380, b"\x02m1\0")])
     }
 
     #[test]
@@ -228,7 +228,7 @@ mod tests {
         with_servers(async |[broken, works]: [UdpSocket; 2], settings| {
             let looking = lookup(&settings, NAME, &|| 7);
             let serving = async {
-                serve_once(&broken, |query| vec![answer(query, 2, &[])]).await;
+                serve_once(&broken, |query| vec![response(query, 2, &[])]).await;
                 serve_once(&works, |query| vec![b"stray".to_vec(), one_record(query)]).await;
             };
             assert_eq!(join!(looking, serving).0.unwrap(), [found("m1", 2380, 0, 5)]);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_answer_comes_over_tcp() {
+    fn a_long_response_comes_over_tcp() {
         with_servers(async |[mut udp]: [UdpSocket; 1], mut settings| {
             // A port that is free for UDP may be in use for TCP.
             let tcp = loop {
@@ -251,11 +251,11 @@ mod tests {
                 let (mut stream, _) = tcp.accept().await.unwrap();
                 let mut query = vec![0; usize::from(stream.read_u16().await.unwrap())];
                 stream.read_exact(&mut query).await.unwrap();
-                let answer = one_record(&query);
-                stream.write_u16(answer.len() as u16).await.unwrap();
-                stream.write_all(&answer).await.unwrap();
+                let response = one_record(&query);
+                stream.write_u16(response.len() as u16).await.unwrap();
+                stream.write_all(&response).await.unwrap();
             };
-            let truncated = serve_once(&udp, |query| vec![answer(query, 1 << 9, &[])]);
+            let truncated = serve_once(&udp, |query| vec![response(query, 1 << 9, &[])]);
             let (found_records, (), ()) = join!(lookup(&settings, NAME, &|| 7), truncated, over_tcp);
             assert_eq!(found_records.unwrap(), [found("m1", 2380, 0, 5)]);
         });
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_answer_comes_in_a_larger_packet_if_tcp_is_silent() {
+    fn a_long_response_comes_in_a_larger_packet_if_tcp_is_silent() {
         with_servers(async |[mut udp]: [UdpSocket; 1], mut settings| {
             let _silent = loop {
                 match TcpListener::bind(udp.local_addr().unwrap()).await {
@@ -283,7 +283,7 @@ mod tests {
             };
             settings.servers = vec![udp.local_addr().unwrap()];
             let serving = async {
-                serve_once(&udp, |query| vec![answer(query, 1 << 9, &[])]).await;
+                serve_once(&udp, |query| vec![response(query, 1 << 9, &[])]).await;
                 let room = [0, 0, 41, 4, 0xd0, 0, 0, 0, 0, 0, 0];
                 serve_once(&udp, |query| vec![one_record(query.strip_suffix(&room).unwrap())]).await;
             };
@@ -298,7 +298,7 @@ mod tests {
         assert_eq!(names_in_hosts(hosts, address), ["a", "b", "f"]);
         with_servers(async |[socket]: [UdpSocket; 1], settings| {
             let records = [ptr(b"\x02m1\x07clients\0"), srv(0, 0, 1, b"\x01x\0"), ptr(b"\x02m1\x05peers\0")];
-            let serving = serve_once(&socket, |query| vec![answer(query, 0, &records.each_ref().map(Vec::as_slice))]);
+            let serving = serve_once(&socket, |query| vec![response(query, 0, &records.each_ref().map(Vec::as_slice))]);
             assert_eq!(join!(ask_for_names(&settings, address, 7), serving).0.unwrap(), ["m1.clients", "m1.peers"]);
         });
     }
@@ -306,7 +306,7 @@ mod tests {
     #[test]
     fn a_missing_name_has_gos_error() {
         with_servers(async |[socket]: [UdpSocket; 1], settings| {
-            let refusing = serve_once(&socket, |query| vec![answer(query, 3, &[])]);
+            let refusing = serve_once(&socket, |query| vec![response(query, 3, &[])]);
             let error = join!(lookup(&settings, NAME, &|| 7), refusing).0.unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::NotFound);
             assert_eq!(error.to_string(), format!("lookup {NAME} on {}: no such host", settings.servers[0]));

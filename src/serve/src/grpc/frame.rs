@@ -42,8 +42,8 @@ pub fn total_bytes(received: &[u8], limit_bytes: usize) -> Result<Option<(bool, 
 /// The length of the first message in `answers`, including its prefix. This server must have encoded `answers`, because
 /// the prefix is not validated. `None` if the prefix is incomplete.
 #[inline]
-pub fn framed_bytes(answers: &[u8]) -> Option<usize> {
-    let [_, length @ ..] = *answers.first_chunk::<PREFIX_BYTES>()?;
+pub fn framed_bytes(responses: &[u8]) -> Option<usize> {
+    let [_, length @ ..] = *responses.first_chunk::<PREFIX_BYTES>()?;
     Some(PREFIX_BYTES + u32::from_be_bytes(length) as usize)
 }
 

@@ -9,7 +9,7 @@ use tonic::Status;
 use super::CONTENT_TYPE_GRPC;
 
 /// A response with messages in its body.
-pub fn answer<B>(body: B) -> Response<B> {
+pub fn response<B>(body: B) -> Response<B> {
     let mut response = Response::new(body);
     response.headers_mut().insert(CONTENT_TYPE, CONTENT_TYPE_GRPC);
     response

@@ -40,7 +40,7 @@ const INDEX: &str = "<!DOCTYPE html>\n<html><head><title>/debug/pprof/</title></
     <li>symbol: the functions at addresses</li>\n</ul>\n</body></html>\n";
 
 /// Answers a request whose path begins with [`PREFIX`]. A CPU profile ends early when `stopping` completes.
-pub async fn answer<B>(
+pub async fn handle<B>(
     rt: &Rt,
     process: &Process,
     stopping: impl Future<Output = ()>,

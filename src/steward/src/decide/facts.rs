@@ -133,12 +133,12 @@ pub struct Peer {
     /// That history and this member's began with one bootstrap or restore.
     pub was_related: bool,
     /// Its answer.
-    pub answer: Answer,
+    pub response: PeerResponse,
 }
 
 /// What a peer says that it is.
 #[derive(Clone, Copy, Debug, Default)]
-pub enum Answer {
+pub enum PeerResponse {
     /// Nothing.
     #[default]
     Silent,

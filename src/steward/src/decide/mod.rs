@@ -14,7 +14,8 @@ mod without_data;
 pub use damage::{Damage, Remedy, can_be_spared, has_company, is_left_to_next_start, on_damage};
 pub use directory::{Content, Unusable, directory};
 pub use facts::{
-    Activity, Answer, Archive, Asked, Cluster, Disk, Facts, Fault, Files, Peer, Phase, Resident, Seat, Survivor, Told,
+    Activity, Archive, Asked, Cluster, Disk, Facts, Fault, Files, Peer, PeerResponse, Phase, Resident, Seat, Survivor,
+    Told,
 };
 pub use offer::{Declined, Offer, Successor, on_admission, on_offer};
 
@@ -205,7 +206,7 @@ impl Facts<'_> {
 
 impl Peer {
     fn told(&self) -> Option<&Told> {
-        if let Answer::Member(told) = &self.answer { Some(told) } else { None }
+        if let PeerResponse::Member(told) = &self.response { Some(told) } else { None }
     }
 }
 

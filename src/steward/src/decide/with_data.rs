@@ -1,6 +1,8 @@
 //! The rules for a member that has files.
 
-use super::{Action, Activity, Answer, Cluster, Facts, Fault, Peer, Phase, Reason, Resident, Seat, Survivor, Told};
+use super::{
+    Action, Activity, Cluster, Facts, Fault, Peer, PeerResponse, Phase, Reason, Resident, Seat, Survivor, Told,
+};
 
 /// Only another forced start finishes it. Any other start fails, and says why.
 pub fn forced_start_was_interrupted(facts: &Facts<'_>) -> Option<Action> {
@@ -76,8 +78,9 @@ pub fn another_lineage_may_return(facts: &Facts<'_>) -> Option<Action> {
     let has_waited = !matches!(facts.phase, Phase::Starting { has_waited: false, .. });
     let may_return = |peer: &Peer| {
         let is_final = facts.asked.has_desired || (peer.seat != Seat::Voter && peer.was_related);
-        let is_away =
-            peer.told().map_or(matches!(peer.answer, Answer::Silent), |told| told.conflicts && !told.is_serving());
+        let is_away = peer
+            .told()
+            .map_or(matches!(peer.response, PeerResponse::Silent), |told| told.conflicts && !told.is_serving());
         peer.was_in_the_way && is_away && (is_final || !has_waited) && !is_served(facts) && !forces(facts)
     };
     facts.peers().iter().position(may_return).map(|index| Action::Wait(Reason::InTheWay(index)))
@@ -97,8 +100,9 @@ pub fn peers_have_another_lineage(facts: &Facts<'_>) -> Option<Action> {
 /// "The quorum is lost". Raft waits by itself, unless `continueFrom` names a member that may have gone on alone.
 pub fn quorum_is_lost(facts: &Facts<'_>) -> Option<Action> {
     let (cluster, Phase::Starting { .. }) = (facts.files().cluster?, facts.phase) else { return None };
-    let has_answered = facts.peers().iter().any(|peer| peer.is_survivor && !matches!(peer.answer, Answer::Silent));
-    let may_go_on = facts.files().fault.is_some() || is_served(facts) || (has_answered && has_quorum(facts, cluster));
+    let has_responded =
+        facts.peers().iter().any(|peer| peer.is_survivor && !matches!(peer.response, PeerResponse::Silent));
+    let may_go_on = facts.files().fault.is_some() || is_served(facts) || (has_responded && has_quorum(facts, cluster));
     (survivor(facts).is_some() && !forces(facts) && !may_go_on).then_some(Action::Wait(Reason::AwaitsSurvivor))
 }
 
@@ -152,10 +156,10 @@ fn cluster_to_force(facts: &Facts<'_>) -> Option<Cluster> {
 }
 
 fn has_quorum(facts: &Facts<'_>, cluster: Cluster) -> bool {
-    let votes = |peer: &&Peer| match peer.answer {
-        Answer::Etcd => true,
-        Answer::Member(told) => told.has_that_seat && !told.is_other() && told.activity != Activity::Stuck,
-        Answer::Silent | Answer::Empty { .. } => false,
+    let votes = |peer: &&Peer| match peer.response {
+        PeerResponse::Etcd => true,
+        PeerResponse::Member(told) => told.has_that_seat && !told.is_other() && told.activity != Activity::Stuck,
+        PeerResponse::Silent | PeerResponse::Empty { .. } => false,
     };
     let present = facts.peers().iter().filter(|peer| peer.seat == Seat::Voter).filter(votes).count()
         + usize::from(cluster.seat == Seat::Voter && facts.files().fault.is_none());

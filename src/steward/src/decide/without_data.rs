@@ -1,12 +1,12 @@
 //! The rules for a member with an empty volume.
 
-use super::{Action, Answer, Archive, Disk, Facts, Peer, Phase, Reason, Told};
+use super::{Action, Archive, Disk, Facts, Peer, PeerResponse, Phase, Reason, Told};
 
 /// The flags decide, as in etcd, but no empty cluster begins beside a backup.
 pub fn has_no_auto_join(facts: &Facts<'_>) -> Option<Action> {
     // Then this member is only late.
     let has_served = |peer: &Peer| {
-        matches!(peer.answer, Answer::Etcd) || peer.told().is_some_and(|told| told.runs() && told.lists_id)
+        matches!(peer.response, PeerResponse::Etcd) || peer.told().is_some_and(|told| told.runs() && told.lists_id)
     };
     Some(match (facts.archive, facts.peers) {
         _ if facts.asked.auto_join => return None,
@@ -65,10 +65,10 @@ pub fn bootstrap_or_join(facts: &Facts<'_>) -> Action {
 
 /// True if all listed volumes are empty and would bootstrap one cluster, and no other cluster is heard of.
 fn are_all_empty(facts: &Facts<'_>) -> bool {
-    let agrees = |peer: &Peer| match peer.answer {
-        Answer::Member(_) => false,
-        Answer::Empty { would_bootstrap } => would_bootstrap || !peer.is_in_flags,
-        Answer::Silent | Answer::Etcd => !peer.is_in_flags,
+    let agrees = |peer: &Peer| match peer.response {
+        PeerResponse::Member(_) => false,
+        PeerResponse::Empty { would_bootstrap } => would_bootstrap || !peer.is_in_flags,
+        PeerResponse::Silent | PeerResponse::Etcd => !peer.is_in_flags,
     };
     let is_uncalled = matches!(facts.phase, Phase::Starting { may_be_called: false, .. });
     facts.asked.may_bootstrap && is_uncalled && facts.peers().iter().all(agrees)

@@ -6,7 +6,7 @@ use quorate_member::inner::ask;
 use sha2::{Digest as _, Sha256};
 
 use super::passwords::Change;
-use super::presence::ANSWER_LIMIT;
+use super::presence::RESPONSE_LIMIT;
 use crate::parts::Parts;
 use crate::wire::{self, Intent, Presence, Refusal, Standing};
 
@@ -40,9 +40,9 @@ impl Poll {
         let voters = core.reader.view().conf_state().voters.clone();
         let mut poll = Self { own: core.own.0, digests: digests(state), running: Vec::new(), voters };
         let urls = Vec::from_iter(peers.iter().flat_map(|peer| peer.urls.iter().map(|url| (peer.id.0, url.clone()))));
-        let ask = async |(id, url): (u64, String)| (id, wire::standing(&core.rt, &url, ANSWER_LIMIT).await);
-        for (id, answer) in join_all(urls.into_iter().map(ask)).await {
-            let has_no_state = match answer {
+        let ask = async |(id, url): (u64, String)| (id, wire::standing(&core.rt, &url, RESPONSE_LIMIT).await);
+        for (id, response) in join_all(urls.into_iter().map(ask)).await {
+            let has_no_state = match response {
                 Ok(Standing::Running(peer)) => {
                     let has_no_state = peer.intent.digest == 0;
                     poll.running.push((peer.id, peer.intent));

@@ -9,7 +9,7 @@ use crate::parts::Parts;
 use crate::wire::{self, Presence, Running};
 
 /// The time that a peer has to answer.
-pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(2);
+pub(super) const RESPONSE_LIMIT: Duration = Duration::from_secs(2);
 /// A member that is to stop serves for at least this time. Load balancers drop it meanwhile, and each peer that has not seen
 /// its notice has decided.
 const NOTICE: Duration = Duration::from_secs(3);
@@ -21,7 +21,7 @@ pub async fn running_peers(parts: &Parts) -> Vec<Running> {
     let core = &parts.core;
     let urls = Vec::from_iter(ask::peers_of(&core.reader.view(), core.own).into_iter().flat_map(|peer| peer.urls));
     let mut peers =
-        Vec::from_iter(wire::running(&core.rt, &urls, ANSWER_LIMIT).await.into_iter().map(|(_, peer)| peer));
+        Vec::from_iter(wire::running(&core.rt, &urls, RESPONSE_LIMIT).await.into_iter().map(|(_, peer)| peer));
     peers.dedup_by(|one, other| one.id != 0 && one.id == other.id);
     peers
 }

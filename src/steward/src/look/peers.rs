@@ -11,7 +11,7 @@ use quorate_store::Member as StoredMember;
 use quorate_types::history::History;
 
 use super::{Own, overlap, seat_of, voters};
-use crate::decide::{Activity, Answer, Peer, Reason, Resident, Seat, Told};
+use crate::decide::{Activity, Peer, PeerResponse, Reason, Resident, Seat, Told};
 use crate::wire::{self, Refusal, Response, Running, Standing};
 
 /// The answers of one round. Both lists have the same order.
@@ -19,13 +19,13 @@ use crate::wire::{self, Refusal, Response, Running, Standing};
 pub struct Around {
     pub peers: Vec<Peer>,
     /// The URL at which each peer has answered, or its first one.
-    pub answers: Vec<(String, Response)>,
+    pub responses: Vec<(String, Response)>,
 }
 
 impl Around {
     /// What the peer `index` tells of its data.
     pub fn told(&self, index: usize) -> Option<&Running> {
-        self.answers[index].1.as_ref().ok()?.with_data()
+        self.responses[index].1.as_ref().ok()?.with_data()
     }
 
     pub fn history(&self, index: usize) -> Option<History> {
@@ -35,13 +35,13 @@ impl Around {
     /// The URL and the history of the peer that `reason` names, if this member gives way to it.
     pub fn in_the_way(&self, reason: Reason) -> Option<(String, String)> {
         let Reason::InTheWay(index) = reason else { return None };
-        Some((self.answers[index].0.clone(), self.told(index)?.history.clone()))
+        Some((self.responses[index].0.clone(), self.told(index)?.history.clone()))
     }
 
     /// The numbers of the volumes with which the volume `own` bootstraps a cluster.
     pub fn founders(&self, own: u64) -> Vec<u64> {
         let mut empty = vec![own];
-        for (peer, (_, standing)) in self.peers.iter().zip(&self.answers) {
+        for (peer, (_, standing)) in self.peers.iter().zip(&self.responses) {
             match standing {
                 Ok(Standing::Running(its)) if its.founders.contains(&own) => return its.founders.clone(),
                 Ok(Standing::Joining { volume, .. }) if peer.is_in_flags => empty.push(*volume),
@@ -56,13 +56,13 @@ impl Around {
     /// may be of another history.
     pub fn broken_promise(&self, own: Own<'_>, log: (u64, u64)) -> Option<(bool, String)> {
         let accusations = self.peers.iter().enumerate().filter_map(|(index, peer)| {
-            let Answer::Member(Told { conflicts: false, contains, .. }) = peer.answer else { return None };
+            let PeerResponse::Member(Told { conflicts: false, contains, .. }) = peer.response else { return None };
             let mut promises = self.told(index).filter(|_| peer.seat != Seat::Outside)?.promises.iter();
             let (_, (term, entry)) = promises.find(|(member, promised)| *member == own.id && *promised > log)?;
             let reason = format!(
                 "this member's log has gone back: it ends in term {} at entry {}, and {} has heard it in term {term}, up to \
                  entry {entry}",
-                log.0, log.1, self.answers[index].0
+                log.0, log.1, self.responses[index].0
             );
             Some((own.history.id() != 0 || contains, reason))
         });
@@ -73,9 +73,9 @@ impl Around {
 /// Asks at all [`addresses`]. `founds` is the cluster that this member would bootstrap.
 pub async fn ask(rt: &Rt, own: Own<'_>, callers: &[String], founds: Option<u64>, limit: Duration) -> Around {
     let addresses = addresses(own, callers);
-    let answers = join_all(addresses.iter().map(|urls| standing_at(rt, own, urls, limit))).await;
-    let peers = facts(own, callers, founds, addresses.iter().zip(answers.iter().map(|(_, response)| response)));
-    Around { peers, answers }
+    let responses = join_all(addresses.iter().map(|urls| standing_at(rt, own, urls, limit))).await;
+    let peers = facts(own, callers, founds, addresses.iter().zip(responses.iter().map(|(_, response)| response)));
+    Around { peers, responses }
 }
 
 async fn standing_at(rt: &Rt, own: Own<'_>, urls: &[String], limit: Duration) -> (String, Response) {
@@ -138,7 +138,7 @@ pub fn facts<'a>(
             name,
             has_called: before.is_some() || overlap(urls, callers),
         };
-        let answer = match standing {
+        let response = match standing {
             Ok(Standing::Running(its)) => {
                 // A removed member may still believe in this one as its leader. Being followed alone proves nothing: a new
                 // bootstrap with the same flags has the same ID.
@@ -148,22 +148,22 @@ pub fn facts<'a>(
                     false if its.is_current => Activity::Serves,
                     false => Activity::Follows,
                 };
-                Answer::Member(told(own, &place, its, activity))
+                PeerResponse::Member(told(own, &place, its, activity))
             }
             Ok(Standing::Joining { waits: Some(waits), .. }) => {
                 let activity =
                     if waits.would_vote { Activity::Waits { forces: waits.forces } } else { Activity::Stuck };
-                Answer::Member(told(own, &place, &waits.with, activity))
+                PeerResponse::Member(told(own, &place, &waits.with, activity))
             }
             Ok(Standing::Joining { volume, founds: its, .. }) => {
                 // Two names in the flags may lead to one process.
                 let is_new = !volumes.contains(volume);
                 volumes.extend(name.map(|_| *volume));
-                Answer::Empty { would_bootstrap: is_new && its.is_some() && *its == founds }
+                PeerResponse::Empty { would_bootstrap: is_new && its.is_some() && *its == founds }
             }
-            Ok(Standing::Repairing { .. }) => Answer::Member(Told::default()),
-            Err(Refusal::NotHere(_)) => Answer::Etcd,
-            Err(_) => Answer::Silent,
+            Ok(Standing::Repairing { .. }) => PeerResponse::Member(Told::default()),
+            Err(Refusal::NotHere(_)) => PeerResponse::Etcd,
+            Err(_) => PeerResponse::Silent,
         };
         let served = before.and_then(|text| History::decode(text));
         let survivor = own.desired.and_then(|state| state.continue_from.as_ref()).map(|wish| &wish.member);
@@ -173,7 +173,7 @@ pub fn facts<'a>(
             is_survivor: survivor.is_some() && (name == survivor || member.map(|member| &member.name) == survivor),
             was_in_the_way: served.as_ref().is_some_and(|its| !own.history.contains(its)),
             was_related: served.is_some_and(|its| !own.history.is_unrelated_to(&its)),
-            answer,
+            response,
         }
     });
     peers.collect()

@@ -67,7 +67,7 @@ impl Starting<'_> {
         }
         let mut refusals = Vec::new();
         for index in via {
-            let url = self.around.as_ref().expect("they were asked").answers[*index].0.clone();
+            let url = self.around.as_ref().expect("they were asked").responses[*index].0.clone();
             match Box::pin(join::ask(self.mender, self.own(), &url, self.volume.files.is_some(), is_unwanted)).await {
                 Ok(Some(_)) if self.has_changed().await => return Ok(Step::LookAgain),
                 Ok(Some((admission, successor))) => {

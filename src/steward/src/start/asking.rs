@@ -62,7 +62,7 @@ impl Starting<'_> {
         let log_end = self.volume.log_end.filter(|_| config.auto_join && is_here && self.volume.trouble.is_none());
         if let Some((is_certain, reason)) = log_end.and_then(|end| around.broken_promise(self.own(), end)) {
             mark!("rollback_noticed_at_the_start");
-            let peers = Vec::from_iter(around.answers.iter().map(|(url, _)| url.clone()));
+            let peers = Vec::from_iter(around.responses.iter().map(|(url, _)| url.clone()));
             let found = Some((Finding::LostLog, reason.clone()));
             if is_certain {
                 self.note(|record| (record.finding, record.peers) = (found, peers)).await?;

@@ -316,7 +316,7 @@ impl Starting<'_> {
         self.waits_for = Some(reason);
         self.show();
         self.rounds.advice = self.words(reason);
-        for (url, standing) in self.around.take().into_iter().flat_map(|around| around.answers) {
+        for (url, standing) in self.around.take().into_iter().flat_map(|around| around.responses) {
             let why = match standing {
                 _ if refusals.iter().any(|(refused, _)| *refused == url) => continue,
                 // That all peers are etcd ends only a wait for admission.

@@ -21,7 +21,9 @@ mod world;
 
 use mishaps::{Event, obey};
 use quorate_runtime::bug;
-use quorate_steward::decide::{Action, Activity, Answer, Disk, Facts, Fault, Peer, Phase, Reason, Survivor, Told, WayOut, decide};
+use quorate_steward::decide::{
+    Action, Activity, Disk, Facts, Fault, Peer, PeerResponse, Phase, Reason, Survivor, Told, WayOut, decide,
+};
 use tables::{Table, key};
 use view::{Decider, Product};
 use world::{Host, Mode, OWN_FLAGS, Process, Roles, Volume, World, each};
@@ -75,13 +77,22 @@ impl Search {
     /// The number of states, or the first broken promise with the way to it.
     fn run(decider: Decider, settings: &[Setting], scope: Scope) -> Result<usize, String> {
         let (seen, played, path) = Default::default();
-        let mut search = Self { product: Product::new(decider), scope, seen, played, path,
+        let mut search = Self {
+            product: Product::new(decider),
+            scope,
+            seen,
+            played,
+            path,
             all: std::env::var("ALL").ok().map(|_| Default::default()), // TMP
         };
         for &(mode, has_archive, roles) in settings {
             let visited = search.visit(&World::new(mode, has_archive, roles));
-            visited.map_err(|why| format!("{why}\n{mode:?}, {roles:?}, archive: {has_archive}, after {:?}", search.path))?;
-            for (k, (n, _, text)) in search.all.as_mut().map(std::mem::take).unwrap_or_default() { println!("FAIL {mode:?} {roles:?} {has_archive} {k} x{n}\n   {text}"); } // TMP
+            visited.map_err(|why| {
+                format!("{why}\n{mode:?}, {roles:?}, archive: {has_archive}, after {:?}", search.path)
+            })?;
+            for (k, (n, _, text)) in search.all.as_mut().map(std::mem::take).unwrap_or_default() {
+                println!("FAIL {mode:?} {roles:?} {has_archive} {k} x{n}\n   {text}");
+            } // TMP
         }
         Ok(search.seen.len())
     }
@@ -93,19 +104,21 @@ impl Search {
             Some(false) => return Ok(()),
             None => self.seen.insert(key, true),
         };
-        let result = (|| { // TMP
-        let is_settled = !self.follow(world, Event::steps())?;
-        self.has_one_lineage(world, is_settled)?;
-        if is_settled && world.serving() == 0 {
-            self.has_a_way_out(world)?;
-        }
-        if is_settled || self.scope.interrupts {
-            self.follow(world, Event::ends_of_mishaps(world))?;
-            if world.mishaps < self.scope.mishaps_max {
-                self.follow(world, Event::mishaps(world, self.scope.with_rare))?;
+        let result = (|| {
+            // TMP
+            let is_settled = !self.follow(world, Event::steps())?;
+            self.has_one_lineage(world, is_settled)?;
+            if is_settled && world.serving() == 0 {
+                self.has_a_way_out(world)?;
             }
-        }
-        Ok::<(), String>(()) })(); // TMP
+            if is_settled || self.scope.interrupts {
+                self.follow(world, Event::ends_of_mishaps(world))?;
+                if world.mishaps < self.scope.mishaps_max {
+                    self.follow(world, Event::mishaps(world, self.scope.with_rare))?;
+                }
+            }
+            Ok::<(), String>(())
+        })(); // TMP
         self.seen.insert(key, false);
         result?; // TMP
         Ok(())
@@ -116,15 +129,34 @@ impl Search {
         let (mut has_changed, mut next) = (false, *world);
         for event in events {
             self.path.push(event);
-            let result = (|| { // TMP
-            event.happen(&mut next, &self.product)?;
-            if next != *world {
-                has_changed = true;
-                self.visit(&next)?;
-                next = *world;
-            }
-            Ok::<(), String>(()) })(); // TMP
-            if let Err(why) = result { let Some(all) = &mut self.all else { return Err(why) }; (has_changed, next) = (true, *world); let k = format!("{} {:?}", why.split(':').next().unwrap(), Vec::from_iter(self.path.iter().filter_map(|e| if let Event::Mishap(m) = e { Some(format!("{m:?}").split(['(', ' ']).next().unwrap().to_owned()) } else { None }))); let e = all.entry(k).or_insert((0, usize::MAX, String::new())); e.0 += 1; if self.path.len() < e.1 { (e.1, e.2) = (self.path.len(), format!("{:?}\n   {why}\n   BEFORE {world:?}", self.path)); } } // TMP
+            let result = (|| {
+                // TMP
+                event.happen(&mut next, &self.product)?;
+                if next != *world {
+                    has_changed = true;
+                    self.visit(&next)?;
+                    next = *world;
+                }
+                Ok::<(), String>(())
+            })(); // TMP
+            if let Err(why) = result {
+                let Some(all) = &mut self.all else { return Err(why) };
+                (has_changed, next) = (true, *world);
+                let k = format!(
+                    "{} {:?}",
+                    why.split(':').next().unwrap(),
+                    Vec::from_iter(self.path.iter().filter_map(|e| if let Event::Mishap(m) = e {
+                        Some(format!("{m:?}").split(['(', ' ']).next().unwrap().to_owned())
+                    } else {
+                        None
+                    }))
+                );
+                let e = all.entry(k).or_insert((0, usize::MAX, String::new()));
+                e.0 += 1;
+                if self.path.len() < e.1 {
+                    (e.1, e.2) = (self.path.len(), format!("{:?}\n   {why}\n   BEFORE {world:?}", self.path));
+                }
+            } // TMP
             self.path.pop();
         }
         Ok(has_changed)
@@ -136,13 +168,18 @@ impl Search {
         }
         let mut after = *world;
         each(world.serving()).try_for_each(|host| process::step(&mut after, host, &self.product))?;
-        if after.is_split(is_settled) { Err(format!("two lineages serve, and reach each other: {world:?}")) } else { Ok(()) }
+        if after.is_split(is_settled) {
+            Err(format!("two lineages serve, and reach each other: {world:?}"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Each member's advice must help if the others are lost for good, as it says. If they are not, one member's advice must.
     fn has_a_way_out(&mut self, world: &World) -> Result<(), String> {
         let advises = |host: &usize| world.hosts[*host].process != Process::Down && !world.hosts[*host].is_etcd;
-        let advice = each(world.own_hosts()).filter(advises).map(|host| (host, process::way_out_of(world, host, &self.product)));
+        let advice =
+            each(world.own_hosts()).filter(advises).map(|host| (host, process::way_out_of(world, host, &self.product)));
         let advice = Vec::from_iter(advice);
         for &(host, way) in &advice {
             let mut left = World { late: Default::default(), given_up: 0, ..*world };
@@ -201,7 +238,20 @@ fn check(settings: &[Setting], scope: Scope) {
     std::io::Write::write_all(&mut std::io::stdout(), line.as_bytes()).unwrap();
 }
 
-#[test] #[ignore] fn explore() { let v = |n: &str| std::env::var(n).unwrap(); for i in v("SET").chars() { let t = std::time::Instant::now(); let s = [VOTERS, LEARNERS_AND_ETCD].concat()[i.to_digit(10).unwrap() as usize]; check(&[s], Scope { mishaps_max: v("N").parse().unwrap(), interrupts: v("INT") == "1", with_rare: v("RARE") == "1" }); println!("TIME {s:?} {:?}", t.elapsed()); } } // TMP
+#[test]
+#[ignore]
+fn explore() {
+    let v = |n: &str| std::env::var(n).unwrap();
+    for i in v("SET").chars() {
+        let t = std::time::Instant::now();
+        let s = [VOTERS, LEARNERS_AND_ETCD].concat()[i.to_digit(10).unwrap() as usize];
+        check(
+            &[s],
+            Scope { mishaps_max: v("N").parse().unwrap(), interrupts: v("INT") == "1", with_rare: v("RARE") == "1" },
+        );
+        println!("TIME {s:?} {:?}", t.elapsed());
+    }
+} // TMP
 
 #[test]
 fn every_state_keeps_the_last_copy_has_one_lineage_and_has_a_way_out() {
@@ -231,7 +281,10 @@ fn so_does_every_state_after_three_mishaps_of_any_kind() {
 fn assert_fails(decider: Decider, mode: Mode, broken: &str) {
     let settings = Vec::from_iter(VOTERS.iter().copied().filter(|setting| setting.0 == mode));
     let why = (1..=3).find_map(|mishaps_max| Search::run(decider, &settings, Scope { mishaps_max, ..DEEP }).err());
-    println!("CAUGHT {broken}: {:?}", why.as_ref().map(|why| (why.split(':').next().unwrap().lines().next(), why.lines().last()))); // TMP
+    println!(
+        "CAUGHT {broken}: {:?}",
+        why.as_ref().map(|why| (why.split(':').next().unwrap().lines().next(), why.lines().last()))
+    ); // TMP
     assert!(why.as_ref().is_some_and(|why| why.contains(broken)), "expected {broken:?}: {why:?}");
 }
 
@@ -250,7 +303,7 @@ fn other_wrong_facts_about_peers_fail() {
     fn wrongly(facts: &Facts<'_>, change: fn(&mut Told)) -> Action {
         let Some(mut peers) = facts.peers.map(<[_]>::to_vec) else { return decide(facts) };
         for peer in &mut peers {
-            if let Answer::Member(told) = &mut peer.answer {
+            if let PeerResponse::Member(told) = &mut peer.response {
                 change(told);
             }
         }
@@ -264,7 +317,7 @@ fn other_wrong_facts_about_peers_fail() {
 #[test]
 fn the_decisions_of_release_0_4_fail() {
     let old: [(Decider, Mode, &str); 6] = [
-        (forces_whatever_answers, Mode::Plain, "two lineages serve"),
+        (forces_whatever_responds, Mode::Plain, "two lineages serve"),
         (continues_beside_a_waiting_quorum, Mode::Desired, "the last copy"),
         (serves_from_a_clone_of_a_silent_member, Mode::Plain, "the second cluster"),
         (joins_any_caller, Mode::AutoJoin, "the second cluster"),
@@ -276,7 +329,7 @@ fn the_decisions_of_release_0_4_fail() {
     }
 }
 
-fn forces_whatever_answers(facts: &Facts<'_>) -> Action {
+fn forces_whatever_responds(facts: &Facts<'_>) -> Action {
     match (facts.phase, facts.disk) {
         (Phase::Starting { .. }, Disk::Member(_)) if facts.asked.forces => Action::Force,
         (Phase::Running { .. }, _) if !facts.asked.has_desired => Action::Serve,
@@ -288,8 +341,8 @@ fn forces_whatever_answers(facts: &Facts<'_>) -> Action {
 fn continues_beside_a_waiting_quorum(facts: &Facts<'_>) -> Action {
     let Some(mut peers) = facts.peers.map(<[_]>::to_vec) else { return decide(facts) };
     for peer in peers.iter_mut().filter(|_| facts.asked.survivor.is_some()) {
-        if matches!(peer.answer, Answer::Member(told) if matches!(told.activity, Activity::Waits { .. })) {
-            peer.answer = Answer::Silent;
+        if matches!(peer.response, PeerResponse::Member(told) if matches!(told.activity, Activity::Waits { .. })) {
+            peer.response = PeerResponse::Silent;
         }
     }
     decide(&Facts { peers: Some(&peers), ..*facts })
@@ -317,7 +370,7 @@ fn bootstraps_after_it_has_served(facts: &Facts<'_>) -> Action {
 }
 
 fn is_empty(peer: &Peer) -> bool {
-    !peer.is_in_flags || matches!(peer.answer, Answer::Empty { .. })
+    !peer.is_in_flags || matches!(peer.response, PeerResponse::Empty { .. })
 }
 
 /// A member that had noted its replacement ignored `continueFrom`.

@@ -6,7 +6,9 @@ use quorate_steward::decide::WayOut;
 use crate::process;
 use crate::tables::Noted;
 use crate::view::{Product, host_at};
-use crate::world::{Crash, Data, Entry, HOSTS, Host, Log, Mode, OWN_FLAGS, Process, Roles, SECOND, Volume, World, each, first_image};
+use crate::world::{
+    Crash, Data, Entry, HOSTS, Host, Log, Mode, OWN_FLAGS, Process, Roles, SECOND, Volume, World, each, first_image,
+};
 
 #[derive(Clone, Copy, Debug)]
 pub enum Event {
@@ -115,13 +117,16 @@ fn change(world: &mut World, hosts: u8, volume: impl Fn(usize) -> Volume) {
 fn strike(world: &mut World, before: &World, mishap: Mishap) {
     let volume = |host: usize| before.hosts[host].volume;
     match mishap {
-        Mishap::PowerOff(hosts) => each(hosts & before.own_hosts()).for_each(|host| world.hosts[host].process = Process::Down),
+        Mishap::PowerOff(hosts) => {
+            each(hosts & before.own_hosts()).for_each(|host| world.hosts[host].process = Process::Down)
+        }
         Mishap::VolumesLost(hosts) => change(world, hosts, |_| Volume::default()),
         Mishap::RolledBack(hosts) => change(world, hosts, |host| {
             let image = first_image(host, before.roles);
             // A member that stays running remembers what the others have promised.
             let remembers = |peer| {
-                before.calls(peer, host) == Some(image.id) && before.running(peer).is_some_and(|its| its.log.is_related(&image.log))
+                before.calls(peer, host) == Some(image.id)
+                    && before.running(peer).is_some_and(|its| its.log.is_related(&image.log))
             };
             let mut volume = Volume::of(image);
             if each(before.own_hosts() & !hosts).any(remembers) {
@@ -151,7 +156,8 @@ fn strike(world: &mut World, before: &World, mishap: Mishap) {
             }
         }
         Mishap::Cloned { is_forced } if volume(0).is_whole() => {
-            world.hosts[SECOND] = Host { has_force_flag: is_forced, ..Host::new(volume(0), Process::Starting, 1 << SECOND) };
+            world.hosts[SECOND] =
+                Host { has_force_flag: is_forced, ..Host::new(volume(0), Process::Starting, 1 << SECOND) };
         }
         Mishap::AddressReused => {
             world.hosts[SECOND - 1..].fill(Host::new(Volume::default(), Process::Starting, 0b1100));
@@ -167,13 +173,18 @@ fn strike(world: &mut World, before: &World, mishap: Mishap) {
         }),
         Mishap::Replaced(host) => {
             let old = &mut world.hosts[host];
-            (old.volume, old.process, old.has_force_flag, old.is_added) = (Volume::default(), Process::Starting, false, true);
+            (old.volume, old.process, old.has_force_flag, old.is_added) =
+                (Volume::default(), Process::Starting, false, true);
             match each(world.serving()).next() {
                 Some(peer) => _ = world.add_member(peer, host, false),
                 None => world.hosts = before.hosts,
             }
         }
-        Mishap::AllVolumesLate | Mishap::AllVanish | Mishap::DatabaseDamaged(_) | Mishap::Cloned { .. } | Mishap::FlagRemoved(_) => {}
+        Mishap::AllVolumesLate
+        | Mishap::AllVanish
+        | Mishap::DatabaseDamaged(_)
+        | Mishap::Cloned { .. }
+        | Mishap::FlagRemoved(_) => {}
     }
 }
 
@@ -189,7 +200,9 @@ pub fn obey(mut world: World, host: usize, way: WayOut) -> World {
     match way {
         WayOut::ContinueFrom => world.name_survivor(host),
         WayOut::Force => {
-            for (number, of) in world.hosts.iter_mut().enumerate().filter(|(number, of)| *number == host || of.has_force_flag) {
+            for (number, of) in
+                world.hosts.iter_mut().enumerate().filter(|(number, of)| *number == host || of.has_force_flag)
+            {
                 of.has_force_flag = number == host;
                 of.restart();
             }

@@ -13,7 +13,9 @@ fn local(world: &World, address: usize, side: u8) -> Local {
     let leader = world.running(address).and_then(|own| match host.process {
         _ if side != 0 => each(side & !own.learners).next().and_then(|leader| world.running(leader)).map(|its| its.id),
         // A learner believes in its last leader for ever.
-        Process::Running { is_ready: true, .. } if own.is_learner() => each(own.voters()).next().map(|at| own.members[at]),
+        Process::Running { is_ready: true, .. } if own.is_learner() => {
+            each(own.voters()).next().map(|at| own.members[at])
+        }
         _ => None,
     });
     Local { address, host, mode, wish: world.wish_of(address), leader, is_current: side != 0 }
@@ -37,7 +39,9 @@ fn view(world: &World, host: usize) -> View {
     };
     View {
         local: local(world, host, sides[host]),
-        reached: std::array::from_fn(|at| (at != host && responds(world, host, at)).then(|| local(world, at, sides[at]))),
+        reached: std::array::from_fn(|at| {
+            (at != host && responds(world, host, at)).then(|| local(world, at, sides[at]))
+        }),
         callers,
         is_called_by_id: each(callers).any(is_called_by_id),
         archive: match world.archive {
@@ -49,7 +53,9 @@ fn view(world: &World, host: usize) -> View {
 }
 
 pub fn way_out_of(world: &World, host: usize, product: &Product) -> WayOut {
-    if world.mode == Mode::Desired && world.hosts[host].volume.is_whole() && std::env::var("OLDWAY").is_ok() { return WayOut::ContinueFrom; } // TMP
+    if world.mode == Mode::Desired && world.hosts[host].volume.is_whole() && std::env::var("OLDWAY").is_ok() {
+        return WayOut::ContinueFrom;
+    } // TMP
     product.decide(&view(world, host)).way_out
 }
 
@@ -64,7 +70,9 @@ pub fn step(world: &mut World, host: usize, product: &Product) -> Result<(), Str
                 prepare(world, host, product);
             }
             let decision = product.decide(&view(world, host));
-            if let Some((url, lineage)) = decision.yields_to.clone().filter(|(url, _)| !this.volume.record.yielded_to.contains_key(url)) {
+            if let Some((url, lineage)) =
+                decision.yields_to.clone().filter(|(url, _)| !this.volume.record.yielded_to.contains_key(url))
+            {
                 world.hosts[host].volume.note(|record| _ = record.yielded_to.insert(url, lineage));
             }
             match process {
@@ -110,7 +118,9 @@ fn prepare(world: &mut World, host: usize, product: &Product) {
     if world.hosts[host].volume.record.is_lost {
         let this = product.load(&local(world, host, 0));
         let (members, is_empty) = (this.volume.members.as_ref().map(Vec::len), this.volume.files.is_none());
-        world.hosts[host].volume.note(|record| _ = record.make_up(this.own().config, this.own().desired, members, is_empty));
+        world.hosts[host]
+            .volume
+            .note(|record| _ = record.make_up(this.own().config, this.own().desired, members, is_empty));
     }
     let Volume { data, record } = world.hosts[host].volume;
     if record.has_used_flag && product.load(&local(world, host, 0)).own().renews_flag() {
@@ -140,12 +150,16 @@ fn act(world: &mut World, host: usize, decision: &Decision) -> Result<(), String
         Action::Serve => Ok(own),
         Action::JoinAsAdded => {
             let listing = each(peers).map(its).find(|its| its.unstarted & 1 << host != 0);
-            listing.map(|its| Data { id: its.members[host], log: Log::default(), writes: 0, ..its }).ok_or(Process::Starting)
+            listing
+                .map(|its| Data { id: its.members[host], log: Log::default(), writes: 0, ..its })
+                .ok_or(Process::Starting)
         }
         // etcd's check: "has already been bootstrapped".
         Action::BootstrapAsListed if each(peers).any(|peer| its(peer).log != Log::default()) => Err(Process::Starting),
         Action::BootstrapAsListed | Action::Bootstrap => {
-            let has_invited = |peer: &usize| volume.record.volume.is_some_and(|it| world.hosts[*peer].volume.record.founders.contains(&it));
+            let has_invited = |peer: &usize| {
+                volume.record.volume.is_some_and(|it| world.hosts[*peer].volume.record.founders.contains(&it))
+            };
             // Otherwise empty volumes look like a first start, which is a known limit.
             let is_noticeable = world.archive.is_some() || (volume.record.has_vanished && world.mode != Mode::Plain);
             let first = match (0..HOSTS).filter(has_invited).find_map(|peer| world.running(peer)) {
@@ -176,15 +190,24 @@ fn act(world: &mut World, host: usize, decision: &Decision) -> Result<(), String
             match world.crash.take() {
                 None => Ok(forced),
                 Some(crash) => {
-                    volume.data = Some(if crash == Crash::BeforeTheRecord { forced } else { Data { is_half_forced: true, ..own } });
+                    volume.data = Some(if crash == Crash::BeforeTheRecord {
+                        forced
+                    } else {
+                        Data { is_half_forced: true, ..own }
+                    });
                     Err(Process::Down)
                 }
             }
         }
         Action::Repair => {
             let sides = world.sides();
-            let gives = |peer: usize| sides[peer] != 0 && world.calls(peer, host) == Some(own.id) && its(peer).log.contains(&own.log);
-            (0..HOSTS).any(gives).then_some(Data { is_damaged: false, ..own }).ok_or(Process::Waiting(Reason::NoCluster))
+            let gives = |peer: usize| {
+                sides[peer] != 0 && world.calls(peer, host) == Some(own.id) && its(peer).log.contains(&own.log)
+            };
+            (0..HOSTS)
+                .any(gives)
+                .then_some(Data { is_damaged: false, ..own })
+                .ok_or(Process::Waiting(Reason::NoCluster))
         }
         Action::Join(via) => {
             let is_removed = matches!(volume.record.finding, Some((Finding::Removal, _)));
@@ -219,8 +242,13 @@ fn has_quorum_at_hand(world: &World, host: usize) -> bool {
     let votes = |peer: &usize| {
         let (volume, process) = (world.hosts[*peer].volume, world.hosts[*peer].process);
         let is_own = volume.data.is_some_and(|its| its.id == own.members[*peer] && !its.log.conflicts(&own.log));
-        let is_free = volume.record.yielded_to.is_empty() && !matches!(process, Process::Waiting(why) if !why.would_vote());
-        responds(world, host, *peer) && volume.is_whole() && is_own && is_free && volume.record.continued.forced == record.continued.forced
+        let is_free =
+            volume.record.yielded_to.is_empty() && !matches!(process, Process::Waiting(why) if !why.would_vote());
+        responds(world, host, *peer)
+            && volume.is_whole()
+            && is_own
+            && is_free
+            && volume.record.continued.forced == record.continued.forced
     };
     2 * each(own.voters()).filter(votes).count() > each(own.voters()).count()
 }

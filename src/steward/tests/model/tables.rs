@@ -71,7 +71,9 @@ impl Noted {
         record.continued.tokens.dedup();
         match [self.0, &*NOTHING].into_iter().find(|known| **known == record) {
             Some(known) => Self(known),
-            None => Self(ALL.with(|all| all.get(&quorate_steward::wire::encode(&record), || &*Box::leak(Box::new(record))))),
+            None => {
+                Self(ALL.with(|all| all.get(&quorate_steward::wire::encode(&record), || &*Box::leak(Box::new(record)))))
+            }
         }
     }
 }

@@ -80,7 +80,8 @@ impl Product {
     }
 
     pub fn load(&self, local: &Local) -> Rc<Loaded> {
-        let stopped = Local { host: Host { process: Process::Down, ..local.host }, leader: None, is_current: false, ..*local };
+        let stopped =
+            Local { host: Host { process: Process::Down, ..local.host }, leader: None, is_current: false, ..*local };
         let key = key(&stopped);
         self.loaded.get(&key, || {
             let flags = Local { host: Host { volume: Default::default(), ..stopped.host }, ..stopped };
@@ -108,15 +109,21 @@ impl Product {
             }
             (_, listing) => {
                 let resident = listing.map(|it| host_at(&it.peer_urls)).map(|at| {
-                    let response = self.response(if at == local.address { Some(local) } else { view.reached[at].as_ref() });
+                    let response =
+                        self.response(if at == local.address { Some(local) } else { view.reached[at].as_ref() });
                     peers::resident(own, &response, local.address as u64, view.is_called_by_id)
                 });
-                (Phase::Starting { has_waited, may_be_called: !has_waited || view.callers != 0 }, resident.unwrap_or_default())
+                (
+                    Phase::Starting { has_waited, may_be_called: !has_waited || view.callers != 0 },
+                    resident.unwrap_or_default(),
+                )
             }
         };
         let disk = |resident| own.disk(files, this.volume.members.is_some(), resident);
-        let mut facts = Facts { asked: own.asked(), disk: disk(Resident::Unknown), peers: None, archive: Archive::Unknown, phase };
-        let mut decision = Decision { action: Action::Serve, way_out: way_out(&facts), yields_to: None, founders: Vec::new() };
+        let mut facts =
+            Facts { asked: own.asked(), disk: disk(Resident::Unknown), peers: None, archive: Archive::Unknown, phase };
+        let mut decision =
+            Decision { action: Action::Serve, way_out: way_out(&facts), yields_to: None, founders: Vec::new() };
         let settle = |facts: &mut Facts<'_>| loop {
             match (self.decider)(facts) {
                 Action::AskArchive => facts.archive = view.archive,
@@ -140,19 +147,21 @@ impl Product {
             peers::addresses(own, &callers()).into_iter().map(|urls| (host_at(&urls), urls)).collect()
         });
         let response = |at: usize| {
-            let is_foreign = |its: &Local| its.host.is_etcd && peers::foreign_etcd(own, self.load(its).own().members).is_some();
+            let is_foreign =
+                |its: &Local| its.host.is_etcd && peers::foreign_etcd(own, self.load(its).own().members).is_some();
             self.response(view.reached[at].as_ref().filter(|its| !is_foreign(its)))
         };
         // One by one, because far fewer pairs differ than views.
         let peers = Vec::from_iter(addresses.iter().map(|(at, urls)| {
             self.peers.get(&(this.key, at, &view.reached[*at], view.callers), || {
-                let founds = if let Ok(Standing::Joining { founds, .. }) = *self.response(Some(local)) { founds } else { None };
+                let founds =
+                    if let Ok(Standing::Joining { founds, .. }) = *self.response(Some(local)) { founds } else { None };
                 peers::facts(own, &callers(), founds, [(urls, &*response(*at))].into_iter())[0]
             })
         }));
         decision.action = settle(&mut Facts { disk: disk(resident), peers: Some(&peers), ..facts });
-        let answers = addresses.iter().map(|(at, urls)| (urls[0].clone(), Response::clone(&response(*at))));
-        let around = || Around { peers, answers: answers.collect() };
+        let responses = addresses.iter().map(|(at, urls)| (urls[0].clone(), Response::clone(&response(*at))));
+        let around = || Around { peers, responses: responses.collect() };
         match &mut decision.action {
             Action::Join(via) => via.iter_mut().for_each(|index| *index = addresses[*index].0),
             Action::Bootstrap => decision.founders = around().founders(own.record.volume.expect("it was drawn")),
@@ -179,7 +188,11 @@ impl Loaded {
                 Ok(Standing::Running(Box::new(Running {
                     founders: own.record.founders.clone(),
                     intent: Intent { continued: own.record.continued.clone(), ..Intent::default() },
-                    ..Running::of(own.config, own.id, own.history, own.members).with_leader(leader, is_ready, local.is_current)
+                    ..Running::of(own.config, own.id, own.history, own.members).with_leader(
+                        leader,
+                        is_ready,
+                        local.is_current,
+                    )
                 })))
             }
             Process::Waiting(Reason::NoCluster) if local.host.volume.data.is_some_and(|data| data.is_damaged) => {
@@ -214,7 +227,8 @@ fn settings(&Local { address, host, mode, wish, .. }: &Local) -> (MemberConfig, 
         ..MemberConfig::single(&name(host.flags, address), Path::new(""), URLS[address], "")
     };
     let wish = wish.map(|(named, token)| format!(r#"{{"member":"{}","token":"{token}"}}"#, name(OWN_FLAGS, named)));
-    let file = format!(r#"{{"members":["a","b","c"],"restore":{{}},"continueFrom":{}}}"#, wish.as_deref().unwrap_or("null"));
+    let file =
+        format!(r#"{{"members":["a","b","c"],"restore":{{}},"continueFrom":{}}}"#, wish.as_deref().unwrap_or("null"));
     (config, (mode == Mode::Desired).then(|| DesiredState::parse(file).unwrap()))
 }
 

@@ -233,7 +233,11 @@ impl World {
             SECOND => Host::new(Volume::default(), Process::Down, 1 << SECOND),
             _ => Host {
                 is_etcd: matches!(roles, Roles::Etcd(hosts) if hosts & 1 << number != 0),
-                ..Host::new(Volume::of(first_image(number, roles)), Process::Running { is_ready: true, has_forced: false }, OWN_FLAGS)
+                ..Host::new(
+                    Volume::of(first_image(number, roles)),
+                    Process::Running { is_ready: true, has_forced: false },
+                    OWN_FLAGS,
+                )
             },
         };
         let (hosts, archive) = (std::array::from_fn(host), has_archive.then_some((first_image(0, roles).log, 0)));
@@ -272,12 +276,16 @@ impl World {
 
     /// A bit for each host that follows `leader`; 0 if they are no quorum, or a voter among them has more.
     fn quorum_of(&self, leader: usize) -> u8 {
-        let Some(own) = self.running(leader).filter(|own| own.members.contains(&own.id) && !own.is_learner()) else { return 0 };
+        let Some(own) = self.running(leader).filter(|own| own.members.contains(&own.id) && !own.is_learner()) else {
+            return 0;
+        };
         let (mut followers, voters) = (0_u8, own.voters());
         for host in (0..HOSTS).filter(|host| self.reaches(leader, *host)) {
             match self.running(host).filter(|its| host == leader || (its.id == own.members[host] && its.id != own.id)) {
                 Some(its) if host == leader || own.log.contains(&its.log) => followers |= 1 << host,
-                Some(its) if voters & 1 << host != 0 && its.log.contains(&own.log) && its.members.contains(&own.id) => return 0,
+                Some(its) if voters & 1 << host != 0 && its.log.contains(&own.log) && its.members.contains(&own.id) => {
+                    return 0;
+                }
                 _ => {}
             }
         }
@@ -308,7 +316,8 @@ impl World {
         let sides = self.sides();
         let serving = set_of(|host| sides[host] != 0) & self.own_hosts();
         let are_apart = |one: usize, other: usize| has_settled || sides[one] & sides[other] == 0;
-        each(serving).any(|one| each(serving & !sides[one]).any(|other| are_apart(one, other) && self.reaches(one, other)))
+        each(serving)
+            .any(|one| each(serving & !sides[one]).any(|other| are_apart(one, other) && self.reaches(one, other)))
     }
 
     /// `host` leads if it can, and commits one write after each mishap. Otherwise it may hear of its removal.
@@ -340,14 +349,16 @@ impl World {
 
     /// The `hosts` get the state of their `leader`. Having a quorum uses up their instructions to force a new cluster.
     pub fn replicate(&mut self, leader: usize, hosts: u8, state: &Data) {
-        let (known, wish) = (self.hosts[leader].volume.record, self.wish_of(leader).map(|(_, token)| token.to_string()));
+        let (known, wish) =
+            (self.hosts[leader].volume.record, self.wish_of(leader).map(|(_, token)| token.to_string()));
         let tokens = known.continued.tokens.iter().chain(&wish);
         for host in each(hosts) {
             let Host { volume, process, has_force_flag, .. } = &mut self.hosts[host];
             let Process::Running { is_ready, .. } = process else { panic!("a follower runs") };
             (*is_ready, volume.data) = (true, volume.data.map(|data| Data { id: data.id, ..*state }));
             let record = volume.record;
-            if record.has_used_flag != *has_force_flag || tokens.clone().any(|it| !record.continued.tokens.contains(it)) {
+            if record.has_used_flag != *has_force_flag || tokens.clone().any(|it| !record.continued.tokens.contains(it))
+            {
                 volume.note(|record| {
                     record.has_used_flag = *has_force_flag;
                     record.continued.tokens.extend(tokens.clone().cloned());
@@ -376,13 +387,18 @@ impl World {
             true => its.removed().any(|id| id == own.id),
             false => !its.members.contains(&own.id) && its.log.is_related(&own.log) && !own.log.contains(&its.log),
         };
-        (0..HOSTS).any(|peer| own.members[peer] != 0 && self.reaches(host, peer) && self.running(peer).is_some_and(has_removed))
+        (0..HOSTS).any(|peer| {
+            own.members[peer] != 0 && self.reaches(host, peer) && self.running(peer).is_some_and(has_removed)
+        })
     }
 
     /// True if an etcd and a member of another lineage take each other for peers. Neither can notice that, which is a known limit.
     pub fn has_misled_etcd(&self) -> bool {
         each(set_of(|host| self.hosts[host].is_etcd)).any(|etcd| {
-            let is_misled = |own: &Data, host| self.calls(etcd, host) == Some(own.id) && self.running(etcd).is_some_and(|its| its.log.conflicts(&own.log));
+            let is_misled = |own: &Data, host| {
+                self.calls(etcd, host) == Some(own.id)
+                    && self.running(etcd).is_some_and(|its| its.log.conflicts(&own.log))
+            };
             (0..HOSTS).any(|host| self.hosts[host].volume.data.is_some_and(|own| is_misled(&own, host)))
         })
     }

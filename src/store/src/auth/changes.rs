@@ -21,7 +21,7 @@ use crate::sync::Arc;
 
 /// The answer to an entry about users and roles.
 #[derive(Clone, Debug, PartialEq)]
-pub enum AuthAnswer {
+pub enum AuthOutcome {
     /// The change was made, or there was nothing to change.
     Done,
     /// Whether clients must log in, and the auth revision.
@@ -51,10 +51,10 @@ pub(crate) fn apply(
     auth: &mut Arc<Auth>,
     request: &mut InternalRaftRequest,
     index: LogIndex,
-) -> Option<Result<AuthAnswer, Error>> {
+) -> Option<Result<AuthOutcome, Error>> {
     let info = info_of(request);
     Some(if request.auth_status.is_some() {
-        Ok(AuthAnswer::Status { is_enabled: auth.is_enabled(), revision: auth.revision })
+        Ok(AuthOutcome::Status { is_enabled: auth.is_enabled(), revision: auth.revision })
     } else if let Some(login) = request.authenticate.take() {
         auth.authenticate(login.name, index)
     } else if let Some(get) = &request.auth_user_get {
@@ -62,13 +62,13 @@ pub(crate) fn apply(
     } else if let Some(get) = &request.auth_role_get {
         auth.role_permissions(&info, get)
     } else if request.auth_user_list.is_some() {
-        auth.check_admin(&info).map(|()| AuthAnswer::Names(auth.users.keys().cloned().collect()))
+        auth.check_admin(&info).map(|()| AuthOutcome::Names(auth.users.keys().cloned().collect()))
     } else if request.auth_role_list.is_some() {
-        auth.check_admin(&info).map(|()| AuthAnswer::Names(auth.roles.keys().cloned().collect()))
+        auth.check_admin(&info).map(|()| AuthOutcome::Names(auth.roles.keys().cloned().collect()))
     } else {
         // All remaining entries change the state. The state is copied first only if a reader still holds it.
         let changed = change(auth, &info, request, index)?;
-        changed.map(|()| AuthAnswer::Done)
+        changed.map(|()| AuthOutcome::Done)
     })
 }
 
@@ -110,32 +110,32 @@ fn change(
 /// Requests that only read users and roles.
 impl Auth {
     /// Decides whether a user may get a token. The member that received the request has checked the password already.
-    fn authenticate(&self, username: String, index: LogIndex) -> Result<AuthAnswer, Error> {
+    fn authenticate(&self, username: String, index: LogIndex) -> Result<AuthOutcome, Error> {
         if !self.is_enabled() {
             return Err(Error::AuthNotEnabled);
         }
         match self.users.get(&username) {
             Some(user) if !has_no_password(user) => {
-                Ok(AuthAnswer::Authenticated { username, revision: self.revision, index })
+                Ok(AuthOutcome::Authenticated { username, revision: self.revision, index })
             }
             _ => Err(Error::AuthFailed),
         }
     }
 
-    fn user_roles(&self, info: &AuthInfo, get: &AuthUserGetRequest) -> Result<AuthAnswer, Error> {
+    fn user_roles(&self, info: &AuthInfo, get: &AuthUserGetRequest) -> Result<AuthOutcome, Error> {
         if get.name != info.username {
             self.check_admin(info)?;
         }
         let user = self.users.get(&get.name).ok_or(Error::UserNotFound)?;
-        Ok(AuthAnswer::Names(user.roles.clone()))
+        Ok(AuthOutcome::Names(user.roles.clone()))
     }
 
-    fn role_permissions(&self, info: &AuthInfo, get: &AuthRoleGetRequest) -> Result<AuthAnswer, Error> {
+    fn role_permissions(&self, info: &AuthInfo, get: &AuthRoleGetRequest) -> Result<AuthOutcome, Error> {
         if !self.users.get(&info.username).is_some_and(|user| user.roles.contains(&get.role)) {
             self.check_admin(info)?;
         }
         let role = self.roles.get(&get.role).ok_or(Error::RoleNotFound)?;
-        Ok(AuthAnswer::Permissions(if get.role == ROOT {
+        Ok(AuthOutcome::Permissions(if get.role == ROOT {
             // The role allows everything, whatever was granted to it.
             let range_end = OPEN_END.into();
             vec![Permission { perm_type: PermissionType::Readwrite.into(), key: Default::default(), range_end }]

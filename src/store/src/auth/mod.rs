@@ -30,7 +30,7 @@ use quorate_types::Error;
 use rpds::RedBlackTreeMapSync;
 
 pub(crate) use self::changes::apply;
-pub use self::changes::{AuthAnswer, REPLACED_PASSWORDS, old_password_hash};
+pub use self::changes::{AuthOutcome, REPLACED_PASSWORDS, old_password_hash};
 pub use self::rights::KeyAccess;
 use self::rights::UserRights;
 pub(crate) use self::rights::check_entry;

@@ -157,26 +157,28 @@ impl RowList {
     }
 
     /// Reads all rows into the answer for which they were listed. Blocks on the disk.
-    pub fn fill(&self, answer: &mut impl KeyAnswer) -> Result<(), StoreError> {
-        self.fill_from(&mut 0, &mut self.read().collect::<Result<Vec<_>, _>>()?.into_iter(), answer.as_answer());
+    pub fn fill(&self, response: &mut impl KeyResponse) -> Result<(), StoreError> {
+        self.fill_from(&mut 0, &mut self.read().collect::<Result<Vec<_>, _>>()?.into_iter(), response.as_response());
         Ok(())
     }
 
-    fn fill_from(&self, operation: &mut u32, rows: &mut std::vec::IntoIter<Bytes>, answer: AnswerMut<'_>) {
+    fn fill_from(&self, operation: &mut u32, rows: &mut std::vec::IntoIter<Bytes>, response: ResponseMut<'_>) {
         let count = self.count_of(*operation);
-        match answer {
-            AnswerMut::Txn(txn) => return AnswerMut::of_txn(txn).for_each(|op| self.fill_from(operation, rows, op)),
+        match response {
+            ResponseMut::Txn(txn) => {
+                return ResponseMut::of_txn(txn).for_each(|op| self.fill_from(operation, rows, op));
+            }
             _ if count == 0 => {}
-            AnswerMut::Range(range) => range.kvs = rows.take(count).collect(),
-            AnswerMut::Put(put) => put.prev_kv = rows.next().expect("it was counted"),
-            AnswerMut::Delete(delete) => delete.prev_kvs = rows.take(count).collect(),
+            ResponseMut::Range(range) => range.kvs = rows.take(count).collect(),
+            ResponseMut::Put(put) => put.prev_kv = rows.next().expect("it was counted"),
+            ResponseMut::Delete(delete) => delete.prev_kvs = rows.take(count).collect(),
         }
         *operation += 1;
     }
 }
 
 /// An answer that may have rows.
-pub enum AnswerMut<'a> {
+pub enum ResponseMut<'a> {
     /// The answer to a range.
     Range(&'a mut RangeResponse),
     /// The answer to a put.
@@ -187,49 +189,49 @@ pub enum AnswerMut<'a> {
     Txn(&'a mut TxnResponse),
 }
 
-impl<'a> AnswerMut<'a> {
+impl<'a> ResponseMut<'a> {
     /// The answers to the operations of a transaction.
     pub(super) fn of_txn(txn: &'a mut TxnResponse) -> impl Iterator<Item = Self> {
-        txn.responses.iter_mut().filter_map(|op| op.response.as_mut()).map(KeyAnswer::as_answer)
+        txn.responses.iter_mut().filter_map(|op| op.response.as_mut()).map(KeyResponse::as_response)
     }
 }
 
 /// The answer to a range, a put, a delete or a transaction.
-pub trait KeyAnswer {
+pub trait KeyResponse {
     /// Tells which of them it is.
-    fn as_answer(&mut self) -> AnswerMut<'_>;
+    fn as_response(&mut self) -> ResponseMut<'_>;
 }
 
-macro_rules! key_answers {
+macro_rules! key_responses {
     ($($variant:ident $type:ident),*) => {$(
-        impl KeyAnswer for $type {
-            fn as_answer(&mut self) -> AnswerMut<'_> {
-                AnswerMut::$variant(self)
+        impl KeyResponse for $type {
+            fn as_response(&mut self) -> ResponseMut<'_> {
+                ResponseMut::$variant(self)
             }
         }
     )*};
 }
 
-key_answers!(Range RangeResponse, Put PutResponse, Delete DeleteRangeResponse, Txn TxnResponse);
+key_responses!(Range RangeResponse, Put PutResponse, Delete DeleteRangeResponse, Txn TxnResponse);
 
-impl KeyAnswer for OpResponse {
-    fn as_answer(&mut self) -> AnswerMut<'_> {
+impl KeyResponse for OpResponse {
+    fn as_response(&mut self) -> ResponseMut<'_> {
         match self {
-            Self::ResponseRange(range) => AnswerMut::Range(range),
-            Self::ResponsePut(put) => AnswerMut::Put(put),
-            Self::ResponseDeleteRange(delete) => AnswerMut::Delete(delete),
-            Self::ResponseTxn(txn) => AnswerMut::Txn(txn),
+            Self::ResponseRange(range) => ResponseMut::Range(range),
+            Self::ResponsePut(put) => ResponseMut::Put(put),
+            Self::ResponseDeleteRange(delete) => ResponseMut::Delete(delete),
+            Self::ResponseTxn(txn) => ResponseMut::Txn(txn),
         }
     }
 }
 
 /// Only for the answer to an entry that has left something unread.
-impl KeyAnswer for Response {
-    fn as_answer(&mut self) -> AnswerMut<'_> {
+impl KeyResponse for Response {
+    fn as_response(&mut self) -> ResponseMut<'_> {
         match self {
-            Self::Put(put) => AnswerMut::Put(put),
-            Self::DeleteRange(delete) => AnswerMut::Delete(delete),
-            Self::Txn(txn) => AnswerMut::Txn(txn),
+            Self::Put(put) => ResponseMut::Put(put),
+            Self::DeleteRange(delete) => ResponseMut::Delete(delete),
+            Self::Txn(txn) => ResponseMut::Txn(txn),
             other => unreachable!("{other:?} has no rows"),
         }
     }

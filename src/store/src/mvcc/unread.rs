@@ -11,7 +11,7 @@ use quorate_runtime::mark;
 use super::KeptKeys;
 use super::range;
 use super::revision::RowRevision;
-use super::row_list::{AnswerMut, KeyAnswer, ListCost, RowList};
+use super::row_list::{KeyResponse, ListCost, ResponseMut, RowList};
 use crate::error::{ReadError, StoreError};
 use crate::response::Response;
 use crate::rows::Rows;
@@ -24,20 +24,20 @@ pub(crate) enum UnreadPart {
 
 /// What the answer to an entry lacks; see [`Store::take_unread`](crate::Store::take_unread).
 #[derive(Default)]
-pub struct UnreadAnswer {
+pub struct UnreadResponse {
     /// Each part with the number of its operation. Ranges, puts and deletes are numbered as they are executed.
     parts: Vec<(u32, UnreadPart)>,
     /// The revision before the entry.
     begin: i64,
 }
 
-impl fmt::Debug for UnreadAnswer {
+impl fmt::Debug for UnreadResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} unread parts", self.parts.len())
     }
 }
 
-impl UnreadAnswer {
+impl UnreadResponse {
     pub(crate) fn add(&mut self, begin: i64, operation: u32, part: UnreadPart) {
         self.begin = begin;
         self.parts.push((operation, part));
@@ -79,10 +79,10 @@ impl UnreadAnswer {
     }
 
     /// Completes `response`, which is the entry's answer, except for the rows in the returned list. Blocks on the disk.
-    pub fn list(&self, response: &mut impl KeyAnswer) -> Result<RowList, StoreError> {
+    pub fn list(&self, response: &mut impl KeyResponse) -> Result<RowList, StoreError> {
         mark!("answer_read_after_its_entry");
         let mut ranges = Vec::new();
-        flatten(response.as_answer(), &mut ranges);
+        flatten(response.as_response(), &mut ranges);
         // The last part has the rows of all earlier ones.
         let mut list = RowList::new(match &self.parts.last().expect("something is unread").1 {
             UnreadPart::Previous(rows, _) => rows.clone(),
@@ -97,8 +97,9 @@ impl UnreadAnswer {
                     list.add(operation, self.begin, revisions.len(), revisions.iter().copied())?
                 }
                 UnreadPart::Range(keys, request) => {
-                    let answer = ranges[operation as usize].take().expect("the operation is a range");
-                    *answer = range::list(&keys.snapshot(), request, operation, &mut list).map_err(of_checked_range)?;
+                    let response = ranges[operation as usize].take().expect("the operation is a range");
+                    *response =
+                        range::list(&keys.snapshot(), request, operation, &mut list).map_err(of_checked_range)?;
                 }
             }
         }
@@ -107,11 +108,11 @@ impl UnreadAnswer {
 }
 
 /// Adds an element for each operation: its answer if it is a range.
-fn flatten<'a>(answer: AnswerMut<'a>, ranges: &mut Vec<Option<&'a mut RangeResponse>>) {
-    match answer {
-        AnswerMut::Range(range) => ranges.push(Some(range)),
-        AnswerMut::Put(_) | AnswerMut::Delete(_) => ranges.push(None),
-        AnswerMut::Txn(txn) => AnswerMut::of_txn(txn).for_each(|op| flatten(op, ranges)),
+fn flatten<'a>(response: ResponseMut<'a>, ranges: &mut Vec<Option<&'a mut RangeResponse>>) {
+    match response {
+        ResponseMut::Range(range) => ranges.push(Some(range)),
+        ResponseMut::Put(_) | ResponseMut::Delete(_) => ranges.push(None),
+        ResponseMut::Txn(txn) => ResponseMut::of_txn(txn).for_each(|op| flatten(op, ranges)),
     }
 }
 

@@ -38,14 +38,14 @@ pub(crate) struct EntryWrites {
     /// The operations that the entry has done.
     done: Operations,
     /// The number of ranges, puts and deletes that are answered.
-    answered: u32,
+    served: u32,
     kept: KeptRows,
 }
 
 impl EntryWrites {
     /// An entry that has written nothing yet.
     pub(crate) fn begin(state: &StoreState, kept: KeptRows) -> Self {
-        Self { begin: state.revision, count: 0, done: Operations::default(), answered: 0, kept }
+        Self { begin: state.revision, count: 0, done: Operations::default(), served: 0, kept }
     }
 
     /// The revision for reads inside the entry and for its answers.
@@ -72,11 +72,11 @@ impl EntryWrites {
     }
 
     /// Notes that an operation is answered, and what its answer lacks.
-    fn answer(&mut self, state: &mut StoreState, unread: Option<UnreadPart>) {
+    fn respond(&mut self, state: &mut StoreState, unread: Option<UnreadPart>) {
         if let Some(part) = unread {
-            state.unread.add(self.begin, self.answered, part);
+            state.unread.add(self.begin, self.served, part);
         }
-        self.answered += 1;
+        self.served += 1;
     }
 
     /// Answers a range whose revision was checked. Also returns the number of keys that it may have looked at.
@@ -91,16 +91,16 @@ impl EntryWrites {
         // A range may look at all keys that it counts, even if it returns fewer.
         let looked_at = read.as_ref().map_or(usize::MAX, |response| response.count.max(1) as usize);
         let unread = read.is_none().then(|| UnreadPart::Range(keys.keep(), Box::new(request)));
-        self.answer(state, unread);
+        self.respond(state, unread);
         Ok((read.unwrap_or_default(), looked_at))
     }
 
     /// Answers a put or a delete with the previous values in `rows`. Returns the value if there is only one, and it is in
     /// memory. Otherwise they stay unread.
-    fn answer_with_previous(&mut self, state: &mut StoreState, rows: &[RowRevision]) -> Option<Bytes> {
+    fn respond_with_previous(&mut self, state: &mut StoreState, rows: &[RowRevision]) -> Option<Bytes> {
         let kv = if let [row] = rows { state.rows.in_memory(*row) } else { None };
         let is_unread = kv.is_none() && !rows.is_empty();
-        self.answer(state, is_unread.then(|| UnreadPart::Previous(state.rows.clone(), rows.to_vec())));
+        self.respond(state, is_unread.then(|| UnreadPart::Previous(state.rows.clone(), rows.to_vec())));
         kv
     }
 
@@ -138,7 +138,7 @@ impl EntryWrites {
             state.leases.moved(&request.key, old_lease, lease);
         }
         let previous = previous.filter(|_| request.prev_kv).map(|current| current.row);
-        let prev_kv = self.answer_with_previous(state, previous.as_slice()).unwrap_or_default();
+        let prev_kv = self.respond_with_previous(state, previous.as_slice()).unwrap_or_default();
         Ok(PutResponse { header: header(self.revision()), prev_kv })
     }
 
@@ -263,7 +263,7 @@ impl RangeDelete {
             return None;
         }
         writes.done.deletes += 1;
-        let prev_kvs = Vec::from_iter(writes.answer_with_previous(state, &self.previous));
+        let prev_kvs = Vec::from_iter(writes.respond_with_previous(state, &self.previous));
         Some(DeleteRangeResponse { header: header(writes.revision()), deleted: self.deleted, prev_kvs })
     }
 }

@@ -49,20 +49,20 @@ fn everything(revision: i64) -> RangeRequest {
 /// Reads all keys at all revisions.
 fn read_all(store: &Store) -> Result<Vec<RangeResponse>, StoreError> {
     let view = store.reader().view();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for revision in view.compact_revision().0..=view.revision().0 {
         // A list reads with cursors, and a range through redb.
-        let listed = |(mut answer, rows): (_, crate::RowList)| Ok(rows.fill(&mut answer).map(|()| answer)?);
-        let answer = match revision % 2 {
+        let listed = |(mut response, rows): (_, crate::RowList)| Ok(rows.fill(&mut response).map(|()| response)?);
+        let response = match revision % 2 {
             0 => view.list_range(&everything(revision)).and_then(listed),
             _ => view.range(&everything(revision)),
         };
-        answers.push(answer.map_err(|error| match error {
+        responses.push(response.map_err(|error| match error {
             ReadError::Damaged(error) | ReadError::Closed(error) => error,
             ReadError::Refused(error) => panic!("{error}"),
         })?);
     }
-    Ok(answers)
+    Ok(responses)
 }
 
 /// Closes the store properly and returns its disk.
@@ -101,8 +101,8 @@ fn a_flipped_bit_never_leads_to_wrong_data() {
                     assert!(error.to_string().contains("row "), "{error}");
                     refused_read += 1;
                 }
-                Ok(answers) => {
-                    assert!(answers == truth, "byte {offset}");
+                Ok(responses) => {
+                    assert!(responses == truth, "byte {offset}");
                     assert_eq!(store.applied().0, LogIndex(63));
                     harmless += 1;
                 }

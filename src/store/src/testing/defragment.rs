@@ -75,14 +75,14 @@ fn a_defragmentation_returns_the_space_that_a_compaction_has_freed() {
     let before = reader.view();
     assert!(before.db_size_bytes() > before.db_size_in_use_bytes());
     let file_bytes = |bench: &TestBench| bench.disk.open(Path::new(FILE), OpenMode::ReadOnly).unwrap().len_bytes();
-    let answer = all(&before);
+    let response = all(&before);
 
     let Defragmented { retired, old_file } = defragment(&mut bench);
     let after = reader.view();
     assert_eq!(after.db_size_bytes(), after.db_size_in_use_bytes());
     assert_eq!(after.db_size_in_use_bytes(), before.db_size_in_use_bytes());
     assert!(file_bytes(&bench).unwrap() <= old_file.len_bytes().unwrap());
-    assert_eq!((all(&after), all(&before)), (answer.clone(), answer.clone()));
+    assert_eq!((all(&after), all(&before)), (response.clone(), response.clone()));
     assert!(retired.is_read(), "the older view reads it");
     drop(before);
     assert!(!retired.is_read());

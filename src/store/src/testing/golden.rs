@@ -158,8 +158,8 @@ fn show_alarms(alarms: &[AlarmMember]) -> String {
 }
 
 fn show(outcome: ApplyOutcome) -> String {
-    let answer = match outcome.result {
-        Ok(Response::V2(answer)) => panic!("no script has v2 keys: {answer:?}"),
+    let response = match outcome.result {
+        Ok(Response::V2(response)) => panic!("no script has v2 keys: {response:?}"),
         Err(error) => format!("{error}\n"),
         Ok(Response::Empty) => "done\n".into(),
         Ok(Response::Put(response)) => show_put(&response, ""),
@@ -173,14 +173,14 @@ fn show(outcome: ApplyOutcome) -> String {
         Ok(Response::Alarm(response)) => {
             format!("rev={}{}\n", revision(response.header.as_ref()), show_alarms(&response.alarms))
         }
-        Ok(Response::Auth { revision, answer }) => format!("rev={revision} {answer:?}\n"),
+        Ok(Response::Auth { revision, response }) => format!("rev={revision} {response:?}\n"),
         Ok(Response::Members(members)) => {
             let ids: Vec<_> = members.iter().map(|member| member.id.0).collect();
             format!("members {ids:?}\n")
         }
     };
     let over = if outcome.over_quota { "over quota\n" } else { "" };
-    answer + over
+    response + over
 }
 
 fn number<T: std::str::FromStr<Err: Error + 'static> + Default>(
@@ -296,9 +296,9 @@ fn parse_op(op: &str, words: &[&str]) -> ScriptResult<Request> {
     })
 }
 
-fn answered<T>(answer: Result<T, ReadError>, show: impl FnOnce(T) -> String) -> ScriptResult {
-    match answer {
-        Ok(answer) => Ok(show(answer)),
+fn shown<T>(response: Result<T, ReadError>, show: impl FnOnce(T) -> String) -> ScriptResult {
+    match response {
+        Ok(response) => Ok(show(response)),
         Err(ReadError::Refused(error)) => Ok(format!("{error}\n")),
         Err(ReadError::Damaged(error) | ReadError::Closed(error)) => Err(error.into()),
     }
@@ -339,7 +339,7 @@ impl Runner {
         let txn = parse_txn(&mut words.split_whitespace().peekable())?;
         if is_read_only(&txn) {
             let view = self.bench().store.reader().view();
-            return answered(view.read_txn(&txn), |response| show_txn(&response, ""));
+            return shown(view.read_txn(&txn), |response| show_txn(&response, ""));
         }
         Ok(self.apply(|request| request.txn = Some(txn)))
     }
@@ -561,7 +561,7 @@ impl goldenscript::Runner for Runner {
             "get" => {
                 let request = range_request(&mut args, context)?;
                 let view = self.bench().store.reader().view();
-                answered(view.range(&request), |response| show_range(&response, ""))?
+                shown(view.range(&request), |response| show_range(&response, ""))?
             }
             "compact" => {
                 let compaction = CompactionRequest { revision: position(&mut args, "a revision")?, physical: false };

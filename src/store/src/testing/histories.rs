@@ -202,8 +202,8 @@ struct ComparedStore {
     flushed: LogIndex,
 }
 
-fn refused<T>(answer: Result<T, ReadError>) -> Result<T, Error> {
-    answer.map_err(|error| match error {
+fn refused<T>(response: Result<T, ReadError>) -> Result<T, Error> {
+    response.map_err(|error| match error {
         ReadError::Refused(error) => error,
         ReadError::Damaged(error) | ReadError::Closed(error) => panic!("{error}"),
     })
@@ -387,9 +387,9 @@ impl ComparedStore {
         assert_eq!(applied, self.bench().store.durable_index());
         assert!(applied >= self.flushed, "durable through {}, found {applied}", self.flushed);
         self.flushed = applied;
-        for (request, answer) in self.log.clone().into_iter().skip(applied.0 as usize) {
+        for (request, response) in self.log.clone().into_iter().skip(applied.0 as usize) {
             let outcome = self.bench().apply(Command::Request(request));
-            assert_eq!(outcome.result, answer);
+            assert_eq!(outcome.result, response);
         }
         self.publish();
         assert_eq!(
@@ -426,7 +426,7 @@ proptest! {
         cases: 96, rng_seed: RngSeed::Fixed(3), failure_persistence: None, max_shrink_iters: 4000, ..Default::default()
     })]
     #[test]
-    fn the_store_answers_as_the_model_does(steps in prop::collection::vec(step(), 1..80)) {
+    fn the_store_responds_as_the_model_does(steps in prop::collection::vec(step(), 1..80)) {
         let mut history = ComparedStore::new();
         for step in steps {
             history.run(step);

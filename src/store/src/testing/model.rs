@@ -376,8 +376,8 @@ impl Draft<'_> {
         for op in if succeeded { &txn.success } else { &txn.failure } {
             let response = match op.request.as_ref().expect("an operation") {
                 request_op::Request::RequestRange(range) => {
-                    let answer = self.model.range_in(range, self.revision(), Some(&self.keys));
-                    response_op::Response::ResponseRange(answer.expect("it was checked"))
+                    let response = self.model.range_in(range, self.revision(), Some(&self.keys));
+                    response_op::Response::ResponseRange(response.expect("it was checked"))
                 }
                 request_op::Request::RequestPut(put) => response_op::Response::ResponsePut(self.put(put)),
                 request_op::Request::RequestDeleteRange(delete) => {

@@ -197,7 +197,7 @@ proptest! {
         cases: 64, rng_seed: RngSeed::Fixed(8), failure_persistence: None, max_shrink_iters: 2000, ..Default::default()
     })]
     #[test]
-    fn an_imported_snapshot_gives_the_same_answers_as_the_original(
+    fn an_imported_snapshot_gives_the_same_responses_as_the_original(
         before in prop::collection::vec(step(), 1..60),
         meanwhile in prop::collection::vec(step(), 0..20),
         after in prop::collection::vec(request(), 0..20),

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::snapshots::{bench_of, exported};
 use super::{TestBench, entry};
-use crate::v2::{self, ErrorCode, Event, Node, READERS_PATH, V2Answer, V2ReadError, V2Watcher};
+use crate::v2::{self, ErrorCode, Event, Node, READERS_PATH, V2Outcome, V2ReadError, V2Watcher};
 use crate::{ApplyProgress, Command, Response, StoreOptions};
 
 const SECOND: i64 = 1_000_000_000;
@@ -32,9 +32,9 @@ fn request(method: &str, path: &str, value: &str) -> Request {
 
 fn apply(bench: &mut TestBench, request: Request) -> Result<Option<Event>, v2::Error> {
     match bench.apply(Command::V2(Box::new(request))).result.expect("no alarm and enough space") {
-        Response::V2(V2Answer::Event(event)) => Ok(Some(*event)),
-        Response::V2(V2Answer::Done) => Ok(None),
-        Response::V2(V2Answer::Refused(error)) => Err(error),
+        Response::V2(V2Outcome::Event(event)) => Ok(Some(*event)),
+        Response::V2(V2Outcome::Done) => Ok(None),
+        Response::V2(V2Outcome::Refused(error)) => Err(error),
         other => panic!("{other:?}"),
     }
 }
@@ -116,8 +116,8 @@ fn without_times(value: &mut Value) {
     }
 }
 
-fn body(answer: Result<Event, v2::Error>) -> Value {
-    match answer {
+fn body(response: Result<Event, v2::Error>) -> Value {
+    match response {
         Ok(event) => {
             let mut body = json!({"action": event.action.name(), "node": json_of(&event.node)});
             if let Some(before) = &event.prev_node {
@@ -157,7 +157,7 @@ fn found(bench: &mut TestBench) {
 
 #[test]
 #[expect(clippy::disallowed_methods, reason = "fixtures are real files")]
-fn requests_are_answered_as_etcd_answers_them() {
+fn requests_get_the_responses_that_etcd_gives() {
     let mut bench = bench();
     found(&mut bench);
     let file = std::fs::read("fixtures/v2/answers.jsonl.gz").unwrap();
@@ -171,15 +171,15 @@ fn requests_are_answered_as_etcd_answers_them() {
         let flag = |name: &str| asked[name].as_bool();
         let (method, path) = (text("method"), text("path"));
         let is_recursive = flag("recursive").unwrap_or(false);
-        let answer = match method {
+        let response = match method {
             "GET" => {
-                let mut answer = get(&bench, path);
-                if let Ok(Event { node: Node { nodes: Some(nodes), .. }, .. }) = &mut answer
+                let mut response = get(&bench, path);
+                if let Ok(Event { node: Node { nodes: Some(nodes), .. }, .. }) = &mut response
                     && !is_recursive
                 {
                     nodes.iter_mut().for_each(|node| node.nodes = None);
                 }
-                answer
+                response
             }
             "WATCH" => {
                 let since = asked["since"].as_u64().unwrap();
@@ -208,13 +208,13 @@ fn requests_are_answered_as_etcd_answers_them() {
             )
             .map(|event| event.expect("a write has an event")),
         };
-        let answer = match answer {
+        let response = match response {
             Err(v2::Error { code: ErrorCode::ClientInternal, .. }) => Value::Null,
-            answer => body(answer),
+            response => body(response),
         };
         requests += 1;
-        if answer != expected {
-            differences.push(format!("{asked}\n  etcd: {expected}\n  here: {answer}"));
+        if response != expected {
+            differences.push(format!("{asked}\n  etcd: {expected}\n  here: {response}"));
         }
         if requests % 100 == 0 {
             bench.run_jobs().expect("a healthy disk");

@@ -26,7 +26,7 @@ const FIRST_EXPIRATION: i64 = 946_684_800_000_000_000;
 
 /// The answer to an entry about v2 keys.
 #[derive(Clone, Debug, PartialEq)]
-pub enum V2Answer {
+pub enum V2Outcome {
     /// The event that describes the change.
     Event(Box<Event>),
     /// The request was refused, and has changed nothing.
@@ -37,7 +37,7 @@ pub enum V2Answer {
 
 /// An entry that is applied, or that needs more slices.
 pub(crate) enum V2Progress {
-    Done(V2Answer),
+    Done(V2Outcome),
     More(Box<Removal>),
     /// The entry waits for a read, and has changed nothing. Start it again.
     NotBegun,
@@ -71,11 +71,11 @@ impl V2State {
         let now = request.time.max(self.time.last);
         let behind = if request.time > 0 { now - request.time } else { 0 };
         match request.method.as_str() {
-            "QGET" => return Ok(V2Progress::Done(V2Answer::Done)),
+            "QGET" => return Ok(V2Progress::Done(V2Outcome::Done)),
             "SYNC" => return self.sync(request),
             "PUT" if request.path == READERS_PATH => {
                 self.set_readers(&request.val);
-                return Ok(V2Progress::Done(V2Answer::Done));
+                return Ok(V2Progress::Done(V2Outcome::Done));
             }
             _ => {}
         }
@@ -94,47 +94,47 @@ impl V2State {
             return Ok(V2Progress::NotBegun);
         };
         let action = action_of(request);
-        let answer = match checked {
-            Checked::Create(creation) => V2Answer::Event(Box::new(self.create(&change, action, creation))),
-            Checked::Change(old) => V2Answer::Event(Box::new(self.change(&change, action, &old))),
+        let response = match checked {
+            Checked::Create(creation) => V2Outcome::Event(Box::new(self.create(&change, action, creation))),
+            Checked::Change(old) => V2Outcome::Event(Box::new(self.change(&change, action, &old))),
             Checked::Delete(old) => {
                 let removal = Removal::of_node(self, action, &change.path, old, change.index, now);
                 return self.remove(Box::new(removal));
             }
             Checked::Refused(error) => {
                 mark!("v2_request_refused");
-                V2Answer::Refused(error)
+                V2Outcome::Refused(error)
             }
         };
-        if let V2Answer::Event(event) = &answer {
+        if let V2Outcome::Event(event) = &response {
             self.complete(event, Vec::new());
         }
-        count_write(&self.counters, request, matches!(answer, V2Answer::Event(_)));
-        Ok(V2Progress::Done(answer))
+        count_write(&self.counters, request, matches!(response, V2Outcome::Event(_)));
+        Ok(V2Progress::Done(response))
     }
 
     /// Applies an entry with all its slices.
-    pub(super) fn apply_whole(&mut self, membership: &Membership, request: &Request) -> Result<V2Answer, StoreError> {
+    pub(super) fn apply_whole(&mut self, membership: &Membership, request: &Request) -> Result<V2Outcome, StoreError> {
         let mut removal = match self.start(membership, request)? {
-            V2Progress::Done(answer) => return Ok(answer),
+            V2Progress::Done(response) => return Ok(response),
             V2Progress::More(removal) => removal,
             V2Progress::NotBegun => return self.apply_whole(membership, request),
         };
         loop {
-            if let Some(answer) = self.resume(&mut removal)? {
-                return Ok(answer);
+            if let Some(response) = self.resume(&mut removal)? {
+                return Ok(response);
             }
         }
     }
 
     /// Applies the next slice of an entry that removes keys.
-    pub(crate) fn resume(&mut self, removal: &mut Removal) -> Result<Option<V2Answer>, StoreError> {
+    pub(crate) fn resume(&mut self, removal: &mut Removal) -> Result<Option<V2Outcome>, StoreError> {
         removal.step(self)
     }
 
     fn remove(&mut self, mut removal: Box<Removal>) -> Result<V2Progress, StoreError> {
         Ok(match removal.step(self)? {
-            Some(answer) => V2Progress::Done(answer),
+            Some(response) => V2Progress::Done(response),
             None => V2Progress::More(removal),
         })
     }
@@ -153,7 +153,7 @@ impl V2State {
     fn sync(&mut self, request: &Request) -> Result<V2Progress, StoreError> {
         let now = request.time;
         if !self.is_used {
-            return Ok(V2Progress::Done(V2Answer::Done));
+            return Ok(V2Progress::Done(V2Outcome::Done));
         }
         self.time.last = self.time.last.max(now);
         self.time.dated(request.since, now, false);

@@ -16,7 +16,7 @@ use quorate_proto::raftpb::ConfChangeType;
 use quorate_types::MemberId;
 use serde::Deserialize;
 
-use super::apply::V2Answer;
+use super::apply::V2Outcome;
 use super::clock::ClusterTime;
 use super::error::ErrorCode;
 use super::event::{Action, Event, Node};
@@ -109,8 +109,8 @@ impl V2Replay {
         let Self { membership, state } = self;
         match command {
             Command::V2(request) => {
-                let answer = state.apply_whole(membership, request).map_err(|error| error.to_string())?;
-                if let V2Answer::Refused(error) = answer
+                let response = state.apply_whole(membership, request).map_err(|error| error.to_string())?;
+                if let V2Outcome::Refused(error) = response
                     && error.code == ErrorCode::InvalidField
                 {
                     // The key is too long or too deep for this store. etcd has no such limits, so it has accepted the

@@ -40,7 +40,7 @@ mod tables;
 mod watch;
 
 pub(crate) use self::admission::V2Admission;
-pub use self::apply::{READERS_PATH, V2Answer, is_in_reach};
+pub use self::apply::{READERS_PATH, V2Outcome, is_in_reach};
 pub(crate) use self::apply::{V2Progress, cost_bytes, may_stop_halfway};
 pub use self::error::{Error, ErrorCode};
 pub use self::etcd::{V2File, V2Keys, V2Replay};

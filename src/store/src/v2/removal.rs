@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use quorate_runtime::{mark, tunable};
 
-use super::apply::V2Answer;
+use super::apply::V2Outcome;
 use super::event::{Action, Event};
 use super::nodes::{KeyedNode, Nodes};
 use super::path;
@@ -58,7 +58,7 @@ impl Removal {
     }
 
     /// Removes the next nodes. Returns the answer once all are removed.
-    pub(super) fn step(&mut self, state: &mut V2State) -> Result<Option<V2Answer>, StoreError> {
+    pub(super) fn step(&mut self, state: &mut V2State) -> Result<Option<V2Outcome>, StoreError> {
         let mut budget = tunable!("apply-slice-rows", SLICE_ROWS, 1..=50);
         loop {
             if let Some(current) = &mut self.current {
@@ -75,12 +75,12 @@ impl Removal {
                     _ => &counters.delete_success,
                 });
                 if self.expired_at.is_none() {
-                    return Ok(Some(V2Answer::Event(Box::new(event))));
+                    return Ok(Some(V2Outcome::Event(Box::new(event))));
                 }
             }
-            let Some(now) = self.expired_at else { return Ok(Some(V2Answer::Done)) };
+            let Some(now) = self.expired_at else { return Ok(Some(V2Outcome::Done)) };
             let Some((_, path)) = state.expirations.first().filter(|(at, _)| *at <= now).cloned() else {
-                return Ok(Some(V2Answer::Done));
+                return Ok(Some(V2Outcome::Done));
             };
             if budget == 0 {
                 return Ok(None);

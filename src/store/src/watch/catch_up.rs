@@ -235,7 +235,7 @@ impl WatchHub {
         let Some(batch) = cursor.watchers.get(&watcher) else { return };
         if revision > batch.last_revision {
             let is_full =
-                batch.revisions >= self.limits.answer_revisions_max || batch.bytes >= self.limits.answer_bytes_max;
+                batch.revisions >= self.limits.response_revisions_max || batch.bytes >= self.limits.response_bytes_max;
             if is_full && !self.tell_batch(cursor, watcher) {
                 return;
             }

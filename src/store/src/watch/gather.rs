@@ -19,7 +19,7 @@ use quorate_runtime::{mark, tunable};
 use super::event::{Event, HeldBytes};
 use super::interests::Interests;
 use super::limits::WatchLimits;
-use super::stream::WatchAnswer;
+use super::stream::HubResponse;
 use crate::cached_read::CachedBudget;
 use crate::error::StoreError;
 use crate::mvcc::encode::KeyValueRef;
@@ -224,10 +224,10 @@ impl StoreReader {
     /// Lists the previous values that `answers` lack. Also returns a length for each of
     /// [their events](WatchAnswer::lacking_previous). As in etcd, a value that is compacted by now is left out: its length
     /// is 0. Blocks on the disk.
-    pub fn list_previous(&self, answers: &[WatchAnswer]) -> Result<(Vec<usize>, RowList), StoreError> {
+    pub fn list_previous(&self, responses: &[HubResponse]) -> Result<(Vec<usize>, RowList), StoreError> {
         mark!("stream_reads_previous_values");
         let recent = self.recent();
-        let events = || answers.iter().flat_map(WatchAnswer::lacking_previous);
+        let events = || responses.iter().flat_map(HubResponse::lacking_previous);
         let is_kept = |event: &&Event| event.revision() > recent.compacted;
         let rows: Vec<_> = events().filter(is_kept).filter_map(|event| event.unread_previous).collect();
         let at = events().filter(is_kept).map(|event| event.revision() - 1).min().unwrap_or(i64::MAX);

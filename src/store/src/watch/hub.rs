@@ -17,7 +17,7 @@ use super::interests::{Interests, WatchedKeys};
 use super::limits::WatchLimits;
 use super::reads::{HubReads, ReadFor};
 use super::slots::Slots;
-use super::stream::{HubStream, QueueRoom, Refusal, WatchAnswer};
+use super::stream::{HubResponse, HubStream, QueueRoom, Refusal};
 use crate::error::StoreError;
 use crate::view::{RecentRows, StoreReader};
 
@@ -174,7 +174,7 @@ impl WatchHub {
         let recent = reader.recent();
         self.advance(reader, &recent)?;
         let revision = recent.revision;
-        let refuse = |reason| WatchAnswer::Refused { reason, revision };
+        let refuse = |reason| HubResponse::Refused { reason, revision };
         if asked.start_revision < 0 {
             self.push(stream, refuse(Refusal::NegativeRevision));
             return Ok(());
@@ -209,9 +209,9 @@ impl WatchHub {
         self.streams[stream.0].watchers.insert(watch_id, watcher);
         if asked.is_given_up {
             self.watchers[watcher].state = WatcherState::Compacted;
-            self.push(stream, WatchAnswer::Created { watch_id, revision });
+            self.push(stream, HubResponse::Created { watch_id, revision });
             // Clients take 0 for no compaction.
-            self.push(stream, WatchAnswer::Compacted { watch_id, compact_revision: recent.compacted.max(1) });
+            self.push(stream, HubResponse::Compacted { watch_id, compact_revision: recent.compacted.max(1) });
             return Ok(());
         }
         if starts_in_past {
@@ -220,7 +220,7 @@ impl WatchHub {
         } else {
             self.add_in_step(watcher);
         }
-        self.push(stream, WatchAnswer::Created { watch_id, revision });
+        self.push(stream, HubResponse::Created { watch_id, revision });
         Ok(())
     }
 
@@ -229,7 +229,7 @@ impl WatchHub {
         if let Some(watcher) = self.streams[stream.0].watchers.remove(&watch_id) {
             self.remove(watcher);
             let revision = reader.recent().revision.max(self.revision);
-            self.push(stream, WatchAnswer::Canceled { watch_id, revision });
+            self.push(stream, HubResponse::Canceled { watch_id, revision });
         }
     }
 
@@ -242,12 +242,12 @@ impl WatchHub {
             self.progress_due.retain(|(due, _)| *due != stream);
             self.progress_due.push((stream, recent.revision));
         } else {
-            self.answer_progress(stream, recent.revision);
+            self.report_progress(stream, recent.revision);
         }
         Ok(())
     }
 
-    fn answer_progress(&mut self, stream: StreamId, revision: i64) {
+    fn report_progress(&mut self, stream: StreamId, revision: i64) {
         let watchers = &self.streams[stream.0].watchers;
         let are_here = watchers.values().all(|watcher| self.is_at(*watcher, revision));
         if !watchers.is_empty() && are_here {
@@ -277,7 +277,7 @@ impl WatchHub {
     pub fn tell_last_progress(&mut self, stream: StreamId, to_all: bool) {
         for (id, watcher) in self.streams[stream.0].watchers.clone() {
             if (to_all || self.watchers[watcher].quiet.is_some()) && self.is_at(watcher, self.revision) {
-                self.push(stream, WatchAnswer::Progress { watch_id: Some(id), revision: self.revision });
+                self.push(stream, HubResponse::Progress { watch_id: Some(id), revision: self.revision });
             }
         }
     }
@@ -294,18 +294,18 @@ impl WatchHub {
     /// room.
     fn push_progress(&mut self, stream: StreamId, watch_id: Option<i64>) {
         if self.streams[stream.0].has_room(self.room()) {
-            self.push(stream, WatchAnswer::Progress { watch_id, revision: self.revision });
+            self.push(stream, HubResponse::Progress { watch_id, revision: self.revision });
         }
     }
 
     /// Moves answers from the queue of a stream to `taken`, until `taken` has `answers_max` answers or `bytes_max`
     /// bytes of events were moved. Call it again once they are sent, until it moves nothing. Stalled watchers may continue
     /// then, so call [`WatchHub::has_work`] afterwards.
-    pub fn take(&mut self, stream: StreamId, answers_max: usize, bytes_max: usize, taken: &mut Vec<WatchAnswer>) {
+    pub fn take(&mut self, stream: StreamId, responses_max: usize, bytes_max: usize, taken: &mut Vec<HubResponse>) {
         let (mut bytes, taken_before) = (0, taken.len());
-        while taken.len() < answers_max && bytes < bytes_max {
-            let Some(answer) = self.streams[stream.0].pop() else { break };
-            if let WatchAnswer::Events { watch_id, events, with_previous, .. } = &answer {
+        while taken.len() < responses_max && bytes < bytes_max {
+            let Some(response) = self.streams[stream.0].pop() else { break };
+            if let HubResponse::Events { watch_id, events, with_previous, .. } = &response {
                 bytes += events.bytes(*with_previous);
                 self.pending_events -= events.len();
                 if let Some(watcher) = self.streams[stream.0].watchers.get(watch_id) {
@@ -313,11 +313,11 @@ impl WatchHub {
                     *quiet = quiet.map(|_| false);
                 }
             }
-            taken.push(answer);
+            taken.push(response);
         }
         self.streams[stream.0].is_sending = taken.len() > taken_before;
         let half = self.room();
-        let half = QueueRoom { answers: half.answers / 2, bytes: half.bytes / 2 };
+        let half = QueueRoom { responses: half.responses / 2, bytes: half.bytes / 2 };
         if !self.streams[stream.0].stalled.is_empty() && self.takes_events(stream, half) {
             for watcher in std::mem::take(&mut self.streams[stream.0].stalled) {
                 self.wait(watcher);
@@ -416,7 +416,7 @@ impl WatchHub {
         self.revision = gathered.through;
         while let Some(at) = self.progress_due.iter().position(|(_, revision)| *revision <= self.revision) {
             let (stream, revision) = self.progress_due.remove(at);
-            self.answer_progress(stream, revision);
+            self.report_progress(stream, revision);
         }
     }
 
@@ -481,7 +481,7 @@ impl WatchHub {
         }
         let HubWatcher { stream, id, with_previous, fragment, .. } = *to;
         self.pending_events += events.len();
-        self.push(stream, WatchAnswer::Events { watch_id: id, revision, events, with_previous, fragment });
+        self.push(stream, HubResponse::Events { watch_id: id, revision, events, with_previous, fragment });
         true
     }
 
@@ -504,14 +504,14 @@ impl WatchHub {
     /// The current limits for the queue of each stream.
     fn room(&self) -> QueueRoom {
         if self.is_full() {
-            return QueueRoom { answers: 0, bytes: 0 };
+            return QueueRoom { responses: 0, bytes: 0 };
         }
-        QueueRoom { answers: self.limits.stream_answers_max, bytes: self.limits.stream_bytes_max }
+        QueueRoom { responses: self.limits.stream_responses_max, bytes: self.limits.stream_bytes_max }
     }
 
     /// Queues an answer without checking for room, and records the stream as woken if its queue was empty.
-    pub(super) fn push(&mut self, stream: StreamId, answer: WatchAnswer) {
-        if self.streams[stream.0].push(answer) {
+    pub(super) fn push(&mut self, stream: StreamId, response: HubResponse) {
+        if self.streams[stream.0].push(response) {
             self.woken.push(stream);
         }
     }
@@ -552,7 +552,7 @@ impl WatchHub {
         *state = WatcherState::Compacted;
         let (stream, watch_id) = (*stream, *id);
         self.slow -= 1;
-        self.push(stream, WatchAnswer::Compacted { watch_id, compact_revision });
+        self.push(stream, HubResponse::Compacted { watch_id, compact_revision });
     }
 
     /// Removes a watcher. Its stream must no longer refer to it.

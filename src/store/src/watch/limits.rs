@@ -4,16 +4,16 @@
 #[derive(Clone, Copy, Debug)]
 pub struct WatchLimits {
     /// The number of answers that may wait on a stream. A watcher that needs one more stalls.
-    pub stream_answers_max: usize,
+    pub stream_responses_max: usize,
     /// The size of the events that may wait on a stream, in bytes.
     pub stream_bytes_max: usize,
     /// The limit for all events of the hub and its siblings that still exist, in bytes. Above it, a stream gets a new
     /// answer only if its queue is empty and its last take got nothing.
     pub held_bytes_max: usize,
     /// The maximum number of revisions in one answer to a watcher that catches up. This is etcd's number.
-    pub answer_revisions_max: usize,
+    pub response_revisions_max: usize,
     /// An answer to a watcher that catches up ends with the revision in which its events reach this size in bytes.
-    pub answer_bytes_max: usize,
+    pub response_bytes_max: usize,
     /// The number of watchers that share a cursor.
     pub cursor_watchers_max: usize,
     /// The number of rows that one step reads. The revision in which a step reaches this limit is still read
@@ -30,11 +30,11 @@ pub struct WatchLimits {
 impl Default for WatchLimits {
     fn default() -> Self {
         Self {
-            stream_answers_max: 1024,
+            stream_responses_max: 1024,
             stream_bytes_max: 8 << 20,
             held_bytes_max: 64 << 20,
-            answer_revisions_max: 1000,
-            answer_bytes_max: 2 << 20,
+            response_revisions_max: 1000,
+            response_bytes_max: 2 << 20,
             cursor_watchers_max: 512,
             step_rows_max: 2000,
             step_bytes_max: 1 << 20,

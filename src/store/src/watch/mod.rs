@@ -53,4 +53,4 @@ pub use event::{Event, Events};
 pub use gather::{HistoryRead, HistoryReadOutcome};
 pub use hub::{NewWatch, StreamId, WatchCounts, WatchHub};
 pub use limits::WatchLimits;
-pub use stream::{Refusal, WatchAnswer};
+pub use stream::{HubResponse, Refusal};

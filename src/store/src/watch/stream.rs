@@ -9,7 +9,7 @@ use super::event::{Event, Events};
 
 /// An answer on a stream.
 #[derive(Clone, Debug)]
-pub enum WatchAnswer {
+pub enum HubResponse {
     /// A watch was created.
     Created {
         /// The id of the watch.
@@ -61,11 +61,11 @@ pub enum WatchAnswer {
     },
 }
 
-impl WatchAnswer {
+impl HubResponse {
     /// The number of events in this answer.
     pub fn events(&self) -> usize {
         match self {
-            WatchAnswer::Events { events, .. } => events.len(),
+            HubResponse::Events { events, .. } => events.len(),
             _ => 0,
         }
     }
@@ -73,7 +73,7 @@ impl WatchAnswer {
     /// The events whose previous key-value is wanted and unread.
     pub fn lacking_previous(&self) -> impl Iterator<Item = &Event> {
         let events = match self {
-            WatchAnswer::Events { events, with_previous: true, .. } => Some(events),
+            HubResponse::Events { events, with_previous: true, .. } => Some(events),
             _ => None,
         };
         events.into_iter().flat_map(Events::iter).filter(|event| event.is_previous_unread())
@@ -81,7 +81,7 @@ impl WatchAnswer {
 
     fn bytes(&self) -> usize {
         match self {
-            WatchAnswer::Events { events, with_previous, .. } => events.bytes(*with_previous),
+            HubResponse::Events { events, with_previous, .. } => events.bytes(*with_previous),
             _ => 0,
         }
     }
@@ -103,7 +103,7 @@ pub enum Refusal {
 /// The limits for the queue of a stream.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QueueRoom {
-    pub(super) answers: usize,
+    pub(super) responses: usize,
     pub(super) bytes: usize,
 }
 
@@ -118,7 +118,7 @@ pub(super) struct HubStream {
     pub(super) stalled: BTreeSet<usize>,
     /// True from a take that got answers until a take that got none. The client may have stopped reading then.
     pub(super) is_sending: bool,
-    queue: VecDeque<WatchAnswer>,
+    queue: VecDeque<HubResponse>,
     queued_bytes: usize,
     queued_events: usize,
 }
@@ -139,24 +139,24 @@ impl HubStream {
 
     /// True if the queue is below both limits. An empty queue always has room.
     pub(super) fn has_room(&self, room: QueueRoom) -> bool {
-        self.queue.is_empty() || (self.queue.len() < room.answers && self.queued_bytes < room.bytes)
+        self.queue.is_empty() || (self.queue.len() < room.responses && self.queued_bytes < room.bytes)
     }
 
     /// Queues an answer. True if the queue was empty before.
-    pub(super) fn push(&mut self, answer: WatchAnswer) -> bool {
+    pub(super) fn push(&mut self, response: HubResponse) -> bool {
         let was_empty = self.queue.is_empty();
-        self.queued_events += answer.events();
-        self.queued_bytes += answer.bytes();
-        self.queue.push_back(answer);
+        self.queued_events += response.events();
+        self.queued_bytes += response.bytes();
+        self.queue.push_back(response);
         was_empty
     }
 
     /// Takes the oldest answer from the queue.
-    pub(super) fn pop(&mut self) -> Option<WatchAnswer> {
-        let answer = self.queue.pop_front()?;
-        self.queued_events -= answer.events();
-        self.queued_bytes -= answer.bytes();
-        Some(answer)
+    pub(super) fn pop(&mut self) -> Option<HubResponse> {
+        let response = self.queue.pop_front()?;
+        self.queued_events -= response.events();
+        self.queued_bytes -= response.bytes();
+        Some(response)
     }
 
     pub(super) fn queued_events(&self) -> usize {
@@ -165,7 +165,7 @@ impl HubStream {
 
     #[cfg(test)]
     pub(super) fn check_invariants(&self) {
-        assert_eq!(self.queued_events, self.queue.iter().map(WatchAnswer::events).sum::<usize>());
-        assert_eq!(self.queued_bytes, self.queue.iter().map(WatchAnswer::bytes).sum::<usize>());
+        assert_eq!(self.queued_events, self.queue.iter().map(HubResponse::events).sum::<usize>());
+        assert_eq!(self.queued_bytes, self.queue.iter().map(HubResponse::bytes).sum::<usize>());
     }
 }

@@ -29,7 +29,7 @@ impl From<Mistake> for Failure {
 
 /// Parses the words after the name of the program.
 pub fn parse(program: &str, words: Vec<Bytes>) -> Outcome<CliAction> {
-    if let Some(proposals) = completion::answer(&ROOT, program, &words) {
+    if let Some(proposals) = completion::complete(&ROOT, program, &words) {
         return Ok(CliAction::Print(proposals));
     }
     let found = find(&ROOT, words);

@@ -108,9 +108,9 @@ impl Effect {
 pub enum End {
     #[default]
     Open,
-    Answered,
+    Served,
     /// The write took effect, and the incident dropped its answer.
-    AnswerLost,
+    ResponseLost,
     /// The member or the connection has ended it.
     Failed(String),
     /// The program has cancelled it.
@@ -202,7 +202,7 @@ pub struct Journal {
     /// Why some calls are missing here.
     pub gap: Option<String>,
     /// True while the answer to the next write is to be lost.
-    pub loses_answer: bool,
+    pub loses_response: bool,
     /// When the program was disconnected.
     pub disconnections: Vec<Duration>,
     /// When the incident has revoked each lease.
@@ -235,7 +235,7 @@ impl Journal {
             (_, None) => {}
             (Step::Request(bytes), Some(stream)) => self.request(stream, member, bytes, now),
             (Step::Response(bytes), Some(stream)) => return self.response(stream, bytes, now),
-            (Step::Ended(error), _) => self.close(streams, number, &error.map_or(End::Answered, End::Failed), now),
+            (Step::Ended(error), _) => self.close(streams, number, &error.map_or(End::Served, End::Failed), now),
             (Step::Abandoned, _) => self.close(streams, number, &End::Abandoned, now),
         }
         true
@@ -262,7 +262,7 @@ impl Journal {
                 _ if call.watched.is_some() && stream.deadline.is_some_and(|deadline| now >= deadline) => {
                     End::Abandoned
                 }
-                End::Answered if call.watched.is_some() => End::Failed("the stream has ended".to_owned()),
+                End::Served if call.watched.is_some() => End::Failed("the stream has ended".to_owned()),
                 end => end.clone(),
             };
             call.close(end, now);
@@ -339,32 +339,32 @@ impl Journal {
             }
             "LeaseGrant" | "LeaseKeepAlive" => {
                 // Both answers begin with the same fields.
-                let answer: pb::LeaseKeepAliveResponse = decoded(bytes.clone());
-                (call.lease, call.ttl) = (answer.id, answer.ttl);
+                let response: pb::LeaseKeepAliveResponse = decoded(bytes.clone());
+                (call.lease, call.ttl) = (response.id, response.ttl);
             }
             _ => {}
         }
         // This answer has only the header, with which all others begin.
         call.told_revision = revision_of(decoded::<pb::CompactionResponse>(bytes).header.as_ref());
-        let is_lost = call.effect.writes() && std::mem::take(&mut self.loses_answer);
-        call.close(if is_lost { End::AnswerLost } else { End::Answered }, now);
+        let is_lost = call.effect.writes() && std::mem::take(&mut self.loses_response);
+        call.close(if is_lost { End::ResponseLost } else { End::Served }, now);
         !is_lost
     }
 
-    fn watch_response(&mut self, stream: &mut Stream, answer: &pb::WatchResponse, now: Duration) {
-        if answer.created
+    fn watch_response(&mut self, stream: &mut Stream, response: &pb::WatchResponse, now: Duration) {
+        if response.created
             && let Some(index) = stream.waiting.pop_front()
         {
-            self.calls[index].told_revision = revision_of(answer.header.as_ref());
-            stream.watches.insert(answer.watch_id, index);
+            self.calls[index].told_revision = revision_of(response.header.as_ref());
+            stream.watches.insert(response.watch_id, index);
         }
-        if let Some(index) = stream.watches.get(&answer.watch_id).filter(|_| !answer.events.is_empty()) {
+        if let Some(index) = stream.watches.get(&response.watch_id).filter(|_| !response.events.is_empty()) {
             self.calls[*index].event_at = Some(now);
         }
-        if (answer.canceled || answer.compact_revision > 0)
-            && let Some(index) = stream.watches.remove(&answer.watch_id)
+        if (response.canceled || response.compact_revision > 0)
+            && let Some(index) = stream.watches.remove(&response.watch_id)
         {
-            let why = if answer.compact_revision > 0 { COMPACTED } else { &answer.cancel_reason };
+            let why = if response.compact_revision > 0 { COMPACTED } else { &response.cancel_reason };
             self.calls[index].close(End::Failed(why.to_owned()), now);
         }
     }

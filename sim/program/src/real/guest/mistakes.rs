@@ -118,7 +118,7 @@ impl Journal {
 
     /// The answered calls from this time on that read some of `keys`.
     pub(super) fn reads_since(&self, at: Duration, keys: &Keys) -> impl Iterator<Item = &Call> {
-        let reads = |call: &&Call| call.end == End::Answered && call.effect.reads.iter().any(|read| read.overlap(keys));
+        let reads = |call: &&Call| call.end == End::Served && call.effect.reads.iter().any(|read| read.overlap(keys));
         self.calls.iter().filter(move |call| call.ended_at >= at).filter(reads)
     }
 
@@ -247,7 +247,7 @@ fn stale_read(journal: &Journal) -> Option<(Duration, String)> {
         let mut newest = (0, Duration::ZERO);
         for call in journal.calls.iter().filter(|call| call.at < to && journal.restored_at.is_none()) {
             let is_there = call.is_serializable && call.member == member && call.at > from.max(newest.1);
-            if is_there && call.end == End::Answered && call.told_revision < newest.0 {
+            if is_there && call.end == End::Served && call.told_revision < newest.0 {
                 let (keys, name, told, seen) =
                     (call.effect.reads.first()?, machine_name(member), call.told_revision, newest.0);
                 let what = format!(
@@ -264,21 +264,21 @@ fn stale_read(journal: &Journal) -> Option<(Duration, String)> {
 }
 
 fn dead_lease(journal: &Journal) -> Option<(Duration, String)> {
-    let answered = || journal.calls.iter().filter(|call| matches!(call.end, End::Answered | End::AnswerLost));
+    let served = || journal.calls.iter().filter(|call| matches!(call.end, End::Served | End::ResponseLost));
     let renewals = || journal.calls.iter().filter(|call| call.method == "LeaseKeepAlive" && call.lease != 0);
     renewals().map(|call| call.lease).collect::<BTreeSet<_>>().into_iter().find_map(|lease| {
-        let puts = answered().flat_map(|call| &call.effect.puts);
+        let puts = served().flat_map(|call| &call.effect.puts);
         let keys = Vec::from_iter(puts.filter(|put| put.lease == lease).map(|put| &put.key));
         let key = *keys.first()?;
-        let good = answered().rfind(|call| call.lease == lease && call.ttl > 0)?;
+        let good = served().rfind(|call| call.lease == lease && call.ttl > 0)?;
         let expiry = good.ended_at + Duration::from_secs(good.ttl as u64);
         let later: Vec<_> = renewals().filter(|call| call.lease == lease && call.at > good.at).collect();
-        let refused: Vec<_> = later.iter().filter(|call| call.end == End::Answered).collect();
+        let refused: Vec<_> = later.iter().filter(|call| call.end == End::Served).collect();
         // A program may let its lease run out on purpose.
         let was_hindered = !later.is_empty() || journal.disconnections.iter().any(|at| (good.at..expiry).contains(at));
         let died = refused.first().map_or(expiry, |call| call.ended_at.min(expiry));
         // A new registration may have a new key. One that continues that of another lease does not replace this one.
-        let earlier = answered().filter(|call| call.at <= good.ended_at).flat_map(|call| &call.effect.puts);
+        let earlier = served().filter(|call| call.at <= good.ended_at).flat_map(|call| &call.effect.puts);
         let others = BTreeSet::from_iter(earlier.filter(|put| ![0, lease].contains(&put.lease)).map(|put| &put.key));
         let is_anothers = |new: &Keys| {
             let is_beside = |old: &&Keys| old.folder() == new.folder();
@@ -306,9 +306,9 @@ fn dead_lease(journal: &Journal) -> Option<(Duration, String)> {
 }
 
 fn written_twice(journal: &Journal) -> Option<(Duration, String)> {
-    journal.calls.iter().filter(|call| call.end == End::AnswerLost).find_map(|lost| {
+    journal.calls.iter().filter(|call| call.end == End::ResponseLost).find_map(|lost| {
         let first = lost.effect.puts.first()?;
-        let done = journal.calls.iter().filter(|call| call.end == End::Answered);
+        let done = journal.calls.iter().filter(|call| call.end == End::Served);
         let folder = first.key.folder();
         let puts = || {
             let all = done.clone().flat_map(|call| call.effect.puts.iter().map(move |put| (call, put)));
@@ -329,10 +329,10 @@ fn written_twice(journal: &Journal) -> Option<(Duration, String)> {
 }
 
 fn waits_for_itself(journal: &Journal) -> Option<(Duration, String)> {
-    journal.calls.iter().filter(|call| call.end == End::AnswerLost).find_map(|lost| {
+    journal.calls.iter().filter(|call| call.end == End::ResponseLost).find_map(|lost| {
         let key = &lost.effect.puts.first()?.key;
         let repeats = journal.since(lost.ended_at).iter().filter(|call| call.request == lost.request);
-        let repeats: Vec<_> = repeats.filter(|call| call.end == End::Answered).collect();
+        let repeats: Vec<_> = repeats.filter(|call| call.end == End::Served).collect();
         let is_stuck = repeats.len() >= REPEATS_MIN && repeats.iter().all(|call| call.comparison_failed);
         (is_stuck && journal.reads_since(lost.ended_at, key).next().is_none()).then(|| {
             let what = format!(
@@ -353,7 +353,7 @@ fn gave_up(journal: &Journal) -> Option<(Duration, String)> {
         }
     }
     folders.values().find_map(|writes| {
-        let good = writes.iter().rposition(|(call, _)| call.end == End::Answered)?;
+        let good = writes.iter().rposition(|(call, _)| call.end == End::Served)?;
         let ((failed, key), (last, _)) = (writes.get(good + 1)?, writes.last()?);
         // Only a program that wrote regularly is expected to go on.
         let pause = writes[..=good + 1].windows(2).map(|pair| pair[1].0.at - pair[0].0.at).max()?;

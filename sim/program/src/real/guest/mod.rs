@@ -143,9 +143,9 @@ impl Guest {
         program.set_nodelay(true)?;
         target.set_nodelay(true)?;
         let tapped = Mutex::new(Tapped { wire: Some(Wire::default()), streams: Streams::to(member), closed_by: None });
-        let ((requests, to_program), (answers, to_target)) = (program.split(), target.split());
+        let ((requests, to_program), (responses, to_target)) = (program.split(), target.split());
         let there = self.pump(Side::Program, requests, to_target, &tapped);
-        let back = self.pump(Side::Member, answers, to_program, &tapped);
+        let back = self.pump(Side::Member, responses, to_program, &tapped);
         quorate_runtime::select! {
             biased;
             () = async { drop(is_connected.wait_for(|is_connected| !is_connected).await) } => {}

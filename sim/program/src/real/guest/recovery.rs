@@ -147,7 +147,7 @@ fn described(call: &Call) -> String {
 fn activities(journal: &Journal, began: Duration) -> BTreeMap<Activity<'_>, Vec<&Call>> {
     let is_judged = |call: &&Call| call.watched.is_none() && !call.method.contains(['/', ' ']);
     let mut times = BTreeMap::<_, usize>::new();
-    for call in journal.calls.iter().filter(|call| call.at < began && call.end == End::Answered) {
+    for call in journal.calls.iter().filter(|call| call.at < began && call.end == End::Served) {
         for place in key_of(call).into_iter().flat_map(|key| BTreeSet::from([&key.key[..], key.stem()])) {
             *times.entry((&*call.method, place)).or_default() += 1;
         }
@@ -165,21 +165,21 @@ fn activities(journal: &Journal, began: Duration) -> BTreeMap<Activity<'_>, Vec<
 /// True if these calls were answered regularly until the incident, and not after it. Their failure need not show: a
 /// client that cannot connect makes no call.
 fn has_stopped(journal: &Journal, began: Duration, calls: &[&Call]) -> bool {
-    let answered = Vec::from_iter(calls.iter().filter(|call| call.end == End::Answered));
-    let [first, .., last] = answered[..] else { return false };
-    let pause = answered.windows(2).map(|pair| pair[1].at - pair[0].at).max().unwrap_or_default();
-    let is_regular = answered.len() >= REGULAR_TIMES && last.at - first.at >= REGULAR_FOR.max(pause * 3 / 2);
+    let served = Vec::from_iter(calls.iter().filter(|call| call.end == End::Served));
+    let [first, .., last] = served[..] else { return false };
+    let pause = served.windows(2).map(|pair| pair[1].at - pair[0].at).max().unwrap_or_default();
+    let is_regular = served.len() >= REGULAR_TIMES && last.at - first.at >= REGULAR_FOR.max(pause * 3 / 2);
     let was_due = (began..journal.ended_at).contains(&(last.at + 2 * pause));
-    is_regular && was_due && first.at < began && answered.iter().all(|call| call.ended_at < journal.healed_at)
+    is_regular && was_due && first.at < began && served.iter().all(|call| call.ended_at < journal.healed_at)
 }
 
 /// Judges all other calls. Each activity that was regular must go on, and each failure needs a later answer.
 fn calls(journal: &Journal, began: Duration) -> Recovery {
     // These wait for other clients, for any time.
     let queues = |call: &Call| ["Lock", "Campaign", "Observe"].contains(&&*call.method);
-    let works = |call: &Call| call.end == End::Answered || (call.end == End::Open && queues(call));
+    let works = |call: &Call| call.end == End::Served || (call.end == End::Open && queues(call));
     let is_troubled = |call: &&Call| match call.end {
-        End::Answered => !queues(call) && call.ended_at >= call.at + DELAY,
+        End::Served => !queues(call) && call.ended_at >= call.at + DELAY,
         End::Open => !queues(call) && call.at + PATIENCE <= journal.ended_at,
         _ => true,
     };
@@ -200,7 +200,7 @@ fn calls(journal: &Journal, began: Duration) -> Recovery {
         let usual = BTreeSet::from_iter(before.iter().map(|call| &call.end));
         let mut hit = later.into_iter().filter(|call| call.at <= journal.healed_at && !usual.contains(&call.end));
         is_hit |= hit.clone().any(may_be_fault);
-        let Some(failed) = hit.rfind(|call| call.end != End::Answered) else { continue };
+        let Some(failed) = hit.rfind(|call| call.end != End::Served) else { continue };
         // A single read or other call need not be repeated, but a write must be.
         let makes_up = |call: &Call| match failed.written() {
             Some(key) => call.written().is_some_and(|its| its == key || [its.stem(), its.folder()].contains(place)),
@@ -237,13 +237,13 @@ mod tests {
 
     #[test]
     fn a_program_that_nothing_hits_does_not_pass() {
-        let idle = of(vec![call("Range", (1, 1), End::Answered)]);
+        let idle = of(vec![call("Range", (1, 1), End::Served)]);
         assert!(lacking(&idle, BEGAN).unwrap().contains("did not hit"));
     }
 
     #[test]
     fn each_lost_lease_needs_a_successor_of_its_own() {
-        let of_lease = |method, lease, at| Call { lease, ttl: 60, ..call(method, (at, at), End::Answered) };
+        let of_lease = |method, lease, at| Call { lease, ttl: 60, ..call(method, (at, at), End::Served) };
         let with = |later: &[Call]| {
             let held = [of_lease("LeaseKeepAlive", 1, 1), of_lease("LeaseKeepAlive", 2, 1)];
             let revoked = [(1, BEGAN), (2, BEGAN)].into();
@@ -272,13 +272,13 @@ mod tests {
             let puts = vec![Put { key: Keys::of(key.as_bytes(), b""), value: 0, lease: 0 }];
             Call { effect: Effect { puts, ..Effect::default() }, ..call("Put", (at, at), end) }
         };
-        let life = |key| [1, 2, 3].map(|at| put(key, at, End::Answered)).into_iter().chain([put(key, 11, broke())]);
-        let mut calls = Vec::from_iter(life("/w/a").chain(life("/w/b")).chain([put("/w/a", 21, End::Answered)]));
+        let life = |key| [1, 2, 3].map(|at| put(key, at, End::Served)).into_iter().chain([put(key, 11, broke())]);
+        let mut calls = Vec::from_iter(life("/w/a").chain(life("/w/b")).chain([put("/w/a", 21, End::Served)]));
         assert!(lacking(&of(calls.clone()), BEGAN).unwrap().contains("/w/b"));
-        calls.push(put("/w/b", 22, End::Answered));
+        calls.push(put("/w/b", 22, End::Served));
         assert_eq!(lacking(&of(calls), BEGAN), None);
 
-        let counting = |stem, until| (1..until).map(move |at| put(&format!("{stem}{at}"), at, End::Answered));
+        let counting = |stem, until| (1..until).map(move |at| put(&format!("{stem}{at}"), at, End::Served));
         let calls = counting("/w/a", 11).chain([put("/w/a11", 11, broke())]).chain(counting("/w/b", 40));
         assert!(lacking(&of(calls.collect()), BEGAN).unwrap().contains("/w/a"));
     }
@@ -290,7 +290,7 @@ mod tests {
 
     #[test]
     fn a_client_that_falls_silent_is_missed_and_an_error_of_the_program_is_no_hit() {
-        let polls = |key, until| (1..until).map(move |at| get(key, at, End::Answered));
+        let polls = |key, until| (1..until).map(move |at| get(key, at, End::Served));
         let with = |more: Vec<Call>| lacking(&of(polls("a", 40).chain(more).collect()), BEGAN);
         assert_eq!(with(polls("b", 5).chain([get("a", 11, broke())]).collect()), None);
         assert!(with(polls("b", 11).chain([get("a", 11, broke())]).collect()).unwrap().contains("\"b\" regularly"));
@@ -303,10 +303,10 @@ mod tests {
     fn a_watch_is_not_replaced_by_another_client_that_polls_or_by_a_watch_with_a_gap() {
         let watch = |times, end| Call { watched: Some(Keys::of(b"a", b"")), ..call("Watch", times, end) };
         let with = |more: &[Call]| lacking(&of([&[watch((1, 11), broke())], more].concat()), BEGAN);
-        assert_eq!(with(&[get("a", 12, End::Answered), get("a", 35, End::Answered)]), None);
-        assert!(with(&[get("a", 12, End::Answered)]).unwrap().contains("lost 1"));
-        assert!(with(&[get("a", 12, End::Answered), watch((13, 14), End::Abandoned)]).unwrap().contains("lost 1"));
-        assert!(with(&[get("a", 5, End::Answered), get("a", 12, End::Answered)]).unwrap().contains("lost 1"));
+        assert_eq!(with(&[get("a", 12, End::Served), get("a", 35, End::Served)]), None);
+        assert!(with(&[get("a", 12, End::Served)]).unwrap().contains("lost 1"));
+        assert!(with(&[get("a", 12, End::Served), watch((13, 14), End::Abandoned)]).unwrap().contains("lost 1"));
+        assert!(with(&[get("a", 5, End::Served), get("a", 12, End::Served)]).unwrap().contains("lost 1"));
         assert!(with(&[watch((35, 0), End::Open)]).unwrap().contains("did not read the keys"));
     }
 

@@ -54,15 +54,15 @@ impl Members {
                     note("The program watched no key that exists, so none was changed.");
                 }
             }
-            ProgramDeed::LoseAnswer => {
-                guest.journal().loses_answer = true;
+            ProgramDeed::LoseResponse => {
+                guest.journal().loses_response = true;
                 let losing = async {
-                    while guest.journal().loses_answer {
+                    while guest.journal().loses_response {
                         sleep(MOMENT).await;
                     }
                 };
                 if timeout(WAIT, losing).await.is_err() {
-                    guest.journal().loses_answer = false;
+                    guest.journal().loses_response = false;
                     note(&format!("The program made no write of the v3 API in {WAIT:?}, so no answer was lost."));
                 }
             }

@@ -32,7 +32,7 @@ impl Members {
                 tool(&Vec::from_iter(words.iter().map(String::as_str))).await?;
                 let database = config.database_path();
                 let status = ["snapshot", "status", &database.to_string_lossy(), "--write-out=json"];
-                let status = Box::pin(quorate_utl::answer_on(&rt, &status)).await?;
+                let status = Box::pin(quorate_utl::stdout_on(&rt, &status)).await?;
                 if !is_quorate {
                     tool(&["convert", "--to=etcd", "--data-dir", &data_dir]).await?;
                 }

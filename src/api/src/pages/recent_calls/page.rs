@@ -20,7 +20,7 @@ const ERRORS: &str = "errors";
 
 impl RecentCalls {
     /// Answers a request for the page.
-    pub fn answer(&self, uri: &Uri) -> Response<ApiBody> {
+    pub fn handle(&self, uri: &Uri) -> Response<ApiBody> {
         let wanted = query::values(uri, "fam").next().zip(query::values(uri, "b").next());
         let column = wanted.and_then(|(family, column)| Some((family, column.parse::<i64>().ok()?)));
         response::respond(StatusCode::OK, response::HTML, Bytes::from(self.page(column)))
@@ -122,9 +122,9 @@ mod tests {
                 calls.begin(Method::Put).end(code);
             }
             let show = async |path: &str| {
-                let answer = calls.answer(&path.parse().unwrap());
-                assert_eq!(answer.status(), StatusCode::OK);
-                String::from_utf8(answer.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
+                let response = calls.handle(&path.parse().unwrap());
+                assert_eq!(response.status(), StatusCode::OK);
+                String::from_utf8(response.into_body().collect().await.unwrap().to_bytes().to_vec()).unwrap()
             };
             let all = show(PATH).await;
             assert!(all.contains("[grpc.Recv.etcdserverpb.KV]") && all.contains("[0 active]"), "{all}");

@@ -106,8 +106,8 @@ impl Api {
             success: vec![put_op(put)],
             failure: Vec::new(),
         };
-        let answer = Arc::clone(self).txn(guarded).await.map_err(client_error)?;
-        if answer.succeeded { Ok(answer.header) } else { Err(Status::unknown(NOT_LEADER)) }
+        let response = Arc::clone(self).txn(guarded).await.map_err(client_error)?;
+        if response.succeeded { Ok(response.header) } else { Err(Status::unknown(NOT_LEADER)) }
     }
 
     /// Election.Leader. Returns the leader's key and value.
@@ -130,9 +130,9 @@ impl Api {
         Box::pin(async move {
             let leader = request.leader.ok_or_else(|| Status::unknown(MISSING_LEADER_KEY))?;
             self.session(leader.lease).await?;
-            let answer =
+            let response =
                 Arc::clone(&self).txn(delete_if_created_at(&leader.key, leader.rev)).await.map_err(client_error)?;
-            Ok(ResignResponse { header: answer.header })
+            Ok(ResignResponse { header: response.header })
         })
     }
 
@@ -148,9 +148,9 @@ impl Api {
             api: self,
         };
         Ok(Box::pin(stream::try_unfold(observer, |mut observer| async move {
-            let Some(answer) = observer.next().await? else { return Ok(None) };
+            let Some(response) = observer.next().await? else { return Ok(None) };
             observer.api.require_still_reads(&observer.username, &observer.prefix, &prefix_end(&observer.prefix))?;
-            Ok(Some((Chunk::encode(&answer)?, observer)))
+            Ok(Some((Chunk::encode(&response)?, observer)))
         })))
     }
 }
@@ -178,10 +178,10 @@ impl Observer {
                 let Some((revision, kv)) = self.find().await? else { return Ok(None) };
                 let key = decode(&kv)?.key;
                 self.leader = Some(KeyWatcher::begin(&self.api, key.into(), revision + 1)?);
-                return Ok(Some(self.answer(revision, kv)));
+                return Ok(Some(self.response(revision, kv)));
             };
             match leader.next(&mut self.end).await? {
-                KeyEvent::Put { revision, kv, .. } => return Ok(Some(self.answer(revision, kv))),
+                KeyEvent::Put { revision, kv, .. } => return Ok(Some(self.response(revision, kv))),
                 KeyEvent::Deleted | KeyEvent::Compacted => self.leader = None,
             }
         }
@@ -217,7 +217,7 @@ impl Observer {
         }
     }
 
-    fn answer(&self, revision: i64, kv: Bytes) -> LeaderResponse {
+    fn response(&self, revision: i64, kv: Bytes) -> LeaderResponse {
         let mut header = ResponseHeader { revision, ..Default::default() };
         self.api.fill_without_revision(&mut header);
         LeaderResponse { header: Some(header), kv }

@@ -31,7 +31,7 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::{BoxFuture, select, tunable};
-use quorate_store::watch::{NewWatch, WatchAnswer};
+use quorate_store::watch::{HubResponse, NewWatch};
 use quorate_types::Error;
 use tonic::{Code, Status};
 
@@ -43,7 +43,7 @@ const SESSION_TTL_SECS: i64 = 60;
 
 /// The limits for one batch of answers from the store's watch hub. The batch ends with the answer that reaches either
 /// limit.
-const ANSWERS_PER_TURN: usize = 64;
+const RESPONSES_PER_TURN: usize = 64;
 const BYTES_PER_TURN: usize = 64 << 10;
 
 /// Changes the code of an error as etcd's client does. An exceeded deadline keeps its code. So does the error of a
@@ -192,7 +192,7 @@ impl From<Bytes> for WatchedKeys {
 struct KeyWatcher {
     api: Arc<Api>,
     stream: WatchStream,
-    taken: Vec<WatchAnswer>,
+    taken: Vec<HubResponse>,
     waiting: VecDeque<KeyEvent>,
 }
 
@@ -212,8 +212,8 @@ impl KeyWatcher {
             if let Some(seen) = self.waiting.pop_front() {
                 return Ok(seen);
             }
-            let answers_max = tunable!("observed-answers-at-once", ANSWERS_PER_TURN, 1..=64);
-            self.stream.take(answers_max, BYTES_PER_TURN, &mut self.taken);
+            let responses_max = tunable!("observed-answers-at-once", RESPONSES_PER_TURN, 1..=64);
+            self.stream.take(responses_max, BYTES_PER_TURN, &mut self.taken);
             if self.taken.is_empty() {
                 select! {
                     biased;
@@ -222,15 +222,15 @@ impl KeyWatcher {
                 }
                 continue;
             }
-            for answer in std::mem::take(&mut self.taken) {
-                self.note(answer)?;
+            for response in std::mem::take(&mut self.taken) {
+                self.note(response)?;
             }
         }
     }
 
-    fn note(&mut self, answer: WatchAnswer) -> Result<(), Status> {
-        match answer {
-            WatchAnswer::Events { revision, events, .. } => {
+    fn note(&mut self, response: HubResponse) -> Result<(), Status> {
+        match response {
+            HubResponse::Events { revision, events, .. } => {
                 for event in events.iter() {
                     self.waiting.push_back(match event.is_delete() {
                         true => KeyEvent::Deleted,
@@ -238,10 +238,10 @@ impl KeyWatcher {
                     });
                 }
             }
-            WatchAnswer::Compacted { .. } => self.waiting.push_back(KeyEvent::Compacted),
-            WatchAnswer::Created { .. } | WatchAnswer::Progress { .. } => {}
-            WatchAnswer::Refused { .. } | WatchAnswer::Canceled { .. } => {
-                tracing::error!(?answer, member = %self.api.member.id(), "the store refused a watch of a lock or an election");
+            HubResponse::Compacted { .. } => self.waiting.push_back(KeyEvent::Compacted),
+            HubResponse::Created { .. } | HubResponse::Progress { .. } => {}
+            HubResponse::Refused { .. } | HubResponse::Canceled { .. } => {
+                tracing::error!(answer = ?response, member = %self.api.member.id(), "the store refused a watch of a lock or an election");
                 return Err(Status::internal(
                     "the store refused a watch of the server itself; this is a bug of the server",
                 ));

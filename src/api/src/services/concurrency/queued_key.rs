@@ -132,8 +132,8 @@ async fn ask_others(api: &Api, key: LeaderKey) -> bool {
     let members = api.member.view().members().to_vec();
     for url in members.into_iter().filter(|member| member.id != api.member.id()).flat_map(|member| member.peer_urls) {
         let (method, headers) = (http::Method::POST, headers.clone());
-        let answer = peer_http::call(&api.rt, &url, method, LEAVE_PATH, headers, body.clone(), limit).await;
-        if answer.is_ok_and(|(status, ..)| status == StatusCode::NO_CONTENT) {
+        let response = peer_http::call(&api.rt, &url, method, LEAVE_PATH, headers, body.clone(), limit).await;
+        if response.is_ok_and(|(status, ..)| status == StatusCode::NO_CONTENT) {
             return true;
         }
     }
@@ -141,7 +141,7 @@ async fn ask_others(api: &Api, key: LeaderKey) -> bool {
 }
 
 /// Answers a request at [`LEAVE_PATH`].
-pub async fn answer_leave(api: Arc<Api>, request: Request<RequestBody>) -> Response<ApiBody> {
+pub async fn handle_leave(api: Arc<Api>, request: Request<RequestBody>) -> Response<ApiBody> {
     let api = api.for_call(request.headers());
     let body = whole_body::read(request.into_body(), api.message_bytes_max).await;
     let Some(key) = body.ok().and_then(|body| LeaderKey::decode(body).ok()) else {

@@ -18,7 +18,7 @@ use prost::encoding::encode_varint;
 use quorate_proto::etcdserverpb::{ResponseHeader, WatchResponse};
 use quorate_runtime::{mark, tunable};
 use quorate_serve::grpc::frame::PREFIX_BYTES;
-use quorate_store::watch::{Event, Refusal, WatchAnswer};
+use quorate_store::watch::{Event, HubResponse, Refusal};
 use quorate_types::Error;
 
 use crate::calls::messages::Chunk;
@@ -122,9 +122,9 @@ impl WatchEncoder {
     }
 
     /// Encodes an answer.
-    pub fn push(&mut self, answer: &WatchAnswer, identity: HeaderIds) {
-        let (head, with_previous) = head(answer, identity);
-        let WatchAnswer::Events { events, fragment, .. } = answer else { return self.message(&head, &[]) };
+    pub fn push(&mut self, response: &HubResponse, identity: HeaderIds) {
+        let (head, with_previous) = head(response, identity);
+        let HubResponse::Events { events, fragment, .. } = response else { return self.message(&head, &[]) };
         let previous_bytes = |event: &Event| match (with_previous, event.is_previous_unread()) {
             (false, _) => 0,
             (true, false) => event.prev_kv().len(),
@@ -164,8 +164,8 @@ impl WatchEncoder {
     }
 
     /// Encodes the end of a watch whose user has lost the right to its keys.
-    pub fn push_forbidden(&mut self, answer: &WatchAnswer, identity: HeaderIds) {
-        let (head, _) = head(answer, identity);
+    pub fn push_forbidden(&mut self, response: &HubResponse, identity: HeaderIds) {
+        let (head, _) = head(response, identity);
         let cancel_reason = reason_text(Refusal::Forbidden(Error::PermissionDenied)).into_owned();
         self.message(&WatchResponse { cancel_reason, ..head }, &[]);
     }
@@ -220,28 +220,28 @@ fn event_bytes(&SentEvent { event, previous_bytes }: &SentEvent<'_>) -> usize {
 }
 
 /// The fields before the events, and whether events include the previous value.
-fn head(answer: &WatchAnswer, identity: HeaderIds) -> (WatchResponse, bool) {
+fn head(response: &HubResponse, identity: HeaderIds) -> (WatchResponse, bool) {
     let HeaderIds { cluster_id, member_id, raft_term } = identity;
     let of = |watch_id, revision| WatchResponse {
         header: Some(ResponseHeader { cluster_id, member_id, revision, raft_term }),
         watch_id,
         ..WatchResponse::default()
     };
-    let head = match *answer {
-        WatchAnswer::Created { watch_id, revision } => WatchResponse { created: true, ..of(watch_id, revision) },
-        WatchAnswer::Refused { reason, revision } => WatchResponse {
+    let head = match *response {
+        HubResponse::Created { watch_id, revision } => WatchResponse { created: true, ..of(watch_id, revision) },
+        HubResponse::Refused { reason, revision } => WatchResponse {
             created: true,
             canceled: true,
             cancel_reason: reason_text(reason).into_owned(),
             ..of(NO_WATCH, revision)
         },
-        WatchAnswer::Canceled { watch_id, revision } => WatchResponse { canceled: true, ..of(watch_id, revision) },
+        HubResponse::Canceled { watch_id, revision } => WatchResponse { canceled: true, ..of(watch_id, revision) },
         // As in etcd, this message has no revision.
-        WatchAnswer::Compacted { watch_id, compact_revision } => {
+        HubResponse::Compacted { watch_id, compact_revision } => {
             WatchResponse { canceled: true, compact_revision, ..of(watch_id, 0) }
         }
-        WatchAnswer::Progress { watch_id, revision } => of(watch_id.unwrap_or(NO_WATCH), revision),
-        WatchAnswer::Events { watch_id, revision, with_previous, .. } => {
+        HubResponse::Progress { watch_id, revision } => of(watch_id.unwrap_or(NO_WATCH), revision),
+        HubResponse::Events { watch_id, revision, with_previous, .. } => {
             return (of(watch_id, revision), with_previous);
         }
     };
@@ -329,7 +329,7 @@ mod tests {
             (Refusal::DuplicateId, "mvcc: duplicate watch ID provided on the WatchStream"),
         ] {
             let mut encoder = WatchEncoder::new(100);
-            encoder.push(&WatchAnswer::Refused { reason, revision: 7 }, identity);
+            encoder.push(&HubResponse::Refused { reason, revision: 7 }, identity);
             encoder.flush();
             let chunk = encoder.next().unwrap();
             let expected = WatchResponse {
@@ -350,7 +350,7 @@ mod tests {
         let identity = HeaderIds { cluster_id: 1, member_id: 2, raft_term: 3 };
         let mut encoder = WatchEncoder::new(100);
         for revision in 1..=3000 {
-            encoder.push(&WatchAnswer::Progress { watch_id: None, revision }, identity);
+            encoder.push(&HubResponse::Progress { watch_id: None, revision }, identity);
         }
         encoder.flush();
         let chunks: Vec<Chunk> = std::iter::from_fn(|| encoder.next()).collect();

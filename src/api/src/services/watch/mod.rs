@@ -32,7 +32,7 @@ use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{BoxFuture, select, tunable};
 use quorate_serve::grpc;
-use quorate_store::watch::{NewWatch, WatchAnswer};
+use quorate_store::watch::{HubResponse, NewWatch};
 use quorate_types::Error;
 use tonic::{Code, Status};
 
@@ -54,7 +54,7 @@ use crate::state::Api;
 const REQUESTS_PER_TURN: usize = 16;
 
 /// The most answers that are taken from the hub at once. Taking also stops once their events reach `BYTES_PER_TURN`.
-const ANSWERS_PER_TURN: usize = 256;
+const RESPONSES_PER_TURN: usize = 256;
 const BYTES_PER_TURN: usize = 64 << 10;
 
 impl Api {
@@ -97,7 +97,7 @@ struct WatchCall {
     rights: WatchRights,
     record: WatchRecord,
     encoder: WatchEncoder,
-    taken: Vec<WatchAnswer>,
+    taken: Vec<HubResponse>,
     unsent: Pieces,
 }
 
@@ -136,9 +136,9 @@ impl WatchCall {
                 let Some(request) = self.request_now() else { break };
                 self.handle(request).await?;
             }
-            let answers_max = tunable!("watch-answers-at-once", ANSWERS_PER_TURN, 1..=256);
+            let responses_max = tunable!("watch-answers-at-once", RESPONSES_PER_TURN, 1..=256);
             self.watches.take(
-                answers_max,
+                responses_max,
                 tunable!("watch-bytes-at-once", BYTES_PER_TURN, 1..=64 << 10),
                 &mut self.taken,
             );
@@ -231,8 +231,8 @@ impl WatchCall {
         if self.taken.is_empty() {
             return Ok(());
         }
-        self.record.answer(&self.api, &self.taken);
-        let lacking = self.taken.iter().flat_map(WatchAnswer::lacking_previous).count();
+        self.record.on_responses(&self.api, &self.taken);
+        let lacking = self.taken.iter().flat_map(HubResponse::lacking_previous).count();
         // Boxed, because each piece copies this future.
         let listed = if lacking > 0 { Some(Box::pin(self.list_previous(lacking)).await?) } else { None };
         let start = self.api.rt.mono_now();
@@ -241,22 +241,22 @@ impl WatchCall {
             member_id: self.api.member.id().0,
             raft_term: self.api.member.durable_raft_status().term.0,
         };
-        for answer in &self.taken {
-            match answer {
-                WatchAnswer::Canceled { watch_id, .. } if self.rights.forget(*watch_id) => {
-                    self.encoder.push_forbidden(answer, identity);
+        for response in &self.taken {
+            match response {
+                HubResponse::Canceled { watch_id, .. } if self.rights.forget(*watch_id) => {
+                    self.encoder.push_forbidden(response, identity);
                 }
-                answer => self.encoder.push(answer, identity),
+                response => self.encoder.push(response, identity),
             }
         }
         self.encoder.flush();
         let seconds_each = (self.api.rt.mono_now() - start).as_secs_f64() / self.taken.len() as f64;
         let metrics = &self.api.metrics.watch;
-        for answer in self.taken.drain(..) {
-            match answer.events() {
+        for response in self.taken.drain(..) {
+            match response.events() {
                 0 => metrics.control_seconds.observe(seconds_each),
                 events => {
-                    metrics.answer_seconds.observe(seconds_each);
+                    metrics.response_seconds.observe(seconds_each);
                     metrics.event_seconds.observe(seconds_each / events as f64);
                 }
             }
@@ -273,13 +273,13 @@ impl WatchCall {
 
     /// Lists the `count` previous values that the hub has left unread. Only this stream waits for them.
     async fn list_previous(&mut self, count: usize) -> Result<Box<Listed>, Status> {
-        let (member, answers) = (self.api.member.clone(), self.taken.clone());
+        let (member, responses) = (self.api.member.clone(), self.taken.clone());
         let ticket = Asker { remote: self.incoming.remote.clone() }.ticket(count * GUESSED_ROW_BYTES);
         let reader = member.store_reader().clone();
         let listed = select! {
             biased;
             error = &mut self.end => return Err(ended(&self.api, error)),
-            listed = member.on_reader_for(ticket, ReadLength::Long, move || reader.list_previous(&answers)) => listed,
+            listed = member.on_reader_for(ticket, ReadLength::Long, move || reader.list_previous(&responses)) => listed,
         };
         let (lengths, rows) = listed.map_err(grpc::status)?.map_err(|error| self.api.read_failed(error.into()))?;
         self.encoder.expect_unread(lengths);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use quorate_proto::etcdserverpb::WatchCreateRequest;
-use quorate_store::watch::WatchAnswer;
+use quorate_store::watch::HubResponse;
 use quorate_traces::Span;
 
 use crate::state::{Api, ClientAddress};
@@ -44,27 +44,27 @@ impl WatchRecord {
     }
 
     /// Records the answers that the client gets.
-    pub fn answer(&mut self, api: &Api, answers: &[WatchAnswer]) {
+    pub fn on_responses(&mut self, api: &Api, responses: &[HubResponse]) {
         let (is_viewed, mut watches) = (api.top.is_viewed(), self.stream.watches());
-        for answer in answers {
-            match answer {
-                WatchAnswer::Created { watch_id, .. } => {
+        for response in responses {
+            match response {
+                HubResponse::Created { watch_id, .. } => {
                     let (watched, span) = self.asked.pop_front().expect("the hub answers each request once");
                     watches.insert(*watch_id, watched, api.user_name());
                     self.spans.extend(span.map(|span| (*watch_id, span)));
                 }
-                WatchAnswer::Refused { .. } => drop(self.asked.pop_front()),
-                WatchAnswer::Canceled { watch_id, .. } | WatchAnswer::Compacted { watch_id, .. } => {
+                HubResponse::Refused { .. } => drop(self.asked.pop_front()),
+                HubResponse::Canceled { watch_id, .. } | HubResponse::Compacted { watch_id, .. } => {
                     watches.remove(*watch_id);
                     self.spans.remove(watch_id);
                 }
-                WatchAnswer::Events { watch_id, events, with_previous, .. } if is_viewed => {
+                HubResponse::Events { watch_id, events, with_previous, .. } if is_viewed => {
                     let sizes = events
                         .iter()
                         .map(|event| event.kv().len() + usize::from(*with_previous) * event.prev_kv().len());
                     watches.sent(*watch_id, events.len(), sizes.sum());
                 }
-                WatchAnswer::Events { .. } | WatchAnswer::Progress { .. } => {}
+                HubResponse::Events { .. } | HubResponse::Progress { .. } => {}
             }
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use quorate_proto::etcdserverpb::WatchCreateRequest;
 use quorate_runtime::bug;
-use quorate_store::watch::WatchAnswer;
+use quorate_store::watch::HubResponse;
 use quorate_store::{Auth, AuthInfo};
 use quorate_types::Error;
 
@@ -48,21 +48,21 @@ impl WatchRights {
     ///
     /// Until such a watch is cancelled, no progress may be told: its client would resume behind the removed events.
     /// Returns how many requests for progress must be made again.
-    pub fn review(&mut self, auth: &Auth, answers: &mut Vec<WatchAnswer>, cancel: impl Fn(i64)) -> usize {
+    pub fn review(&mut self, auth: &Auth, responses: &mut Vec<HubResponse>, cancel: impl Fn(i64)) -> usize {
         let has_changed =
             auth.is_enabled() && !bug!("watch-outlives-its-right") && self.allowed_at != Some((true, auth.revision()));
         if !has_changed && self.forbidden.is_empty() {
             return 0;
         }
         let user = AuthInfo { username: self.username.clone(), revision: auth.revision() };
-        let mut unanswered = 0;
-        answers.retain(|answer| match answer {
-            WatchAnswer::Events { watch_id, .. } | WatchAnswer::Progress { watch_id: Some(watch_id), .. }
+        let mut pending = 0;
+        responses.retain(|response| match response {
+            HubResponse::Events { watch_id, .. } | HubResponse::Progress { watch_id: Some(watch_id), .. }
                 if self.forbidden.contains(watch_id) =>
             {
                 false
             }
-            WatchAnswer::Events { watch_id, events, .. }
+            HubResponse::Events { watch_id, events, .. }
                 if has_changed && events.iter().any(|event| auth.check_range(&user, event.key(), &[]).is_err()) =>
             {
                 tracing::warn!(user_name = user.username, watch_id, "cancelled a watch whose user has lost a right");
@@ -70,17 +70,17 @@ impl WatchRights {
                 cancel(*watch_id);
                 false
             }
-            WatchAnswer::Progress { watch_id: None, .. } if !self.forbidden.is_empty() => {
-                unanswered += 1;
+            HubResponse::Progress { watch_id: None, .. } if !self.forbidden.is_empty() => {
+                pending += 1;
                 false
             }
-            WatchAnswer::Canceled { watch_id, .. } => {
+            HubResponse::Canceled { watch_id, .. } => {
                 self.ended.extend(self.forbidden.take(watch_id));
                 true
             }
             _ => true,
         });
-        unanswered
+        pending
     }
 
     /// Forgets a cancelled watch, so that its id can be used again. Returns true if it was cancelled because the user
@@ -97,16 +97,16 @@ mod tests {
     #[test]
     fn no_progress_passes_a_forbidden_watch_before_it_is_cancelled() {
         let mut rights = WatchRights { forbidden: BTreeSet::from([1]), ..Default::default() };
-        let progress = |watch_id| WatchAnswer::Progress { watch_id, revision: 9 };
-        let cancelled = WatchAnswer::Canceled { watch_id: 1, revision: 9 };
-        let mut answers = vec![progress(Some(1)), progress(Some(2)), progress(None), cancelled, progress(None)];
-        assert_eq!(rights.review(&Auth::default(), &mut answers, |_| unreachable!("there are no events")), 1);
+        let progress = |watch_id| HubResponse::Progress { watch_id, revision: 9 };
+        let cancelled = HubResponse::Canceled { watch_id: 1, revision: 9 };
+        let mut responses = vec![progress(Some(1)), progress(Some(2)), progress(None), cancelled, progress(None)];
+        assert_eq!(rights.review(&Auth::default(), &mut responses, |_| unreachable!("there are no events")), 1);
         assert!(matches!(
-            answers[..],
+            responses[..],
             [
-                WatchAnswer::Progress { watch_id: Some(2), .. },
-                WatchAnswer::Canceled { .. },
-                WatchAnswer::Progress { watch_id: None, .. }
+                HubResponse::Progress { watch_id: Some(2), .. },
+                HubResponse::Canceled { .. },
+                HubResponse::Progress { watch_id: None, .. }
             ]
         ));
     }

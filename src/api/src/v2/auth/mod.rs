@@ -30,7 +30,7 @@ use crate::state::Api;
 const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// Answers a request for `path`, which is the part after `/v2/auth`. `None` if there is no such page.
-pub async fn answer(api: &Api, head: &RequestHead, path: &str, body: RequestBody) -> Option<Response<ApiBody>> {
+pub async fn handle(api: &Api, head: &RequestHead, path: &str, body: RequestBody) -> Option<Response<ApiBody>> {
     if path == "/enable" {
         return Some(enable(api, head).await);
     }
@@ -55,12 +55,12 @@ async fn enable(api: &Api, head: &RequestHead) -> Response<ApiBody> {
         return ApiError::unauthorized().response();
     }
     let directory = Directory(api);
-    let answer = match *method {
+    let response = match *method {
         Method::PUT => directory.enable().await.map(|()| String::new()),
         Method::DELETE => directory.disable().await.map(|()| String::new()),
         _ => Ok(format!("{{\"enabled\":{}}}\n", directory.is_enabled())),
     };
-    show(api, StatusCode::OK, answer)
+    show(api, StatusCode::OK, response)
 }
 
 /// Answers a request for all users or all roles.
@@ -230,8 +230,8 @@ fn bad_request(text: &str) -> ApiError {
 }
 
 /// The response with a text, which may be empty, or with an error.
-fn show(api: &Api, status: StatusCode, answer: Result<String, ApiError>) -> Response<ApiBody> {
-    let response = match answer {
+fn show(api: &Api, status: StatusCode, response: Result<String, ApiError>) -> Response<ApiBody> {
+    let response = match response {
         Ok(text) if text.is_empty() => {
             let mut response = Response::new(ApiBody::Empty);
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(JSON));

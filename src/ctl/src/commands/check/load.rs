@@ -74,9 +74,9 @@ pub async fn run(
             let key = [puts.prefix.as_bytes(), &key].concat().into();
             let put = PutRequest { key, value: value.clone(), ..PutRequest::default() };
             let started = client.rt().mono_now();
-            let answer = client.write(async |link| link.kv().put(put.clone()).await).await;
+            let response = client.write(async |link| link.kv().put(put.clone()).await).await;
             let mut measured = measured.borrow_mut();
-            match answer {
+            match response {
                 Ok(_) => measured.seconds.push(client.rt().mono_now().since(started).as_secs_f64()),
                 Err(error) => *measured.errors.entry(error.text()).or_default() += 1,
             }

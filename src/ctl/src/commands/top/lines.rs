@@ -55,7 +55,7 @@ pub fn conclusion(summary: &Summary, program: &str, entry: Option<&Entry>) -> Ve
 /// Who has counted and for how long, the totals, the backup, the quotas, and a line for each member whose counts are
 /// missing.
 pub fn heading(summary: &Summary, order: Order, width: usize) -> Vec<String> {
-    let (answers, members, total) = (summary.answers(), summary.members.len(), summary.total());
+    let (responses, members, total) = (summary.responding(), summary.members.len(), summary.total());
     let below = match &summary.question.prefix[..] {
         [] => String::new(),
         prefix => format!(", below {}", shown(prefix)),
@@ -64,7 +64,7 @@ pub fn heading(summary: &Summary, order: Order, width: usize) -> Vec<String> {
     let [calls, received, sent, watchers, _] = cells(&total);
     let events = count(total.events_per_second);
     let mut lines = vec![
-        fitted(&format!("{answers} of {members} members over {interval}, by {}{below}", order.name()), width),
+        fitted(&format!("{responses} of {members} members over {interval}, by {}{below}", order.name()), width),
         fitted(
             &format!("{calls} calls/s, {received}/s in, {sent}/s out, {watchers} watchers, {events} events/s"),
             width,

@@ -54,7 +54,7 @@ pub async fn run(
 ) -> Result<(), Failure> {
     // A refusal belongs on the normal screen, where it stays.
     let probe = Question { interval: Duration::from_millis(1), ..question.clone() };
-    Summary::of(probe.clone(), members.ask(&probe).await).require_an_answer()?;
+    Summary::of(probe.clone(), members.ask(&probe).await).require_a_response()?;
     let failed = |error: std::io::Error| Failure::error(format!("cannot use the terminal: {error}; try --once"));
     let interrupt = Interrupt::catch().map_err(failed)?;
     let mut terminal = Terminal::new(FullScreen::enter().map_err(failed)?).map_err(failed)?;
@@ -63,7 +63,7 @@ pub async fn run(
     let mut screen = Screen { program, question, outer, summary: None, view, order, chosen: None, is_paused: false };
     'asking: loop {
         let question = screen.question.clone();
-        let mut answer = pin!(async {
+        let mut response = pin!(async {
             // Members that refuse at once must not be asked without a pause.
             let (counts, ()) = quorate_runtime::join!(members.ask(&question), rt.sleep(question.interval));
             Summary::of(question.clone(), counts)
@@ -78,7 +78,7 @@ pub async fn run(
                     Step::AskAgain => break,
                     Step::Quit => break 'asking,
                 },
-                summary = &mut answer, if !screen.is_paused => {
+                summary = &mut response, if !screen.is_paused => {
                     screen.summary = Some(summary);
                     break;
                 }

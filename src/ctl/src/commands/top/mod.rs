@@ -81,7 +81,7 @@ fn top(invocation: &Invocation) -> Result<(), Failure> {
             return live::run(&rt, &invocation.program, members, question, order).await;
         }
         let summary = Summary::of(question.clone(), members.ask(&question).await);
-        summary.require_an_answer()?;
+        summary.require_a_response()?;
         if form == OutputForm::Json {
             say!("{}", json::of(&summary, &invocation.program, order, limit));
         } else {

@@ -227,15 +227,15 @@ impl Summary {
     }
 
     /// The number of members whose counts are included.
-    pub fn answers(&self) -> usize {
+    pub fn responding(&self) -> usize {
         self.members.iter().filter(|(_, trouble)| trouble.is_none()).count()
     }
 
     /// Fails if no member has counted. A refusal explains that better than a member that is down.
-    pub fn require_an_answer(&self) -> Result<(), Failure> {
+    pub fn require_a_response(&self) -> Result<(), Failure> {
         let troubles = self.members.iter().filter_map(|(_, trouble)| trouble.as_ref());
         match troubles.min_by_key(|trouble| (**trouble != Trouble::NotRoot, **trouble != Trouble::CannotCount)) {
-            _ if self.answers() > 0 => Ok(()),
+            _ if self.responding() > 0 => Ok(()),
             Some(trouble) => Err(trouble.failure()),
             None => Err(Failure::error("no member has a URL for clients yet: try again when the cluster has started")),
         }

@@ -49,7 +49,7 @@ pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
             listed(&names)
         );
         // The place may be a directory of that machine.
-        let look = facts.answering().find(|(member, _)| has_losses(member)).map(|(_, look)| look);
+        let look = facts.responding().find(|(member, _)| has_losses(member)).map(|(_, look)| look);
         let verify = NextCommand::other("quorateutl archive verify --archive").word(place(look));
         let verify = verify.remark(format!("on {}; names the gaps", names[0]));
         found.push(Finding::new(Warning, "archive-gap", names, text).then(verify));
@@ -62,7 +62,7 @@ fn place(look: Option<&Look>) -> String {
 
 fn not_owned(facts: &Facts) -> Option<Finding> {
     let archiving =
-        || facts.answering().filter_map(|(member, look)| Some((member, look, look.metrics.value(NEEDS_TAKEOVER)?)));
+        || facts.responding().filter_map(|(member, look)| Some((member, look, look.metrics.value(NEEDS_TAKEOVER)?)));
     let refused = || archiving().filter(|(.., needs)| *needs > 0.0);
     let (first, look, _) = refused().next()?;
     let names = Vec::from_iter(refused().map(|(member, ..)| member.name()));
@@ -81,7 +81,7 @@ fn not_owned(facts: &Facts) -> Option<Finding> {
 
 /// What to say of the archive before any other advice at a loss of the quorum, with true if the archive has entries after `index`.
 pub fn beyond(facts: &Facts, index: u64) -> (String, bool) {
-    let highest = |name| facts.answering().filter_map(|(_, look)| Some(look.metrics.value(name)? as u64)).max();
+    let highest = |name| facts.responding().filter_map(|(_, look)| Some(look.metrics.value(name)? as u64)).max();
     let last = highest("quorate_archive_last_index").unwrap_or(0);
     let text = if last > index {
         format!(" The archive has newer data (index {last}), which a forced start would discard.")

@@ -10,8 +10,8 @@ use crate::doctor::look::Look;
 use crate::layout::{NextCommand, listed};
 
 pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
-    if !facts.is_listed && facts.answering().next().is_none() {
-        return found.extend(facts.members.iter().map(nothing_answers));
+    if !facts.is_listed && facts.responding().next().is_none() {
+        return found.extend(facts.members.iter().map(nothing_responds));
     }
     let has_leader = facts.members.iter().any(MemberFacts::has_leader);
     if !has_leader {
@@ -73,7 +73,7 @@ fn why(absence: &Absence) -> &str {
     }
 }
 
-fn nothing_answers(endpoint: &MemberFacts) -> Finding {
+fn nothing_responds(endpoint: &MemberFacts) -> Finding {
     let absence = endpoint.looks.as_ref().expect_err("no member answers");
     let advice = match absence {
         Absence::Silent => {
@@ -117,7 +117,7 @@ fn no_quorum(facts: &Facts) -> Finding {
             "There is no leader: {needed} of {voters} voters are needed, and of the {running} that run, {full} stopped \
              serving because of a full volume."
         ),
-        false if facts.answering().next().is_none() => {
+        false if facts.responding().next().is_none() => {
             format!("No member serves at its client URL, although {running} of {voters} voters run.")
         }
         false => format!(
@@ -127,8 +127,8 @@ fn no_quorum(facts: &Facts) -> Finding {
     };
     // A learner is named only if no voter has as much.
     let rank = |(member, look): &(&MemberFacts, &Look)| (look.committed(), !member.listed.is_learner);
-    if let Some(best @ (newest, is_voter)) = facts.answering().map(|one| rank(&one)).max() {
-        let names: Vec<String> = facts.answering().filter(|one| rank(one) == best).map(|(it, _)| it.name()).collect();
+    if let Some(best @ (newest, is_voter)) = facts.responding().map(|one| rank(&one)).max() {
+        let names: Vec<String> = facts.responding().filter(|one| rank(one) == best).map(|(it, _)| it.name()).collect();
         let role = if is_voter { "" } else { "the learner " };
         text += &format!(" Of those that answer, the newest data are on {role}{} (index {newest}).", listed(&names));
         if running < needed {
@@ -154,7 +154,7 @@ fn no_quorum(facts: &Facts) -> Finding {
 
 fn absent(facts: &Facts, member: &MemberFacts, absence: &Absence) -> Finding {
     let (name, url, id) = (member.name(), shown_value("", &member.endpoint), member.listed.id);
-    let is_connected = facts.answering().any(|(_, look)| look.reaches(id) == Some(true));
+    let is_connected = facts.responding().any(|(_, look)| look.reaches(id) == Some(true));
     let (kind, text) = match absence {
         Absence::Foreign => (
             "foreign-member",
@@ -217,7 +217,7 @@ fn broken_links(facts: &Facts, member: &MemberFacts, has_leader: bool) -> Option
     let is_apart = |from: &MemberFacts, to: &MemberFacts| {
         from.looks.iter().flatten().filter(|look| look.reaches(to.listed.id) == Some(false)).count() == 2
     };
-    let others = facts.answering().filter(|(_, look)| look.has_leader() == has_leader && !look.has_stepped_aside());
+    let others = facts.responding().filter(|(_, look)| look.has_leader() == has_leader && !look.has_stepped_aside());
     // A leader counts a peer as lost after each snapshot that fails.
     let others = others.map(|(other, _)| other).filter(|other| !facts.loses_snapshots(other));
     // Each pair is reported once, at the member with the lower id.
@@ -239,7 +239,7 @@ fn broken_links(facts: &Facts, member: &MemberFacts, has_leader: bool) -> Option
 
 fn not_examined(facts: &Facts, has_leader: bool) -> Option<Finding> {
     let without_pages: Vec<String> =
-        facts.answering().filter(|(_, look)| look.is_quorate().is_none()).map(|(member, _)| member.name()).collect();
+        facts.responding().filter(|(_, look)| look.is_quorate().is_none()).map(|(member, _)| member.name()).collect();
     let finding = |members, text: &str| Finding::new(Warning, "not-examined", members, text.to_owned());
     if facts.lacks_login && has_leader {
         let text = "Members tell their status and the list of members only after a login, so not all was examined.";

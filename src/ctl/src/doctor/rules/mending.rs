@@ -12,7 +12,7 @@ use crate::layout::{NextCommand, span};
 const DAY_SECS: f64 = 86_400.0;
 
 pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
-    let refusing = facts.answering().filter(|(_, look)| look.metrics.value("quorate_history_conflict") > Some(0.0));
+    let refusing = facts.responding().filter(|(_, look)| look.metrics.value("quorate_history_conflict") > Some(0.0));
     if let all @ [first, ..] = &Vec::from_iter(refusing.map(|(member, _)| member))[..] {
         let text = "Members refuse each other, because their data are of different lineages: a volume is missing or was rolled \
                     back, or only some members were restored. The members that serve may have the wrong data. Remove no \
@@ -22,7 +22,7 @@ pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
     }
     let sound = facts.voters().filter(|voter| voter.has_leader() && voter.look().is_some_and(|it| !it.is_damaged()));
     let can_repair = sound.count() > facts.voters().count() / 2;
-    for (member, look) in facts.answering() {
+    for (member, look) in facts.responding() {
         let name = member.name();
         let mut add =
             |level, kind, text, next| found.push(Finding::new(level, kind, vec![name.clone()], text).then(next));

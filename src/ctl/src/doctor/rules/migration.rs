@@ -22,9 +22,9 @@ pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
     let is_obstacle = |finding: &&Finding| finding.level == Critical || obstacles.contains(&finding.kind);
     let obstacle = |found: &[Finding]| found.iter().find(is_obstacle).map(|finding| finding.kind);
     let before = obstacle(found);
-    let learners = facts.answering().filter(|(member, _)| member.listed.is_learner);
+    let learners = facts.responding().filter(|(member, _)| member.listed.is_learner);
     found.extend(learners.map(|(member, _)| learner(facts, member, before)));
-    let voting = facts.answering().filter(|(member, look)| look.is_standby() && !member.listed.is_learner);
+    let voting = facts.responding().filter(|(member, look)| look.is_standby() && !member.listed.is_learner);
     found.extend(voting.map(|(member, _)| {
         let text = format!(
             "{} runs with --standby, but it is a voter. Remove the flag, or remove the member and add it with --learner.",
@@ -115,7 +115,7 @@ fn learner(facts: &Facts, member: &MemberFacts, obstacle: Option<&str>) -> Findi
 
 /// The ways are those of docs/migration.md.
 fn way_to_quorate(facts: &Facts, obstacle: Option<&str>) -> Option<Finding> {
-    let etcds: Vec<_> = facts.answering().filter(|(_, look)| look.is_quorate() == Some(false)).collect();
+    let etcds: Vec<_> = facts.responding().filter(|(_, look)| look.is_quorate() == Some(false)).collect();
     let [major, minor, _] = etcds.iter().map(|(_, look)| look.release()).min()?;
     let names: Vec<String> = etcds.iter().map(|(member, _)| member.name()).collect();
     let note = |text: String| Finding::new(Note, "move", names.clone(), text);
@@ -136,7 +136,7 @@ fn way_to_quorate(facts: &Facts, obstacle: Option<&str>) -> Option<Finding> {
             true => "The cluster serves meanwhile.",
             false => "With fewer than three voters, the cluster stops for each.",
         };
-        let trial = match etcds.len() == facts.answering().count() {
+        let trial = match etcds.len() == facts.responding().count() {
             true => "To try it first, add a Quorate as a learner: doctor then compares its data.",
             false => "While one member is etcd, you can go back.",
         };

@@ -41,7 +41,7 @@ pub fn judge(facts: &Facts) -> Vec<Finding> {
 
 /// The command that shows the end of a member's log. A member that does not answer is taken to be like the others.
 fn log_of(facts: &Facts, member: &MemberFacts) -> NextCommand {
-    let look = member.look().or_else(|| facts.answering().map(|(_, look)| look).next());
+    let look = member.look().or_else(|| facts.responding().map(|(_, look)| look).next());
     let units = match look.and_then(Look::is_quorate) {
         Some(true) => "--unit=quorate",
         Some(false) => "--unit=etcd",
@@ -54,7 +54,7 @@ fn log_of(facts: &Facts, member: &MemberFacts) -> NextCommand {
 fn snapshot(facts: &Facts, file: &str) -> NextCommand {
     let save = NextCommand::own(&format!("snapshot save {file}"));
     let rank = |(_, look): &(&MemberFacts, &Look)| (!look.is_learner(), look.has_leader(), look.committed());
-    match facts.answering().max_by_key(rank) {
+    match facts.responding().max_by_key(rank) {
         Some((member, _)) => save.at_one(&member.endpoint),
         None => save,
     }

@@ -14,9 +14,9 @@ const CLOCK_SECS_MAX: f64 = 1.0;
 
 pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
     found.extend(facts.members.iter().filter_map(|member| slow_disk(facts, member)));
-    let newest = facts.answering().map(|(_, look)| look.committed()).max().unwrap_or(0);
+    let newest = facts.responding().map(|(_, look)| look.committed()).max().unwrap_or(0);
     let behind =
-        facts.answering().filter(|(member, look)| look.has_leader() && (facts.is_behind(member) || look.is_stale()));
+        facts.responding().filter(|(member, look)| look.has_leader() && (facts.is_behind(member) || look.is_stale()));
     for (member, look) in behind.filter(|(member, _)| !facts.loses_snapshots(member)) {
         let text = format!(
             "{} is {} entries behind, and has not caught up during the sample. Its disk, its processor or its network is \
@@ -63,7 +63,7 @@ fn slow_disk(facts: &Facts, member: &MemberFacts) -> Option<Finding> {
 
 /// Restarts of all members, one after the other, cause fewer changes than this rule needs.
 fn elections(facts: &Facts) -> Option<Finding> {
-    facts.answering().find_map(|(member, look)| {
+    facts.responding().find_map(|(member, look)| {
         let (changes, secs) =
             (look.metrics.value("etcd_server_leader_changes_seen_total")?, look.uptime(facts.now_secs())?);
         let text = format!(
@@ -81,7 +81,7 @@ fn elections(facts: &Facts) -> Option<Finding> {
 /// other. This machine's clock has a vote too.
 fn clock(facts: &Facts, member: &MemberFacts) -> Option<Finding> {
     let own = member.look()?.clock?;
-    let clocks = facts.answering().filter_map(|(other, look)| Some((other, look.clock?)));
+    let clocks = facts.responding().filter_map(|(other, look)| Some((other, look.clock?)));
     let differ = |one: (f64, f64), other: (f64, f64)| (one.0 - other.1).max(other.0 - one.1) > CLOCK_SECS_MAX;
     let votes = |clock| {
         clocks.clone().map(|(_, other)| other).chain([(0.0, 0.0)]).filter(|other| !differ(clock, *other)).count()

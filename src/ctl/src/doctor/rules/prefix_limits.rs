@@ -15,13 +15,13 @@ const NEAR: f64 = 0.8;
 
 pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
     // All members store the same, so one of them is enough.
-    if let Some(near) = facts.answering().map(|(_, look)| near(look)).max_by_key(Vec::len)
+    if let Some(near) = facts.responding().map(|(_, look)| near(look)).max_by_key(Vec::len)
         && let Some((prefix, bytes, limit)) = near.iter().max_by(|a, b| (a.1 / a.2).total_cmp(&(b.1 / b.2)))
     {
         let [bytes, limit] = [*bytes, *limit].map(|bytes| HumanBytes(bytes as u64));
         let others =
             if near.len() > 1 { format!(" {} prefixes have 80 % or more.", near.len()) } else { String::new() };
-        let advice = match facts.answering().any(|(_, look)| look.compacts_when_full()) {
+        let advice = match facts.responding().any(|(_, look)| look.compacts_when_full()) {
             true => "Old revisions count until the retention ends: delete keys and compact, or raise the limit.",
             false => {
                 "Old revisions count too: set --auto-compaction-when-full, delete keys and compact, or raise the limit."
@@ -32,7 +32,7 @@ pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
         );
         found.push(Finding::new(Warning, "prefix-limit", Vec::new(), text).then(NextCommand::own("du")));
     }
-    for (member, look) in facts.answering() {
+    for (member, look) in facts.responding() {
         let mut add = |kind, text| {
             found.push(Finding::new(Warning, kind, vec![member.name()], text).then(log_of(facts, member)));
         };
@@ -44,7 +44,7 @@ pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
             add("prefix-rules", format!("{name} refuses its --prefix-limits-file, and would not start again with it."));
         }
     }
-    let with_metrics = facts.answering().filter(|(_, look)| look.is_quorate().is_some());
+    let with_metrics = facts.responding().filter(|(_, look)| look.is_quorate().is_some());
     let digest = |look: &Look| look.metrics.value("quorate_prefix_rules_digest").map(f64::to_bits);
     if with_metrics.clone().map(|(_, look)| digest(look)).collect::<BTreeSet<_>>().len() > 1 {
         let text = "The members have different prefix limits, and each enforces only its own. Give all of them the same \

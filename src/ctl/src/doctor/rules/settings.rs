@@ -13,7 +13,7 @@ type Groups = BTreeMap<String, Vec<String>>;
 
 fn groups(facts: &Facts, value: impl Fn(&Look) -> Option<String>) -> Groups {
     let mut groups = Groups::new();
-    for (member, look) in facts.answering() {
+    for (member, look) in facts.responding() {
         if let Some(value) = value(look) {
             groups.entry(value).or_default().push(member.name());
         }
@@ -44,7 +44,7 @@ pub fn judge(facts: &Facts, found: &mut Vec<Finding>) {
         let text = format!("{program} on {} can lose writes when it crashes under load. Upgrade it.", listed(&names));
         found.push(Finding::new(Warning, "bad-release", names, text));
     }
-    let mut names: Vec<&str> = facts.answering().flat_map(|(_, look)| look.settings().into_keys()).collect();
+    let mut names: Vec<&str> = facts.responding().flat_map(|(_, look)| look.settings().into_keys()).collect();
     names.sort_unstable();
     names.dedup();
     for name in names {

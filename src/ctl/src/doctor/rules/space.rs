@@ -79,7 +79,7 @@ pub fn percent(look: &Look) -> Option<u64> {
 pub(super) fn judge(facts: &Facts, found: &mut Vec<Finding>) {
     // A member that is cut off may know alarms that are over.
     let has_leader = facts.members.iter().any(MemberFacts::has_leader);
-    let current = facts.answering().filter(|(_, look)| look.has_leader() == has_leader);
+    let current = facts.responding().filter(|(_, look)| look.has_leader() == has_leader);
     let raised = |kind| -> BTreeSet<u64> { current.clone().flat_map(|(_, look)| look.alarms(kind)).collect() };
     let (corrupt, without_space) = (raised("CORRUPT"), raised("NOSPACE"));
     if !corrupt.is_empty() {
@@ -96,7 +96,7 @@ pub(super) fn judge(facts: &Facts, found: &mut Vec<Finding>) {
         let save = super::snapshot(facts, "history.db").remark("if deleted keys may be needed");
         finding.then(NextCommand::own("du").remark("what fills it")).then(save).then(reclaim)
     };
-    let near: Vec<_> = facts.answering().filter(|(_, look)| percent(look) >= Some(NEAR_PERCENT)).collect();
+    let near: Vec<_> = facts.responding().filter(|(_, look)| percent(look) >= Some(NEAR_PERCENT)).collect();
     let sizes = near.iter().max_by_key(|(it, look)| (without_space.contains(&it.listed.id), percent(look))).map(
         |(member, look)| {
             let [size, quota, used] =
@@ -133,8 +133,8 @@ pub(super) fn judge(facts: &Facts, found: &mut Vec<Finding>) {
                 .then(NextCommand::own("du").remark("what fills it")),
         );
     }
-    if !facts.answering().any(|(_, look)| is_compacted(facts, look)) {
-        found.extend(facts.answering().find_map(|(_, look)| long_history(look)).map(make_room));
+    if !facts.responding().any(|(_, look)| is_compacted(facts, look)) {
+        found.extend(facts.responding().find_map(|(_, look)| long_history(look)).map(make_room));
     }
 }
 

@@ -5,7 +5,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::V2HttpClient;
 use super::error::V2CallError;
-use super::exchange::V2HttpAnswer;
+use super::exchange::V2HttpResponse;
 use super::json::read;
 use super::request::{PASSWORD, Request};
 use crate::output::json::quoted;
@@ -116,11 +116,11 @@ fn list(texts: Option<&[String]>) -> String {
 }
 
 impl V2HttpClient {
-    async fn auth(&mut self, request: Request) -> Result<V2HttpAnswer, V2CallError> {
-        let answer = self.send(&request).await?;
-        match answer.status {
-            200 | 201 => Ok(answer),
-            _ => Err(V2CallError::Answer(read::<AuthErrorBody>(&answer.body)?.message)),
+    async fn auth(&mut self, request: Request) -> Result<V2HttpResponse, V2CallError> {
+        let response = self.send(&request).await?;
+        match response.status {
+            200 | 201 => Ok(response),
+            _ => Err(V2CallError::Response(read::<AuthErrorBody>(&response.body)?.message)),
         }
     }
 
@@ -151,8 +151,8 @@ impl V2HttpClient {
             fields.push((PASSWORD, quoted(password)));
         }
         fields.push(("roles", "null".into()));
-        let answer = self.auth(Request::new("PUT", user_path(name)).with_json(fields)).await?;
-        Ok(answer.status == 201)
+        let response = self.auth(Request::new("PUT", user_path(name)).with_json(fields)).await?;
+        Ok(response.status == 201)
     }
 
     /// Deletes a user.
@@ -168,8 +168,8 @@ impl V2HttpClient {
 
     /// The names of all roles.
     pub async fn roles(&mut self) -> Result<Vec<String>, V2CallError> {
-        let answer = self.send(&Request::new("GET", format!("{AUTH}/roles"))).await?;
-        let roles: Roles = read(&super::members::expect(answer, &[200])?.body)?;
+        let response = self.send(&Request::new("GET", format!("{AUTH}/roles"))).await?;
+        let roles: Roles = read(&super::members::expect(response, &[200])?.body)?;
         Ok(roles.roles.into_iter().flatten().map(|role| role.role).collect())
     }
 

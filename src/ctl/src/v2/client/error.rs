@@ -72,7 +72,7 @@ pub enum V2CallError {
     /// The members have no URLs for clients.
     NoEndpoints,
     /// The answer is an error, or not what the v2 API sends.
-    Answer(String),
+    Response(String),
 }
 
 impl V2CallError {
@@ -82,7 +82,7 @@ impl V2CallError {
             V2CallError::Cluster(attempts) => attempts.iter().all(|attempt| attempt.is_connection),
             V2CallError::Attempt(attempt) => attempt.is_connection,
             V2CallError::TimedOut => true,
-            V2CallError::NoEndpoints | V2CallError::Answer(_) => false,
+            V2CallError::NoEndpoints | V2CallError::Response(_) => false,
         }
     }
 
@@ -104,7 +104,7 @@ impl fmt::Display for V2CallError {
             V2CallError::Attempt(attempt) => f.write_str(&attempt.text),
             V2CallError::TimedOut => f.write_str("context deadline exceeded"),
             V2CallError::NoEndpoints => f.write_str("client: no endpoints available"),
-            V2CallError::Answer(text) => f.write_str(text),
+            V2CallError::Response(text) => f.write_str(text),
         }
     }
 }

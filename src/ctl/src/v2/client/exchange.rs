@@ -40,7 +40,7 @@ pub async fn connect(
 }
 
 /// The head of an answer, and the connection on which its body comes.
-pub struct PendingAnswer {
+pub struct PendingResponse {
     head: http::response::Parts,
     body: Incoming,
     connection: Connection,
@@ -48,7 +48,7 @@ pub struct PendingAnswer {
 
 /// A server's HTTP answer, with its whole body.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct V2HttpAnswer {
+pub struct V2HttpResponse {
     /// The HTTP status.
     pub status: u16,
     /// The header `X-Etcd-Index`, or 0.
@@ -59,7 +59,7 @@ pub struct V2HttpAnswer {
     pub body: Bytes,
 }
 
-impl PendingAnswer {
+impl PendingResponse {
     /// Sends a request, and waits for the head of the answer. `target` is path and query.
     pub async fn to(
         mut connection: Connection,
@@ -83,10 +83,10 @@ impl PendingAnswer {
     }
 
     /// Reads the body. Returns the connection too, for the next request.
-    pub async fn finish(mut self) -> Result<(V2HttpAnswer, Connection), FailedAttempt> {
+    pub async fn finish(mut self) -> Result<(V2HttpResponse, Connection), FailedAttempt> {
         let text = |name: &str| self.head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let (index, location) = (text("x-etcd-index").parse().unwrap_or_default(), text(LOCATION.as_str()).to_owned());
         let body = self.connection.drive(self.body.collect()).await?.to_bytes();
-        Ok((V2HttpAnswer { status: self.head.status.as_u16(), index, location, body }, self.connection))
+        Ok((V2HttpResponse { status: self.head.status.as_u16(), index, location, body }, self.connection))
     }
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Deserializer};
 
 use super::V2HttpClient;
 use super::error::V2CallError;
-use super::exchange::V2HttpAnswer;
+use super::exchange::V2HttpResponse;
 use super::request::{Request, V2RequestBody};
 
 const KEYS: &str = "/v2/keys";
@@ -118,39 +118,40 @@ impl V2HttpClient {
         let request = request("GET", key).with("recursive", recursive).with("wait", true).with("waitIndex", from);
         let request = Request { waits: true, ..request };
         loop {
-            let answer = self.send(&request).await?;
+            let response = self.send(&request).await?;
             // A server that shuts down ends the answer without an event. The request is then repeated.
-            if answer.status != 200 || !answer.body.is_empty() {
-                return read(&answer);
+            if response.status != 200 || !response.body.is_empty() {
+                return read(&response);
             }
         }
     }
 }
 
-fn read(answer: &V2HttpAnswer) -> Result<Event, V2CallError> {
-    let not_json = |_| V2CallError::Answer(NOT_JSON.into());
-    if matches!(answer.status, 200 | 201) {
-        if answer.body.is_empty() {
-            return Err(V2CallError::Answer("client: response body is empty".into()));
+fn read(response: &V2HttpResponse) -> Result<Event, V2CallError> {
+    let not_json = |_| V2CallError::Response(NOT_JSON.into());
+    if matches!(response.status, 200 | 201) {
+        if response.body.is_empty() {
+            return Err(V2CallError::Response("client: response body is empty".into()));
         }
-        let event: Event = serde_json::from_slice(&answer.body).map_err(not_json)?;
-        return Ok(Event { index: answer.index, ..event });
+        let event: Event = serde_json::from_slice(&response.body).map_err(not_json)?;
+        return Ok(Event { index: response.index, ..event });
     }
-    let KeyErrorBody { error_code, message, cause, index } = serde_json::from_slice(&answer.body).map_err(not_json)?;
-    Err(V2CallError::Answer(format!("{error_code}: {message} ({cause}) [{index}]")))
+    let KeyErrorBody { error_code, message, cause, index } =
+        serde_json::from_slice(&response.body).map_err(not_json)?;
+    Err(V2CallError::Response(format!("{error_code}: {message} ({cause}) [{index}]")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn answer(status: u16, body: &str) -> V2HttpAnswer {
-        V2HttpAnswer { status, index: 7, body: Bytes::copy_from_slice(body.as_bytes()), ..V2HttpAnswer::default() }
+    fn response(status: u16, body: &str) -> V2HttpResponse {
+        V2HttpResponse { status, index: 7, body: Bytes::copy_from_slice(body.as_bytes()), ..V2HttpResponse::default() }
     }
 
     #[test]
-    fn answers_may_leave_out_fields() {
-        let event = read(&answer(200, r#"{"action":"get","node":{"dir":true,"nodes":[{"key":"/a","value":null}]}}"#));
+    fn responses_may_leave_out_fields() {
+        let event = read(&response(200, r#"{"action":"get","node":{"dir":true,"nodes":[{"key":"/a","value":null}]}}"#));
         let inside = Node { key: "/a".into(), ..Node::default() };
         let node = Node { dir: true, nodes: Some(vec![inside]), ..Node::default() };
         assert_eq!(event, Ok(Event { action: "get".into(), node, prev_node: None, index: 7 }));
@@ -159,9 +160,9 @@ mod tests {
     #[test]
     fn refusals_have_their_code_and_cause() {
         let body = r#"{"errorCode":100,"message":"Key not found","cause":"/none","index":5}"#;
-        assert_eq!(read(&answer(404, body)).unwrap_err().to_string(), "100: Key not found (/none) [5]");
+        assert_eq!(read(&response(404, body)).unwrap_err().to_string(), "100: Key not found (/none) [5]");
         for (status, body) in [(404, "404 page not found"), (200, "<html>"), (200, "{}")] {
-            assert_eq!(read(&answer(status, body)).unwrap_err().to_string(), NOT_JSON, "{body}");
+            assert_eq!(read(&response(status, body)).unwrap_err().to_string(), NOT_JSON, "{body}");
         }
     }
 

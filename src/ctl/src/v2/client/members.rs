@@ -6,7 +6,7 @@ use serde::Deserialize;
 
 use super::V2HttpClient;
 use super::error::V2CallError;
-use super::exchange::V2HttpAnswer;
+use super::exchange::V2HttpResponse;
 use super::json::read;
 use super::request::Request;
 use super::url::ServerUrl;
@@ -39,14 +39,14 @@ struct Members {
 impl V2HttpClient {
     /// All members, sorted by id.
     pub async fn members(&mut self) -> Result<Vec<Member>, V2CallError> {
-        let answer = self.send(&Request::new("GET", MEMBERS)).await?;
-        Ok(read::<Members>(&expect(answer, &[200])?.body)?.members)
+        let response = self.send(&Request::new("GET", MEMBERS)).await?;
+        Ok(read::<Members>(&expect(response, &[200])?.body)?.members)
     }
 
     /// The member that leads the cluster.
     pub async fn leader(&mut self) -> Result<Member, V2CallError> {
-        let answer = self.send(&Request::new("GET", format!("{MEMBERS}/leader"))).await?;
-        read(&expect(answer, &[200])?.body)
+        let response = self.send(&Request::new("GET", format!("{MEMBERS}/leader"))).await?;
+        read(&expect(response, &[200])?.body)
     }
 
     /// Asks the member at `url` whether it is healthy. The error has Go's text.
@@ -57,12 +57,12 @@ impl V2HttpClient {
             let target = server.target(&request.path, &[]);
             self.begin(None, &server, &request, &target, None).await?.finish().await
         };
-        let answer = match timeout(&*self.rt, self.options.total_limit, asked).await {
-            Ok(answer) => answer.map_err(|attempt| attempt.text),
+        let response = match timeout(&*self.rt, self.options.total_limit, asked).await {
+            Ok(response) => response.map_err(|attempt| attempt.text),
             Err(Elapsed) => Err("context deadline exceeded".into()),
         };
-        let answer = answer.map_err(|text| format!("Get {}: {text}", Quoted(&format!("{url}/health"))))?;
-        read::<Health>(&answer.0.body).map(|health| health.is_good()).map_err(|error| error.to_string())
+        let response = response.map_err(|text| format!("Get {}: {text}", Quoted(&format!("{url}/health"))))?;
+        read::<Health>(&response.0.body).map(|health| health.is_good()).map_err(|error| error.to_string())
     }
 }
 
@@ -96,10 +96,10 @@ impl Health {
 }
 
 /// Returns the answer if its HTTP status is one of `statuses`, and an error otherwise.
-pub fn expect(answer: V2HttpAnswer, statuses: &[u16]) -> Result<V2HttpAnswer, V2CallError> {
-    match statuses.contains(&answer.status) {
-        true => Ok(answer),
-        false => Err(V2CallError::Answer(format!("unexpected status code {}", answer.status))),
+pub fn expect(response: V2HttpResponse, statuses: &[u16]) -> Result<V2HttpResponse, V2CallError> {
+    match statuses.contains(&response.status) {
+        true => Ok(response),
+        false => Err(V2CallError::Response(format!("unexpected status code {}", response.status))),
     }
 }
 

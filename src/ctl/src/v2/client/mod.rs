@@ -28,7 +28,7 @@ use super::options::V2GlobalOptions;
 use crate::client::dialer::load;
 use crate::failure::Failure;
 use error::{FailedAttempt, V2CallError};
-use exchange::{BasicAuth, Connection, PendingAnswer, V2HttpAnswer, connect};
+use exchange::{BasicAuth, Connection, PendingResponse, V2HttpResponse, connect};
 use request::Request;
 use url::ServerUrl;
 
@@ -122,8 +122,11 @@ impl V2HttpClient {
         if urls.is_empty() {
             return Err(V2CallError::NoEndpoints);
         }
-        let mut found =
-            urls.iter().map(|url| ServerUrl::parse(url)).collect::<Result<Vec<_>, _>>().map_err(V2CallError::Answer)?;
+        let mut found = urls
+            .iter()
+            .map(|url| ServerUrl::parse(url))
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(V2CallError::Response)?;
         let mut known = self.endpoints.clone();
         found.sort();
         known.sort();
@@ -134,7 +137,7 @@ impl V2HttpClient {
     }
 
     /// Sends a request to the first server that answers it.
-    pub async fn send(&mut self, request: &Request) -> Result<V2HttpAnswer, V2CallError> {
+    pub async fn send(&mut self, request: &Request) -> Result<V2HttpResponse, V2CallError> {
         let Some(deadline) = self.deadline else { return self.send_patiently(request).await };
         let now = self.rt.mono_now();
         if deadline <= now {
@@ -144,24 +147,24 @@ impl V2HttpClient {
         timeout(&*rt, deadline.since(now), self.send_patiently(request)).await.unwrap_or(Err(V2CallError::TimedOut))
     }
 
-    async fn send_patiently(&mut self, request: &Request) -> Result<V2HttpAnswer, V2CallError> {
+    async fn send_patiently(&mut self, request: &Request) -> Result<V2HttpResponse, V2CallError> {
         let (first, count) = (self.current, self.endpoints.len());
         let mut failed = Vec::new();
         for at in (0..count).map(|step| (first + step) % count) {
             let server = self.endpoints[at].clone();
-            let answer = self.ask(&server, request).await.and_then(|answer| match answer.status {
+            let response = self.ask(&server, request).await.and_then(|response| match response.status {
                 500 | 503 => Err(FailedAttempt::other(format!("client: etcd member {server} has no leader"))),
                 501.. => {
-                    let status = http::StatusCode::from_u16(answer.status).ok();
+                    let status = http::StatusCode::from_u16(response.status).ok();
                     let name = status.and_then(|status| status.canonical_reason()).unwrap_or_default();
                     Err(FailedAttempt::other(format!("client: etcd member {server} returns server error [{name}]")))
                 }
-                _ => Ok(answer),
+                _ => Ok(response),
             });
-            match answer {
-                Ok(answer) => {
+            match response {
+                Ok(response) => {
                     self.current = at;
-                    return Ok(answer);
+                    return Ok(response);
                 }
                 Err(attempt) if request.only_once => return Err(V2CallError::Attempt(attempt)),
                 Err(attempt) => failed.push(attempt),
@@ -171,27 +174,27 @@ impl V2HttpClient {
     }
 
     /// Sends a request to one server, and follows its redirections.
-    async fn ask(&mut self, endpoint: &ServerUrl, request: &Request) -> Result<V2HttpAnswer, FailedAttempt> {
+    async fn ask(&mut self, endpoint: &ServerUrl, request: &Request) -> Result<V2HttpResponse, FailedAttempt> {
         let (mut server, mut target) = (endpoint.clone(), endpoint.target(&request.path, &request.query));
         self.debug(|_| format!("cURL Command: {}", request.curl(endpoint)));
         for _ in 0..=REDIRECTIONS_MAX {
             let idle = self.idle.take().filter(|(place, _)| *place == server).map(|(_, connection)| connection);
             // A redirection may lead to an untrusted server, so only the original server gets the password.
             let login = self.options.login.as_ref().filter(|_| server.authority() == endpoint.authority());
-            let answering = self.begin(idle, &server, request, &target, login);
+            let pending = self.begin(idle, &server, request, &target, login);
             let limit = self.options.request_limit.filter(|_| !request.waits);
-            let answering = match limit {
-                None => answering.await?,
-                Some(limit) => timeout(&*self.rt, limit, answering).await.map_err(|_| {
+            let pending = match limit {
+                None => pending.await?,
+                Some(limit) => timeout(&*self.rt, limit, pending).await.map_err(|_| {
                     FailedAttempt::other(format!("client: endpoint {server} exceeded header timeout"))
                 })??,
             };
-            let (answer, connection) = answering.finish().await?;
+            let (response, connection) = pending.finish().await?;
             self.idle = Some((server.clone(), connection));
-            if !(300..400).contains(&answer.status) {
-                return Ok(answer);
+            if !(300..400).contains(&response.status) {
+                return Ok(response);
             }
-            let place = &answer.location;
+            let place = &response.location;
             self.debug(|_| format!("cURL Command: curl -X {} {place}", request.method));
             match place.find("://").and_then(|at| Some(at + 3 + place[at + 3..].find('/')?)) {
                 Some(path) => {
@@ -213,7 +216,7 @@ impl V2HttpClient {
         request: &Request,
         target: &str,
         login: Option<&BasicAuth>,
-    ) -> Result<PendingAnswer, FailedAttempt> {
+    ) -> Result<PendingResponse, FailedAttempt> {
         let host = self.options.server_name.as_deref().unwrap_or_else(|| server.host());
         // A list of members or a redirection can name a TLS server even if none of the user's endpoints uses TLS.
         let is_missing = server.is_secure() && self.tls.is_none();
@@ -231,7 +234,7 @@ impl V2HttpClient {
             Some(connection) => connection,
             None => connect(&self.rt, tls, server).await?,
         };
-        PendingAnswer::to(connection, server, request, target, login).await
+        PendingResponse::to(connection, server, request, target, login).await
     }
 }
 

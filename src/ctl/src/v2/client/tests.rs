@@ -29,12 +29,12 @@ impl FixedServer {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = ServerUrl::parse(&listener.local_addr().unwrap().to_string()).unwrap();
         let (sender, heads) = channel();
-        let answer = format!("HTTP/1.1 {status}\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len());
+        let response = format!("HTTP/1.1 {status}\r\n{headers}Content-Length: {}\r\n\r\n{body}", body.len());
         thread::spawn(move || {
             for stream in listener.incoming() {
                 let (reader, sender) = (BufReader::new(stream.unwrap()), sender.clone());
-                let answer = if status.is_empty() { String::new() } else { answer.clone() };
-                thread::spawn(move || serve(reader, &sender, answer.as_bytes()));
+                let response = if status.is_empty() { String::new() } else { response.clone() };
+                thread::spawn(move || serve(reader, &sender, response.as_bytes()));
             }
         });
         Self { endpoint, heads }
@@ -46,7 +46,7 @@ impl FixedServer {
 }
 
 /// Answers all requests on a connection. Returns when the connection ends, which is not an error.
-fn serve(mut reader: BufReader<TcpStream>, heads: &Sender<String>, answer: &[u8]) -> Option<()> {
+fn serve(mut reader: BufReader<TcpStream>, heads: &Sender<String>, response: &[u8]) -> Option<()> {
     loop {
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
@@ -56,7 +56,7 @@ fn serve(mut reader: BufReader<TcpStream>, heads: &Sender<String>, answer: &[u8]
         let length = lower.split_once("content-length: ").and_then(|(_, rest)| rest.lines().next()?.parse().ok());
         reader.read_exact(&mut vec![0; length.unwrap_or_default()]).ok()?;
         heads.send(head).ok()?;
-        reader.get_mut().write_all(answer).ok()?;
+        reader.get_mut().write_all(response).ok()?;
     }
 }
 

@@ -1,6 +1,6 @@
 //! The commands `mkdir`, `setdir` and `updatedir`: create directories and change their time to live.
 
-use super::{TTL, answered, key, with_client};
+use super::{TTL, checked, key, with_client};
 use crate::failure::Failure;
 use crate::v2::cli::{Body, Call, Command};
 use crate::v2::client::keys::{KeyCondition, request};
@@ -40,7 +40,7 @@ pub static UPDATEDIR: Command = Command {
 fn write(call: &Call, before: KeyCondition) -> Result<(), Failure> {
     with_client(call, async |mut client| {
         let request = before.on(request("PUT", &key(call)?).with("dir", true));
-        let event = answered(client.event(&request.with_value(None, call.flags.int(&TTL))).await)?;
+        let event = checked(client.event(&request.with_value(None, call.flags.int(&TTL))).await)?;
         match V2OutputForm::of(call) {
             V2OutputForm::Simple => {}
             form => show(&event, &form),

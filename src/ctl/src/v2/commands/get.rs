@@ -1,6 +1,6 @@
 //! The commands `get` and `ls`: print a value, and the keys of a directory.
 
-use super::{answered, key, with_client};
+use super::{checked, key, with_client};
 use crate::failure::Failure;
 use crate::screen::print;
 use crate::v2::cli::flag::Flag;
@@ -45,7 +45,7 @@ fn with_flags(request: Request, call: &Call) -> Request {
 fn get(call: &Call) -> Result<(), Failure> {
     with_client(call, async |mut client| {
         let request = with_flags(request("GET", &key(call)?), call);
-        let event = answered(client.event(&request).await)?;
+        let event = checked(client.event(&request).await)?;
         if event.node.dir {
             return Err(plain(&format!("{}: is a directory", event.node.key)));
         }
@@ -57,7 +57,7 @@ fn get(call: &Call) -> Result<(), Failure> {
 fn ls(call: &Call) -> Result<(), Failure> {
     with_client(call, async |mut client| {
         let key = call.arguments.first().cloned().unwrap_or_else(|| "/".into());
-        let event = answered(client.event(&with_flags(request("GET", &key), call)).await)?;
+        let event = checked(client.event(&with_flags(request("GET", &key), call)).await)?;
         match V2OutputForm::of(call) {
             V2OutputForm::Simple => print(names(&event, call.flags.switch(&SLASHES)).as_bytes()),
             form => show(&event, &form),

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use quorate_runtime::Rt;
 use serde::Deserialize;
 
-use super::answered;
+use super::checked;
 use crate::client::with_runtime;
 use crate::failure::Failure;
 use crate::screen::say;
@@ -111,7 +111,7 @@ async fn write(rt: &Rt, options: V2GlobalOptions, keys: &[Key]) -> Result<(), Fa
         client.start_clock();
         let request = request("PUT", &Bytes::copy_from_slice(key.as_bytes()));
         let request = request.with_value(Some(value.clone().into()), *ttl_secs);
-        answered(client.event(&request).await)?;
+        checked(client.event(&request).await)?;
     }
     Ok(())
 }

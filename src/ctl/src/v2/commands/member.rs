@@ -76,7 +76,7 @@ fn line(member: &Member, leader: &Member) -> String {
 
 /// Sets the request's body to a member with these peer URLs.
 fn with_urls(request: Request, urls: &[String]) -> Result<Request, V2CallError> {
-    let urls = Url::parse_all(urls).map_err(V2CallError::Answer)?;
+    let urls = Url::parse_all(urls).map_err(V2CallError::Response)?;
     let urls: Vec<String> = urls.iter().map(|url| quoted(url.as_str())).collect();
     Ok(request.with_json(vec![("peerURLs", format!("[{}]", urls.join(",")))]))
 }
@@ -87,12 +87,12 @@ fn add(call: &Call) -> Result<(), Failure> {
     }
     let (name, url) = (call.text(0), call.text(1));
     with_admin(call, async |mut client| {
-        let answer = client.send(&with_urls(Request::new("POST", MEMBERS), &[url])?).await?;
-        let answer = expect(answer, &[201, 409])?;
-        if answer.status == 409 {
-            return Err(refusal(&answer.body));
+        let response = client.send(&with_urls(Request::new("POST", MEMBERS), &[url])?).await?;
+        let response = expect(response, &[201, 409])?;
+        if response.status == 409 {
+            return Err(refusal(&response.body));
         }
-        let new: Member = read(&answer.body)?;
+        let new: Member = read(&response.body)?;
         // Scripts source the whole output, this line too.
         let is_plain = name.chars().all(|letter| letter.is_alphanumeric() || "-_.".contains(letter));
         let shown = if is_plain { name.clone() } else { shell_quoted(&name) };
@@ -122,7 +122,7 @@ fn refusal(body: &[u8]) -> V2CallError {
     struct MemberErrorBody {
         message: String,
     }
-    read::<MemberErrorBody>(body).map_or_else(|error| error, |refusal| V2CallError::Answer(refusal.message))
+    read::<MemberErrorBody>(body).map_or_else(|error| error, |refusal| V2CallError::Response(refusal.message))
 }
 
 fn remove(call: &Call) -> Result<(), Failure> {
@@ -149,7 +149,7 @@ fn remove(call: &Call) -> Result<(), Failure> {
         }
         let removed = client.send(&Request::new("DELETE", format!("{MEMBERS}/{id}"))).await;
         removed
-            .and_then(|answer| expect(answer, &[204, 410]))
+            .and_then(|response| expect(response, &[204, 410]))
             .map_err(|error| plain(&format!("Received an error trying to remove member {id}: {error}")))?;
         say!("Removed member {id} from cluster");
         Ok(())
@@ -163,10 +163,10 @@ fn update(call: &Call) -> Result<(), Failure> {
     }
     let (id, urls) = (call.text(0), call.text(1).split(',').map(str::to_owned).collect::<Vec<_>>());
     with_admin(call, async |mut client| {
-        let answer = client.send(&with_urls(Request::new("PUT", format!("{MEMBERS}/{id}")), &urls)?).await?;
-        let answer = expect(answer, &[204, 404, 409])?;
-        if answer.status != 204 {
-            return Err(refusal(&answer.body));
+        let response = client.send(&with_urls(Request::new("PUT", format!("{MEMBERS}/{id}")), &urls)?).await?;
+        let response = expect(response, &[204, 404, 409])?;
+        if response.status != 204 {
+            return Err(refusal(&response.body));
         }
         say!("Updated member with ID {id} in cluster");
         Ok(())

@@ -91,7 +91,7 @@ fn check_conditions(call: &Call, value: &Flag, index: &Flag) -> Result<(), Failu
 }
 
 /// Returns the event of a call for a key. If the call has failed, prints the error and returns the failure.
-fn answered(event: Result<Event, V2CallError>) -> Result<Event, Failure> {
+fn checked(event: Result<Event, V2CallError>) -> Result<Event, Failure> {
     event.map_err(|error| reported(V2Exit::Server, &error))
 }
 

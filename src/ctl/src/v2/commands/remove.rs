@@ -1,6 +1,6 @@
 //! The commands `rm` and `rmdir`: remove keys and directories.
 
-use super::{answered, key, with_client};
+use super::{checked, key, with_client};
 use crate::failure::Failure;
 use crate::v2::cli::flag::Flag;
 use crate::v2::cli::{Body, Call, Command};
@@ -55,7 +55,7 @@ fn rm(call: &Call) -> Result<(), Failure> {
 fn remove(call: &Call, with_conditions: impl FnOnce(Request) -> Request) -> Result<(), Failure> {
     with_client(call, async |mut client| {
         let request = Request { only_once: true, ..with_conditions(request("DELETE", &key(call)?)) };
-        let event = answered(client.event(&request).await)?;
+        let event = checked(client.event(&request).await)?;
         match V2OutputForm::of(call) {
             V2OutputForm::Simple if event.node.dir => {}
             form => show(&event, &form),

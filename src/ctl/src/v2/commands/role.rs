@@ -35,7 +35,7 @@ static ADD: Command = Command {
     body: Body::Run(|call| {
         with_role(call, async |mut client, name| {
             if client.role(&name).await.is_ok() {
-                return Err(V2CallError::Answer(format!("Role {name} already exists")));
+                return Err(V2CallError::Response(format!("Role {name} already exists")));
             }
             client.add_role(&name).await?;
             say!("Role {name} created");

@@ -5,7 +5,7 @@ use std::io::{self, Read};
 
 use bytes::Bytes;
 
-use super::{TTL, answered, key, with_client};
+use super::{TTL, checked, key, with_client};
 use crate::failure::Failure;
 use crate::v2::cli::flag::Flag;
 use crate::v2::cli::{Body, Call, Command};
@@ -90,7 +90,7 @@ fn write(call: &Call, request: impl FnOnce(&Bytes) -> Request) -> Result<(), Fai
         };
         client.start_clock();
         let request = request(&key).with_value(Some(value), call.flags.int(&TTL));
-        let event = answered(client.event(&request).await)?;
+        let event = checked(client.event(&request).await)?;
         show(&event, &V2OutputForm::of(call));
         Ok(())
     })

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use signal_hook::consts::SIGINT;
 use signal_hook::flag::register_conditional_shutdown;
 
-use super::{answered, key, with_client};
+use super::{checked, key, with_client};
 use crate::failure::Failure;
 use crate::screen::say;
 use crate::v2::cli::flag::Flag;
@@ -79,7 +79,7 @@ impl Events {
 
     /// Waits for the next change.
     pub async fn next(&mut self) -> Result<Event, Failure> {
-        let event = answered(self.client.next_event(&self.key, self.recursive, self.from).await)?;
+        let event = checked(self.client.next_event(&self.key, self.recursive, self.from).await)?;
         self.from = event.node.modified_index + 1;
         Ok(event)
     }

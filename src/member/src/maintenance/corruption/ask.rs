@@ -21,7 +21,7 @@ const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 /// A member's answer: the hash, and what it was made from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
-pub struct HashAnswer {
+pub struct HashReport {
     header: Header,
     /// The hash of the rows.
     pub hash: u32,
@@ -35,7 +35,7 @@ struct Header {
     revision: i64,
 }
 
-impl HashAnswer {
+impl HashReport {
     #[cfg(test)]
     pub(crate) fn new(revision: i64, hash: u32, compact_revision: i64) -> Self {
         Self { header: Header { revision }, hash, compact_revision }
@@ -77,7 +77,7 @@ pub struct PeerHash {
     /// Its peer URLs.
     pub urls: Vec<String>,
     /// Its hash, or why there is none.
-    pub answer: Result<HashAnswer, HashError>,
+    pub response: Result<HashReport, HashError>,
 }
 
 /// All members except `own` that have a peer URL.
@@ -96,10 +96,10 @@ pub async fn ask_all(
     limit: Duration,
 ) -> Vec<PeerHash> {
     let asking = peers.iter().map(|peer| async move {
-        let mut answer = Err(HashError::Failed("it has no URL".to_owned()));
+        let mut response = Err(HashError::Failed("it has no URL".to_owned()));
         for url in &peer.urls {
-            answer = ask(rt, cluster, url, revision, limit).await;
-            match &answer {
+            response = ask(rt, cluster, url, revision, limit).await;
+            match &response {
                 Ok(_) => break,
                 Err(error) => tracing::warn!(
                     requested_revision = revision.0,
@@ -109,7 +109,7 @@ pub async fn ask_all(
                 ),
             }
         }
-        PeerHash { id: peer.id, urls: peer.urls.clone(), answer }
+        PeerHash { id: peer.id, urls: peer.urls.clone(), response }
     });
     stream::iter(Vec::from_iter(asking)).buffered(peers.len().max(1)).collect().await
 }
@@ -120,7 +120,7 @@ async fn ask(
     url: &str,
     revision: Revision,
     limit: Duration,
-) -> Result<HashAnswer, HashError> {
+) -> Result<HashReport, HashError> {
     let mut headers = HeaderMap::new();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     let cluster = HeaderValue::from_str(&cluster.to_string()).expect("hexadecimal digits");
@@ -133,7 +133,7 @@ async fn ask(
 }
 
 /// Reads an answer. Errors arrive as texts, in etcd's words.
-fn understand(status: StatusCode, body: &[u8]) -> Result<HashAnswer, HashError> {
+fn understand(status: StatusCode, body: &[u8]) -> Result<HashReport, HashError> {
     let text = String::from_utf8_lossy(body);
     let says = |error: Error| text.contains(error.message().trim_start_matches("etcdserver: "));
     match status {
@@ -152,11 +152,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_of_etcd_are_understood() {
+    fn responses_of_etcd_are_understood() {
         let body = br#"{"header":{"revision":23},"hash":1010568719,"compact_revision":17,"hash_revision":23}"#;
-        assert_eq!(understand(StatusCode::OK, body), Ok(HashAnswer::new(23, 1_010_568_719, 17)));
+        assert_eq!(understand(StatusCode::OK, body), Ok(HashReport::new(23, 1_010_568_719, 17)));
         // Go leaves zeros out.
-        assert_eq!(understand(StatusCode::OK, br#"{"header":{"revision":1}}"#), Ok(HashAnswer::new(1, 0, 0)));
+        assert_eq!(understand(StatusCode::OK, br#"{"header":{"revision":1}}"#), Ok(HashReport::new(1, 0, 0)));
         assert!(matches!(understand(StatusCode::OK, b"no JSON"), Err(HashError::Failed(_))));
         let bad = |text: &str| understand(StatusCode::BAD_REQUEST, text.as_bytes());
         assert_eq!(bad("mvcc: required revision has been compacted\n"), Err(HashError::Compacted));

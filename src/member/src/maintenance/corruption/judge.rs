@@ -47,15 +47,15 @@ pub fn newest(own: MemberId, first: &HashKv, second: &HashKv, peers: &[PeerHash]
     }
     let mut peers_compared = 0;
     for peer in peers {
-        let Ok(answer) = &peer.answer else { continue };
+        let Ok(response) = &peer.response else { continue };
         peers_compared += 1;
-        if answer.current_revision() > second.current_revision.0 {
+        if response.current_revision() > second.current_revision.0 {
             find(peer.id, "revision from follower must be less than or equal to leader's");
         }
-        if answer.compact_revision > second.compact_revision.0 {
+        if response.compact_revision > second.compact_revision.0 {
             find(peer.id, "compact revision from follower must be less than or equal to leader's");
         }
-        if answer.compact_revision == first.compact_revision.0 && answer.hash != first.hash {
+        if response.compact_revision == first.compact_revision.0 && response.hash != first.hash {
             find(peer.id, HASHES_DIFFER);
         }
     }
@@ -94,10 +94,10 @@ pub fn compaction(leader: MemberId, own: &CompactionHash, peers: &[PeerHash]) ->
     let mut groups = BTreeMap::from([(own.hash, vec![leader])]);
     let mut skipped = 0;
     for peer in peers {
-        match &peer.answer {
-            Ok(answer) if own.follows_last_key && answer.hash != own.hash => skipped += 1,
-            Ok(answer) if answer.compact_revision == own.compact_revision.0 => {
-                groups.entry(answer.hash).or_default().push(peer.id);
+        match &peer.response {
+            Ok(response) if own.follows_last_key && response.hash != own.hash => skipped += 1,
+            Ok(response) if response.compact_revision == own.compact_revision.0 => {
+                groups.entry(response.hash).or_default().push(peer.id);
             }
             _ if bug!("missing-hash-counts-as-equal") => groups.entry(own.hash).or_default().push(peer.id),
             _ => skipped += 1,
@@ -128,7 +128,7 @@ pub fn compaction(leader: MemberId, own: &CompactionHash, peers: &[PeerHash]) ->
 mod tests {
     use quorate_types::Revision;
 
-    use super::super::ask::{HashAnswer, HashError};
+    use super::super::ask::{HashError, HashReport};
     use super::*;
 
     const LEADER: MemberId = MemberId(1);
@@ -143,11 +143,11 @@ mod tests {
     }
 
     fn peer(id: u64, revision: i64, hash: u32, compacted: i64) -> PeerHash {
-        PeerHash { id: MemberId(id), urls: Vec::new(), answer: Ok(HashAnswer::new(revision, hash, compacted)) }
+        PeerHash { id: MemberId(id), urls: Vec::new(), response: Ok(HashReport::new(revision, hash, compacted)) }
     }
 
     fn silent(id: u64) -> PeerHash {
-        PeerHash { id: MemberId(id), urls: Vec::new(), answer: Err(HashError::FutureRevision) }
+        PeerHash { id: MemberId(id), urls: Vec::new(), response: Err(HashError::FutureRevision) }
     }
 
     fn accused(first: &HashKv, second: &HashKv, peers: &[PeerHash]) -> Vec<u64> {

@@ -62,13 +62,13 @@ pub async fn initial_check(
                 local_member_hash = own_hash.hash,
                 remote_peer_id = %peer.id,
                 remote_peer_endpoints = ?peer.urls,
-                remote_peer = ?peer.answer,
+                remote_peer = ?peer.response,
                 "{what}"
             );
         };
-        match &peer.answer {
-            Ok(answer) if answer.hash == own_hash.hash => {}
-            Ok(answer) if answer.compact_revision == own_hash.compact_revision.0 => {
+        match &peer.response {
+            Ok(response) if response.hash == own_hash.hash => {}
+            Ok(response) if response.compact_revision == own_hash.compact_revision.0 => {
                 told("found different hash values from remote peer");
                 differ += 1;
             }
@@ -105,27 +105,27 @@ async fn ask_at_newest(
     let asked = ask::peers_of(&view, own);
     let empty = Some(view).filter(|view| view.key_count() == 0);
     let mut peers = ask::ask_all(rt, cluster, &asked, own_hash.hash_revision, limit).await;
-    let differs = |peer: &PeerHash| peer.answer.as_ref().is_ok_and(|answer| answer.hash != own_hash.hash);
+    let differs = |peer: &PeerHash| peer.response.as_ref().is_ok_and(|response| response.hash != own_hash.hash);
     if let Some(view) = empty.filter(|_| peers.iter().any(differs)) {
         let other = spawn::run_on(&*hasher.worker, move || view.hash_if_compacted().ok()).await.ok().flatten();
         if other.is_none() {
             tracing::warn!("cannot read the rows a second time, so peers with another hash are not compared");
             peers.retain(|peer| !differs(peer));
         }
-        let answers = peers.iter_mut().filter_map(|peer| peer.answer.as_mut().ok());
-        answers.filter(|answer| Some(answer.hash) == other).for_each(|answer| answer.hash = own_hash.hash);
+        let responses = peers.iter_mut().filter_map(|peer| peer.response.as_mut().ok());
+        responses.filter(|response| Some(response.hash) == other).for_each(|response| response.hash = own_hash.hash);
     }
     peers
 }
 
 /// True if `peer` was too far behind to give a hash, and differs from this member at its own newest revision.
 async fn differs_earlier(rt: &Rt, cluster: ClusterId, hasher: &Hasher, peer: &PeerHash, limit: Duration) -> bool {
-    if peer.answer != Err(HashError::FutureRevision) || bug!("member-behind-is-not-compared") {
+    if peer.response != Err(HashError::FutureRevision) || bug!("member-behind-is-not-compared") {
         return false;
     }
     let source = HashSource { id: peer.id, urls: peer.urls.clone() };
     let asked = ask::ask_all(rt, cluster, &[source], Revision(0), limit).await.pop();
-    let Some(Ok(theirs)) = asked.map(|asked| asked.answer) else { return false };
+    let Some(Ok(theirs)) = asked.map(|asked| asked.response) else { return false };
     let revision = Revision(theirs.current_revision());
     let own = hasher.hash_kv(revision).await;
     // The hash of a compaction may count other rows: see `ask_at_newest`.

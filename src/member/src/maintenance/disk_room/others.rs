@@ -27,12 +27,12 @@ pub async fn ask(rt: &Rt, without: &[MemberId], members: Vec<StoredMember>, limi
     let voters = members.iter().filter(|member| !member.is_learner);
     let quorum = voters.clone().count() / 2 + 1;
     let others = voters.filter(|voter| !without.contains(&voter.id));
-    let mut answers: FuturesUnordered<_> = others.map(|voter| knows_a_leader(rt, voter, limit)).collect();
+    let mut responses: FuturesUnordered<_> = others.map(|voter| knows_a_leader(rt, voter, limit)).collect();
     let (mut with_room, mut with_leader) = (0, 0);
-    while with_room + answers.len() >= quorum {
-        let Some(answer) = answers.next().await else { return Others::Leaderless };
-        with_room += usize::from(answer.is_some());
-        with_leader += usize::from(answer == Some(true));
+    while with_room + responses.len() >= quorum {
+        let Some(response) = responses.next().await else { return Others::Leaderless };
+        with_room += usize::from(response.is_some());
+        with_leader += usize::from(response == Some(true));
         if with_leader >= quorum {
             return Others::Majority;
         }

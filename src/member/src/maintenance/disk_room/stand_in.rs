@@ -30,7 +30,7 @@ async fn look_at(monitor: &DiskRoomMonitor, accused: &StoredMember, members: &[S
     let (rt, limit) = (&monitor.rt, monitor.config.peer_dial_timeout());
     let trouble = match report::ask(rt, &accused.peer_urls, &Question::KeepsAlarm, limit).await {
         None => "is down",
-        Some(answer) if answer.reply == Reply::NoRoom => "lacks room",
+        Some(response) if response.reply == Reply::NoRoom => "lacks room",
         // It takes its alarm back itself, or it would raise the alarm again at once.
         Some(_) => return,
     };

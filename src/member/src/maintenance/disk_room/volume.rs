@@ -58,14 +58,14 @@ pub fn explain(rt: &Rt, config: &MemberConfig, error: StartError) -> StartError 
 
 /// Asks the disk about `path`, or about its nearest parent that exists.
 fn ask<T>(path: &Path, about: impl Fn(&Path) -> io::Result<T>) -> io::Result<T> {
-    let mut answer = about(path);
+    let mut response = about(path);
     for holder in path.ancestors().skip(1) {
-        match &answer {
+        match &response {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             _ => break,
         }
         // The parent of a relative name is the present directory.
-        answer = about(if holder.as_os_str().is_empty() { Path::new(".") } else { holder });
+        response = about(if holder.as_os_str().is_empty() { Path::new(".") } else { holder });
     }
-    answer
+    response
 }

@@ -130,8 +130,8 @@ fn get(key: Bytes) -> RequestOp {
 }
 
 /// The answer to operation number `at` of a transaction.
-fn response(answer: &mut TxnResponse, at: usize) -> Option<Response> {
-    answer.responses.get_mut(at).and_then(|operation| operation.response.take())
+fn take_at(response: &mut TxnResponse, at: usize) -> Option<Response> {
+    response.responses.get_mut(at).and_then(|operation| operation.response.take())
 }
 
 fn unexpected() -> Status {
@@ -164,18 +164,18 @@ impl Proxy {
             // This proxy owns the key, so the row is still valid at the newest revision that the proxy knows.
             let revision = last.revision.max(self.newest_revision());
             let header = Some(ResponseHeader { revision, ..last });
-            let mut answer = RangeResponse { header, ..RangeResponse::default() };
+            let mut response = RangeResponse { header, ..RangeResponse::default() };
             if !row.is_empty() {
-                (answer.kvs, answer.count) = (vec![row], 1);
+                (response.kvs, response.count) = (vec![row], 1);
             }
-            return Some(frame::encode(&answer));
+            return Some(frame::encode(&response));
         }
         let lease = leasing.owned().begin_to_acquire(key, now)?;
         // This task goes on even if the client gives up, because only the member's answer tells whether the proxy is
         // the owner now.
         let acquiring = Arc::clone(self).acquire(Arc::clone(leasing), caller.clone(), key.clone(), lease);
-        let answered = spawn_with_result(&*self.upstream.rt, acquiring).await;
-        Some(answered.unwrap_or_else(|_| Err(Status::unavailable("the proxy is stopping"))))
+        let handled = spawn_with_result(&*self.upstream.rt, acquiring).await;
+        Some(handled.unwrap_or_else(|_| Err(Status::unavailable("the proxy is stopping"))))
     }
 
     async fn acquire(
@@ -198,14 +198,14 @@ impl Proxy {
             success: vec![get(key.clone()), op(Request::RequestPut(take))],
             failure: vec![get(key.clone())],
         };
-        let answered = self.transact(&caller, &txn).await;
-        if !answered.as_ref().is_ok_and(|answer| answer.succeeded) {
+        let handled = self.transact(&caller, &txn).await;
+        if !handled.as_ref().is_ok_and(|response| response.succeeded) {
             leasing.owned().not_acquired(&key);
         }
-        let mut answer = answered?;
-        let Some(Response::ResponseRange(mut found)) = response(&mut answer, 0) else { return Err(unexpected()) };
-        let header = answer.header.unwrap_or_default();
-        if answer.succeeded {
+        let mut response = handled?;
+        let Some(Response::ResponseRange(mut found)) = take_at(&mut response, 0) else { return Err(unexpected()) };
+        let header = response.header.unwrap_or_default();
+        if response.succeeded {
             let (since, row) = (header.revision, found.kvs.first().cloned().unwrap_or_default());
             if !leasing.owned().acquired(lease, key.clone(), since, row) {
                 self.release(&leasing, key, since);
@@ -243,8 +243,8 @@ impl Proxy {
         let (key, has_lease) = (put.key.clone(), put.lease != 0);
         let request = Request::RequestPut(put);
         let (written, header) = self.write(leasing, caller, &single(key), request, !has_lease).await?;
-        let Response::ResponsePut(answer) = written else { return Err(unexpected()) };
-        Ok(PutResponse { header, ..answer })
+        let Response::ResponsePut(response) = written else { return Err(unexpected()) };
+        Ok(PutResponse { header, ..response })
     }
 
     /// KV.DeleteRange for a proxy that may own keys.
@@ -257,8 +257,8 @@ impl Proxy {
         let keys = KeyRange { key: delete.key.clone(), end: delete.range_end.clone() };
         let request = Request::RequestDeleteRange(delete);
         let (written, header) = self.write(leasing, caller, &keys, request, true).await?;
-        let Response::ResponseDeleteRange(answer) = written else { return Err(unexpected()) };
-        Ok(DeleteRangeResponse { header, ..answer })
+        let Response::ResponseDeleteRange(response) = written else { return Err(unexpected()) };
+        Ok(DeleteRangeResponse { header, ..response })
     }
 
     /// KV.Txn for a proxy that may own keys. `written` are the keys that the transaction may write.
@@ -273,8 +273,8 @@ impl Proxy {
             return self.transact(caller, &txn).await;
         }
         let (written, header) = self.write_free(leasing, caller, written, Request::RequestTxn(txn)).await?;
-        let Response::ResponseTxn(answer) = written else { return Err(unexpected()) };
-        Ok(TxnResponse { header, ..answer })
+        let Response::ResponseTxn(response) = written else { return Err(unexpected()) };
+        Ok(TxnResponse { header, ..response })
     }
 
     /// Writes `keys`. If they are a single key that this proxy owns, and `may_keep` is true, the proxy stays the owner.
@@ -285,7 +285,7 @@ impl Proxy {
         keys: &KeyRange,
         request: Request,
         may_keep: bool,
-    ) -> Result<WriteAnswer, Status> {
+    ) -> Result<WriteResponse, Status> {
         if may_keep && keys.end.is_empty() {
             let since = leasing.owned().begin_write(&keys.key, self.upstream.rt.mono_now());
             if let Some(since) = since {
@@ -305,7 +305,7 @@ impl Proxy {
         caller: &Caller,
         mut keys: Vec<KeyRange>,
         request: Request,
-    ) -> Result<WriteAnswer, Status> {
+    ) -> Result<WriteResponse, Status> {
         if keys.len() > COMPARES_MAX {
             keys = vec![KeyRange::around(&keys)];
         }
@@ -316,9 +316,9 @@ impl Proxy {
             }
             let compare = names.iter().map(|range| created(range.clone(), CompareResult::Equal, 0)).collect();
             let txn = TxnRequest { compare, success: vec![op(request.clone())], failure: Vec::new() };
-            let mut answer = self.transact(caller, &txn).await?;
-            if answer.succeeded {
-                return Ok((response(&mut answer, 0).ok_or_else(unexpected)?, answer.header));
+            let mut response = self.transact(caller, &txn).await?;
+            if response.succeeded {
+                return Ok((take_at(&mut response, 0).ok_or_else(unexpected)?, response.header));
             }
         }
     }
@@ -365,17 +365,17 @@ impl Proxy {
     }
 
     async fn transact(self: &Arc<Self>, caller: &Caller, txn: &TxnRequest) -> Result<TxnResponse, Status> {
-        let answer = Arc::clone(self).plain_txn(caller, txn.encode_to_vec().into()).await?;
-        let answer: TxnResponse = frame::decode(answer.slice(PREFIX_BYTES..))?;
-        if let (Some(leasing), Some(header)) = (self.leasing.get(), &answer.header) {
+        let response = Arc::clone(self).plain_txn(caller, txn.encode_to_vec().into()).await?;
+        let response: TxnResponse = frame::decode(response.slice(PREFIX_BYTES..))?;
+        if let (Some(leasing), Some(header)) = (self.leasing.get(), &response.header) {
             *leasing.header() = *header;
         }
-        Ok(answer)
+        Ok(response)
     }
 }
 
 /// The answer to a write, and the header of its transaction.
-type WriteAnswer = (Response, Option<ResponseHeader>);
+type WriteResponse = (Response, Option<ResponseHeader>);
 
 /// A write of a key that this proxy owns. If its outcome stays unknown, the proxy gives up the key.
 struct OwnWrite<'a> {
@@ -388,24 +388,24 @@ struct OwnWrite<'a> {
 
 impl OwnWrite<'_> {
     /// Returns `None` if the proxy does not own the key any more.
-    async fn perform(mut self, caller: &Caller, request: Request) -> Result<Option<WriteAnswer>, Status> {
+    async fn perform(mut self, caller: &Caller, request: Request) -> Result<Option<WriteResponse>, Status> {
         // If the lease key is gone, no other proxy owns the key. A newer lease key means that another proxy owns it.
         let is_owner = created(single(self.leasing.name(self.key)), CompareResult::Less, self.since + 1);
         let success = vec![op(request), get(self.key.clone())];
         let txn = TxnRequest { compare: vec![is_owner], success, failure: Vec::new() };
-        let mut answer = self.proxy.transact(caller, &txn).await?;
-        if !answer.succeeded {
+        let mut response = self.proxy.transact(caller, &txn).await?;
+        if !response.succeeded {
             return Ok(None);
         }
-        let (written, Some(Response::ResponseRange(found))) = (response(&mut answer, 0), response(&mut answer, 1))
+        let (written, Some(Response::ResponseRange(found))) = (take_at(&mut response, 0), take_at(&mut response, 1))
         else {
             return Err(unexpected());
         };
         let row = found.kvs.into_iter().next().unwrap_or_default();
-        let revision = answer.header.as_ref().map_or(0, |header| header.revision);
+        let revision = response.header.as_ref().map_or(0, |header| header.revision);
         self.leasing.owned().wrote(self.key, self.since, row, revision);
         self.is_known = true;
-        Ok(Some((written.ok_or_else(unexpected)?, answer.header)))
+        Ok(Some((written.ok_or_else(unexpected)?, response.header)))
     }
 }
 

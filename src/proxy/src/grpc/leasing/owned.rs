@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_write_stays_and_no_row_is_known_before_all_are_answered() {
+    fn the_newest_write_stays_and_no_row_is_known_before_all_get_responses() {
         let mut owned = owning("a");
         let key = "a".into();
         assert_eq!((owned.begin_write(&key, START), owned.begin_write(&key, START)), (Some(10), Some(10)));

@@ -143,9 +143,9 @@ mod tests {
         let events = BatchEvents::new(all(), &Namespace::new("p/"));
         assert_eq!(events.last_revision(), 6);
         let keys = |wants, from| {
-            let answer = WatchResponse::decode(events.encoded(wants, from)).unwrap();
+            let response = WatchResponse::decode(events.encoded(wants, from)).unwrap();
             let key = |row: Bytes| String::from_utf8(KeyValue::decode(row).unwrap().key.into()).unwrap();
-            answer.events.into_iter().map(|event| (key(event.kv), key(event.prev_kv))).collect::<Vec<_>>()
+            response.events.into_iter().map(|event| (key(event.kv), key(event.prev_kv))).collect::<Vec<_>>()
         };
         let (everything, no_previous) = (
             WantedEvents { previous: true, puts: true, deletes: true },

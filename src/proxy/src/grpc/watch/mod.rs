@@ -59,7 +59,7 @@ const CHUNK_BYTES: usize = 16 << 10;
 const SHARED_BYTES_MIN: usize = 4 << 10;
 
 /// Answers a call of Watch.
-pub fn answer<B>(
+pub fn serve<B>(
     proxy: Arc<Proxy>,
     caller: Caller,
     requests: MessageReader<B>,
@@ -325,9 +325,9 @@ where
     fn ask_for_progress(&mut self) {
         self.watches.values().for_each(|watch| watch.reader.ask_for_progress());
         let waiting: BTreeSet<i64> = self.watches.keys().copied().collect();
-        let is_answered = waiting.is_empty();
+        let is_served = waiting.is_empty();
         self.progress = Some(ProgressRequest { waiting, revision: i64::MAX });
-        if is_answered {
+        if is_served {
             self.tell_progress();
         }
     }
@@ -381,8 +381,8 @@ async fn check(proxy: Arc<Proxy>, caller: Caller, create: WatchCreateRequest) ->
     };
     let checked = async {
         proxy.namespace.wrap_txn(&mut txn).map_err(status)?;
-        let answer: TxnResponse = proxy.upstream.ask_for(Method::Txn, &caller, &txn, Repeats::Yes).await?;
-        Ok(answer.header.unwrap_or_default())
+        let response: TxnResponse = proxy.upstream.ask_for(Method::Txn, &caller, &txn, Repeats::Yes).await?;
+        Ok(response.header.unwrap_or_default())
     };
     CheckedWatch { checked: checked.await, create }
 }

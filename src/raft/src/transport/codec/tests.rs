@@ -91,8 +91,8 @@ fn frames_of_the_message_stream_have_etcds_bytes() {
     let asked = raftpb::Entry { data: Some(bytes("acefa1fc4dad0302").into()), ..Default::default() };
     let read = raftpb::Message { term: None, entries: vec![asked.clone()], ..message(Type::MsgReadIndex, A, B) };
     check_recorded(kind, "0000000000000023 080f 10B 18A 3a0a 2208 acefa1fc4dad0302", read);
-    let answer = raftpb::Message { index: Some(6), entries: vec![asked], ..message(Type::MsgReadIndexResp, B, A) };
-    check_recorded(kind, "0000000000000027 0810 10A 18B 2002 3006 3a0a 2208 acefa1fc4dad0302", answer);
+    let response = raftpb::Message { index: Some(6), entries: vec![asked], ..message(Type::MsgReadIndexResp, B, A) };
+    check_recorded(kind, "0000000000000027 0810 10A 18B 2002 3006 3a0a 2208 acefa1fc4dad0302", response);
 }
 
 #[test]
@@ -179,9 +179,9 @@ fn an_append_that_does_not_continue_the_stream_is_written_in_full() {
     assert_eq!(first_byte(&before, append(3, 2, 11, vec![], 11)), 2, "another term");
     assert_eq!(first_byte(&before, append(3, 3, 11, vec![], 11)), 2, "another term");
     assert_eq!(first_byte(&[], append(2, 2, 11, vec![], 11)), 2, "a fresh connection");
-    let answer =
+    let response =
         raftpb::Message { log_term: Some(2), index: Some(11), ..message(raftpb::MessageType::MsgAppResp, B, A) };
-    assert_eq!(first_byte(&before, answer), 2, "no append");
+    assert_eq!(first_byte(&before, response), 2, "no append");
 }
 
 #[test]

@@ -247,7 +247,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_index_answers_as_the_model_does(
+    fn the_index_responds_as_the_model_does(
         steps in prop::collection::vec(step(), 1..80),
         ranges in prop::collection::vec((0..400u16, 0..400u16), 1..6),
     ) {
@@ -399,7 +399,7 @@ fn one_key_can_take_many_slices() {
 }
 
 #[test]
-fn an_empty_index_answers() {
+fn an_empty_index_responds() {
     let mut index = KeyIndex::build([]);
     index.check_invariants();
     assert_eq!(index.get(b"a"), None);

@@ -28,7 +28,7 @@ use quorate_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequ
 use super::small_steps;
 use crate::mvcc::encode::KeyValueRef;
 use crate::testing::{TestBench, entry};
-use crate::watch::{Event, NewWatch, StreamId, WatchAnswer, WatchHub, WatchLimits};
+use crate::watch::{Event, HubResponse, NewWatch, StreamId, WatchHub, WatchLimits};
 use crate::{ApplyOutcome, StoreOptions};
 
 type ScriptResult = Result<String, Box<dyn Error>>;
@@ -43,8 +43,8 @@ fn watch() {
     for path in names {
         // The script `slow` needs streams with a short queue.
         let is_small = path.file_name().is_some_and(|name| name == "slow");
-        let stream_answers_max = if is_small { 6 } else { WatchLimits::default().stream_answers_max };
-        let limits = WatchLimits { stream_answers_max, answer_revisions_max: 3, ..small_steps() };
+        let stream_responses_max = if is_small { 6 } else { WatchLimits::default().stream_responses_max };
+        let limits = WatchLimits { stream_responses_max, response_revisions_max: 3, ..small_steps() };
         goldenscript::run(&mut Runner::new(limits), &path)
             .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     }
@@ -100,17 +100,17 @@ fn event(event: &Event, with_previous: bool) -> String {
     format!("{kind} {}{previous}", kv(event.kv()))
 }
 
-fn show(answer: &WatchAnswer) -> String {
-    match answer {
-        WatchAnswer::Created { watch_id, revision } => format!("{watch_id} created rev={revision}\n"),
-        WatchAnswer::Refused { reason, revision } => format!("refused {reason:?} rev={revision}\n"),
-        WatchAnswer::Canceled { watch_id, revision } => format!("{watch_id} canceled rev={revision}\n"),
-        WatchAnswer::Compacted { watch_id, compact_revision } => {
+fn show(response: &HubResponse) -> String {
+    match response {
+        HubResponse::Created { watch_id, revision } => format!("{watch_id} created rev={revision}\n"),
+        HubResponse::Refused { reason, revision } => format!("refused {reason:?} rev={revision}\n"),
+        HubResponse::Canceled { watch_id, revision } => format!("{watch_id} canceled rev={revision}\n"),
+        HubResponse::Compacted { watch_id, compact_revision } => {
             format!("{watch_id} compacted at={compact_revision}\n")
         }
-        WatchAnswer::Progress { watch_id: None, revision } => format!("all progress rev={revision}\n"),
-        WatchAnswer::Progress { watch_id: Some(id), revision } => format!("{id} progress rev={revision}\n"),
-        WatchAnswer::Events { watch_id, revision, events, with_previous, .. } => {
+        HubResponse::Progress { watch_id: None, revision } => format!("all progress rev={revision}\n"),
+        HubResponse::Progress { watch_id: Some(id), revision } => format!("{id} progress rev={revision}\n"),
+        HubResponse::Events { watch_id, revision, events, with_previous, .. } => {
             let mut text = format!("{watch_id} rev={revision}");
             for told in events.iter() {
                 let _ = write!(text, " [{}]", event(told, *with_previous));

@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::PutRequest;
 use super::small_steps;
 use crate::StoreOptions;
 use crate::testing::{TestBench, entry};
-use crate::watch::{NewWatch, StreamId, WatchAnswer, WatchHub, WatchLimits};
+use crate::watch::{HubResponse, NewWatch, StreamId, WatchHub, WatchLimits};
 
 const STREAMS: usize = 100;
 const WATCHERS_PER_STREAM: usize = 100;
@@ -42,8 +42,8 @@ fn read(hub: &mut WatchHub, stream: StreamId, next: &mut [i64]) {
         if taken.is_empty() {
             return;
         }
-        for answer in taken.drain(..) {
-            let WatchAnswer::Events { watch_id, events, .. } = answer else { continue };
+        for response in taken.drain(..) {
+            let HubResponse::Events { watch_id, events, .. } = response else { continue };
             for event in events.iter() {
                 assert_eq!(event.revision(), next[watch_id as usize]);
                 next[watch_id as usize] += 1;

@@ -18,7 +18,7 @@ use super::small_steps;
 use crate::mvcc::encode::KeyValueRef;
 use crate::mvcc::index::KeyRange;
 use crate::testing::{TestBench, entry};
-use crate::watch::{NewWatch, StreamId, WatchAnswer, WatchHub, WatchLimits};
+use crate::watch::{HubResponse, NewWatch, StreamId, WatchHub, WatchLimits};
 use crate::{Command, StoreOptions};
 
 #[derive(Clone, Debug)]
@@ -341,16 +341,16 @@ impl HubTest {
     fn take(&mut self, client: usize, count: usize) {
         let mut taken = Vec::new();
         self.hub.take(self.clients[client].id, count, usize::MAX, &mut taken);
-        for answer in taken {
-            self.check(client, answer);
+        for response in taken {
+            self.check(client, response);
         }
     }
 
-    fn check(&mut self, client: usize, answer: WatchAnswer) {
+    fn check(&mut self, client: usize, response: HubResponse) {
         let (history, current) = (&self.history, self.history.revision);
         let client = &mut self.clients[client];
-        match answer {
-            WatchAnswer::Created { watch_id, revision } => {
+        match response {
+            HubResponse::Created { watch_id, revision } => {
                 let (asked, start) = client.asked.remove(0);
                 assert!(asked.id == 0 || asked.id == watch_id);
                 assert!(revision <= current);
@@ -358,23 +358,23 @@ impl HubTest {
                 let old = client.watches.insert(watch_id, ExpectedWatch { asked, start, next: 0, ended: false });
                 assert!(old.is_none(), "the id was free");
             }
-            WatchAnswer::Refused { .. } => {
+            HubResponse::Refused { .. } => {
                 let (asked, _) = client.asked.remove(0);
                 let is_empty = asked.range_end.len() == 1 && asked.range_end[0] != 0 && asked.range_end[0] <= asked.key;
                 assert!(is_empty || client.watches.contains_key(&asked.id), "{asked:?}");
             }
-            WatchAnswer::Canceled { watch_id, .. } => {
+            HubResponse::Canceled { watch_id, .. } => {
                 assert!(client.cancels.contains(&watch_id));
                 assert!(client.watches.remove(&watch_id).is_some());
             }
-            WatchAnswer::Compacted { watch_id, compact_revision } => {
+            HubResponse::Compacted { watch_id, compact_revision } => {
                 let watch = client.watches.get_mut(&watch_id).expect("a watch of the stream");
                 assert!(!watch.ended && compact_revision <= self.compacted);
                 // A revision between the start of the watch and the compacted revision may be deleted.
                 assert!(watch.start < compact_revision);
                 watch.ended = true;
             }
-            WatchAnswer::Progress { watch_id, revision } => {
+            HubResponse::Progress { watch_id, revision } => {
                 assert!(revision <= current);
                 for (_, watch) in client.watches.iter_mut().filter(|(id, _)| watch_id.is_none_or(|only| only == **id)) {
                     assert!(!watch.ended && watch.start <= revision + i64::from(watch.asked.start.is_none()));
@@ -385,7 +385,7 @@ impl HubTest {
                     );
                 }
             }
-            WatchAnswer::Events { watch_id, revision, events, with_previous, .. } => {
+            HubResponse::Events { watch_id, revision, events, with_previous, .. } => {
                 let watch = client.watches.get_mut(&watch_id).expect("a watch of the stream");
                 assert!(!watch.ended && !events.is_empty() && with_previous == watch.asked.with_previous);
                 let mut last = 0;
@@ -410,7 +410,7 @@ impl HubTest {
                         assert!(last - 1 < self.compacted, "the previous value is missing");
                     }
                 }
-                assert!(revisions <= self.limits.answer_revisions_max);
+                assert!(revisions <= self.limits.response_revisions_max);
                 assert!(last <= revision && revision <= current);
                 if let Some(next) = history.events.get(watch.next) {
                     assert!(next.revision > last || !watch.wants(next), "a revision is split over two answers");
@@ -455,13 +455,15 @@ impl HubTest {
 
 fn limits() -> impl Strategy<Value = WatchLimits> {
     (1..8usize, 1..200usize, 1..4000usize, 1..5usize, 1..100usize).prop_map(
-        |(stream_answers_max, stream_bytes_max, held_bytes_max, answer_revisions_max, answer_bytes_max)| WatchLimits {
-            stream_answers_max,
-            stream_bytes_max,
-            held_bytes_max,
-            answer_revisions_max,
-            answer_bytes_max,
-            ..small_steps()
+        |(stream_responses_max, stream_bytes_max, held_bytes_max, response_revisions_max, response_bytes_max)| {
+            WatchLimits {
+                stream_responses_max,
+                stream_bytes_max,
+                held_bytes_max,
+                response_revisions_max,
+                response_bytes_max,
+                ..small_steps()
+            }
         },
     )
 }

@@ -10,11 +10,11 @@ use tonic::Status;
 use tonic::body::Body;
 
 /// The response of a unary call. The message has its gRPC prefix.
-pub fn unary(answered: Result<Bytes, Status>) -> Response<Body> {
-    match answered {
+pub fn unary(handled: Result<Bytes, Status>) -> Response<Body> {
+    match handled {
         Ok(message) => {
             let frames = [Frame::data(message), Frame::trailers(went_well())].map(Ok::<_, Status>);
-            respond::answer(Body::new(StreamBody::new(stream::iter(frames))))
+            respond::response(Body::new(StreamBody::new(stream::iter(frames))))
         }
         Err(status) => respond::refuse(status),
     }
@@ -30,5 +30,5 @@ pub fn streaming(messages: impl Stream<Item = Result<Bytes, Status>> + Send + 's
             None => (Ok(Frame::trailers(went_well())), None),
         })
     });
-    respond::answer(Body::new(StreamBody::new(frames)))
+    respond::response(Body::new(StreamBody::new(frames)))
 }

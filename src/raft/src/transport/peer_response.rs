@@ -9,19 +9,19 @@ use super::headers;
 use super::peer::Peer;
 
 /// The longest answer that is kept. Answers are one line; the rest of a longer one is dropped.
-const ANSWER_BYTES_MAX: usize = 4 << 10;
+const RESPONSE_BYTES_MAX: usize = 4 << 10;
 
 /// Reads the answer to a POST to its end, so that the connection can be used again.
 ///
 /// # Errors
 /// The status is not 204, or the answer does not arrive in time. If the peer says that this member was removed from the
 /// cluster, the [`Inbox`](super::Inbox) is told.
-pub async fn check_answer(
+pub async fn check_response(
     peer: &Peer,
     connection: &mut Connection,
-    answer: http::Response<Incoming>,
+    response: http::Response<Incoming>,
 ) -> Result<(), CallError> {
-    let (head, body) = answer.into_parts();
+    let (head, body) = response.into_parts();
     let limit = peer.local().read_limit();
     let reading = clock::timeout(&**peer.rt(), limit, read_text(body));
     let text = connection.drive(reading).await.map_err(|_| CallError::Timeout(limit))??;
@@ -50,7 +50,7 @@ pub async fn read_text(mut body: Incoming) -> Result<String, hyper::Error> {
     let mut bytes = Vec::new();
     while let Some(frame) = body.frame().await {
         if let Ok(data) = frame?.into_data() {
-            let room = ANSWER_BYTES_MAX.saturating_sub(bytes.len());
+            let room = RESPONSE_BYTES_MAX.saturating_sub(bytes.len());
             bytes.extend_from_slice(&data[..data.len().min(room)]);
         }
     }

@@ -30,18 +30,18 @@ async fn own(core: &Core, readers: &Readers) -> Reply {
 
 /// The reply to `question`. It is this member's room, unless it keeps its alarm, or the named voters are not needed.
 pub async fn to(core: &Core, readers: &Readers, transport: &Transport, question: Question) -> Reply {
-    let own_answer = own(core, readers).await;
+    let own_response = own(core, readers).await;
     let Core { rt, config, status, reader, own, .. } = core;
     let members = reader.view().members().to_vec();
     // A member without room or without a leader may have missed a change of the voters.
     let is_voter =
-        |id: &MemberId| own_answer == Reply::Enough && members.iter().any(|it| it.id == *id && !it.is_learner);
+        |id: &MemberId| own_response == Reply::Enough && members.iter().any(|it| it.id == *id && !it.is_learner);
     let mut without = match question {
         Question::KeepsAlarm if status.is_needed_without_room.load(Ordering::Relaxed) && is_raised_by(reader, *own) => {
             return Reply::KeepsAlarm;
         }
         Question::State { without } if !without.is_empty() && without.iter().all(is_voter) => without,
-        _ => return own_answer,
+        _ => return own_response,
     };
     // Whatever answers at a peer URL, it takes entries from this member only over a Raft connection.
     let is_unlinked = |id: &MemberId| id != own && transport.active_since(*id).is_none();
@@ -50,6 +50,6 @@ pub async fn to(core: &Core, readers: &Readers, transport: &Transport, question:
         Others::Majority => Reply::Majority,
         // These voters are cut off from the leader, but not from this follower, which they could elect.
         Others::Leaderless if !status.is_leader() => Reply::Majority,
-        Others::Leaderless | Others::TooFew => own_answer,
+        Others::Leaderless | Others::TooFew => own_response,
     }
 }

@@ -118,7 +118,7 @@ fn lock(reservation: &Mutex<Reservation>) -> MutexGuard<'_, Reservation> {
 }
 
 /// A large response.
-pub struct LargeAnswer {
+pub struct LargeResponse {
     pieces: mpsc::Receiver<Result<Bytes, Status>>,
     left_bytes: usize,
     /// The task owns it.
@@ -131,7 +131,7 @@ pub struct LargeAnswer {
 pub fn plain(budget: &MemoryBudget, text: Bytes, reservation: Reservation) -> ApiBody {
     match budget.is_small(text.len()) {
         true => ApiBody::Plain(text),
-        false => ApiBody::LargePlain(LargeAnswer::new(budget, VecDeque::from([text]).into(), reservation)),
+        false => ApiBody::LargePlain(LargeResponse::new(budget, VecDeque::from([text]).into(), reservation)),
     }
 }
 
@@ -139,7 +139,7 @@ pub fn plain(budget: &MemoryBudget, text: Bytes, reservation: Reservation) -> Ap
 pub fn message(budget: &MemoryBudget, message: Bytes, reservation: Reservation) -> ApiBody {
     match budget.is_small(message.len()) {
         true => ApiBody::Message(message),
-        false => ApiBody::LargeMessage(LargeAnswer::new(budget, VecDeque::from([message]).into(), reservation)),
+        false => ApiBody::LargeMessage(LargeResponse::new(budget, VecDeque::from([message]).into(), reservation)),
     }
 }
 
@@ -150,10 +150,10 @@ pub fn in_parts(budget: &MemoryBudget, content: Content, mut reservation: Reserv
     }
     // As in `MemoryBudget::encode`, it does not wait.
     budget.try_grow(&mut reservation, content.memory_bytes());
-    ApiBody::LargeMessage(LargeAnswer::new(budget, content, reservation))
+    ApiBody::LargeMessage(LargeResponse::new(budget, content, reservation))
 }
 
-impl LargeAnswer {
+impl LargeResponse {
     /// A response for which memory was reserved.
     pub(crate) fn new(budget: &MemoryBudget, content: Content, reservation: Reservation) -> Self {
         Self::at_pace(budget, content, reservation, Pace::RESERVED)

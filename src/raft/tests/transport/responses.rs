@@ -155,17 +155,17 @@ fn only_etcds_words_about_a_removed_member_mean_removal() {
             let any = Address::Tcp("127.0.0.1:0".parse().unwrap());
             let mut listener = rt.listen(any, ListenOptions::default()).await.unwrap();
             one.transport.add_peer(MemberId(5), vec![format!("http://{}", listener.local_address())]);
-            let answer = format!(
+            let response = format!(
                 "HTTP/1.1 {status}\r\nX-Server-Version: 3.7.1\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}",
                 text.len()
             );
-            let (answered, mut answers_count) = watch::channel(0);
+            let (responded, mut responses_count) = watch::channel(0);
             rt.spawn(Box::pin(async move {
                 loop {
                     let mut stream = listener.accept().await.unwrap().into_stream().unwrap();
                     let _ = stream.read(&mut [0; 2000]).await;
-                    let _ = stream.write_all(answer.as_bytes()).await;
-                    answered.send_modify(|count| *count += 1);
+                    let _ = stream.write_all(response.as_bytes()).await;
+                    responded.send_modify(|count| *count += 1);
                 }
             }));
             one.transport.send(vec![raftpb::Message { to: Some(5), ..heartbeat(&one, &one, 1) }]);
@@ -175,7 +175,7 @@ fn only_etcds_words_about_a_removed_member_mean_removal() {
             } else {
                 // A stream is dialed again only after its last answer was read. So of seven answers, some from each of
                 // the two streams were read.
-                answers_count.wait_for(|count| *count >= 7).await.unwrap();
+                responses_count.wait_for(|count| *count >= 7).await.unwrap();
                 assert_eq!(one.told(|told| told.removed_by.clone()), [], "{status}: {text}");
             }
         }

@@ -73,11 +73,11 @@ struct ErrorBody<'a> {
     index: u64,
 }
 
-type Answer = Response<Full<Bytes>>;
+type FullResponse = Response<Full<Bytes>>;
 
 impl DiscoveryRoutes {
     /// Answers one request.
-    pub async fn answer(&self, request: Request<Incoming>) -> Answer {
+    pub async fn handle(&self, request: Request<Incoming>) -> FullResponse {
         let (head, body) = request.into_parts();
         if let Some(refusal) = web_pages::refusal(&head.method, &head.uri, &head.headers, &[], false) {
             refusal.log(&self.pace, self.rt.mono_now());
@@ -86,7 +86,7 @@ impl DiscoveryRoutes {
         let path: Vec<&str> = head.uri.path().trim_matches('/').split('/').collect();
         let query = head.uri.query().unwrap_or_default();
         let is_read = matches!(head.method, Method::GET | Method::HEAD);
-        let answered = match (&path[..], is_read) {
+        let handled = match (&path[..], is_read) {
             ([""], true) => Ok(text(StatusCode::OK, "GET /new?size=3 makes a token for a cluster of 3 members\n")),
             (["health"], true) => Ok(text(StatusCode::OK, "OK")),
             (["new"], true) => self.new_token(query).await,
@@ -103,22 +103,22 @@ impl DiscoveryRoutes {
                 let body = Limited::new(body, BODY_BYTES_MAX).collect();
                 match timeout(&*self.rt, BODY_LIMIT, body).await {
                     Ok(Ok(body)) => self.register(token, id, query, &String::from_utf8_lossy(&body.to_bytes())).await,
-                    _ => Err(AnswerError::Refused(RegistryError::invalid(format!(
+                    _ => Err(RouteError::Refused(RegistryError::invalid(format!(
                         "the form has more than {BODY_BYTES_MAX} bytes"
                     )))),
                 }
             }
-            (_, true) => Err(AnswerError::Refused(RegistryError::not_found(head.uri.path()))),
+            (_, true) => Err(RouteError::Refused(RegistryError::not_found(head.uri.path()))),
             (_, false) => {
-                let mut answer = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
-                answer.headers_mut().insert(ALLOW, http::HeaderValue::from_static("GET, PUT"));
-                Ok(answer)
+                let mut response = text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
+                response.headers_mut().insert(ALLOW, http::HeaderValue::from_static("GET, PUT"));
+                Ok(response)
             }
         };
-        answered.unwrap_or_else(|failure| self.refuse(&failure))
+        handled.unwrap_or_else(|failure| self.refuse(&failure))
     }
 
-    async fn new_token(&self, query: &str) -> Result<Answer, AnswerError> {
+    async fn new_token(&self, query: &str) -> Result<FullResponse, RouteError> {
         let size = form::value(query, "size").filter(|size| !size.is_empty()).unwrap_or_else(|| SIZE_DEFAULT.into());
         let mut random = [0; 16];
         self.rt.fill_random(&mut random);
@@ -134,7 +134,7 @@ impl DiscoveryRoutes {
     }
 
     /// Answers for `_config` and `_config/size`.
-    fn size(&self, token: &str, path: &[&str]) -> Result<Answer, AnswerError> {
+    fn size(&self, token: &str, path: &[&str]) -> Result<FullResponse, RouteError> {
         self.read(token, |cluster| {
             let (created_index, modified_index) = (cluster.index, cluster.index);
             let size = Node {
@@ -155,7 +155,7 @@ impl DiscoveryRoutes {
         })
     }
 
-    fn members(&self, token: &str) -> Result<Answer, AnswerError> {
+    fn members(&self, token: &str) -> Result<FullResponse, RouteError> {
         self.read(token, |cluster| {
             let nodes = cluster.members.iter().map(|(id, registration)| member_node(token, id, registration)).collect();
             let (key, index) = (format!("/{token}"), cluster.index);
@@ -163,18 +163,18 @@ impl DiscoveryRoutes {
         })
     }
 
-    fn member(&self, token: &str, id: &str) -> Result<Answer, AnswerError> {
+    fn member(&self, token: &str, id: &str) -> Result<FullResponse, RouteError> {
         self.read(token, |cluster| Some(member_node(token, id, cluster.members.get(id)?)))
     }
 
-    fn read(&self, token: &str, find: impl FnOnce(&TokenCluster) -> Option<Node>) -> Result<Answer, AnswerError> {
+    fn read(&self, token: &str, find: impl FnOnce(&TokenCluster) -> Option<Node>) -> Result<FullResponse, RouteError> {
         let registry = self.store.registry();
         let cluster = registry.cluster(token).ok_or_else(|| RegistryError::not_found(format!("/{token}")))?;
         let node = find(cluster).ok_or_else(|| RegistryError::not_found(format!("/{token}")))?;
         Ok(json(StatusCode::OK, registry.index(), &Event { action: "get", node }))
     }
 
-    async fn register(&self, token: &str, id: &str, query: &str, form: &str) -> Result<Answer, AnswerError> {
+    async fn register(&self, token: &str, id: &str, query: &str, form: &str) -> Result<FullResponse, RouteError> {
         let field = |name| form::value(form, name).or_else(|| form::value(query, name));
         let must_exist = match field("prevExist").as_deref() {
             None | Some("") => None,
@@ -199,7 +199,7 @@ impl DiscoveryRoutes {
     }
 
     /// Waits for a registration: of member `id`, or of any member.
-    async fn wait(&self, token: &str, id: Option<&str>, query: &str) -> Result<Answer, AnswerError> {
+    async fn wait(&self, token: &str, id: Option<&str>, query: &str) -> Result<FullResponse, RouteError> {
         let mut changes = self.store.changes();
         let given = form::value(query, "waitIndex").and_then(|index| index.parse().ok()).filter(|index| *index > 0);
         let from = given.unwrap_or_else(|| self.store.registry().index() + 1);
@@ -228,11 +228,11 @@ impl DiscoveryRoutes {
         }
     }
 
-    fn refuse(&self, failure: &AnswerError) -> Answer {
+    fn refuse(&self, failure: &RouteError) -> FullResponse {
         let index = self.store.registry().index();
         let refusal = match failure {
-            AnswerError::Refused(refusal) => refusal,
-            AnswerError::Disk => {
+            RouteError::Refused(refusal) => refusal,
+            RouteError::Disk => {
                 &RegistryError { code: 300, message: "Raft Internal Error", cause: "the disk has failed".into() }
             }
         };
@@ -248,20 +248,20 @@ impl DiscoveryRoutes {
 }
 
 /// Why a request gets an error.
-enum AnswerError {
+enum RouteError {
     Refused(RegistryError),
     Disk,
 }
 
-impl From<RegistryError> for AnswerError {
+impl From<RegistryError> for RouteError {
     fn from(refusal: RegistryError) -> Self {
-        AnswerError::Refused(refusal)
+        RouteError::Refused(refusal)
     }
 }
 
-impl From<DiskFailure> for AnswerError {
+impl From<DiskFailure> for RouteError {
     fn from(_: DiskFailure) -> Self {
-        AnswerError::Disk
+        RouteError::Disk
     }
 }
 
@@ -275,23 +275,23 @@ fn member_node(token: &str, id: &str, registration: &Registration) -> Node {
     }
 }
 
-fn text(status: StatusCode, body: &str) -> Answer {
-    let mut answer = Response::new(Full::new(Bytes::from(body.to_owned())));
-    *answer.status_mut() = status;
-    answer.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static("text/plain; charset=utf-8"));
-    answer
+fn text(status: StatusCode, body: &str) -> FullResponse {
+    let mut response = Response::new(Full::new(Bytes::from(body.to_owned())));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static("text/plain; charset=utf-8"));
+    response
 }
 
-fn json(status: StatusCode, index: u64, body: &impl Serialize) -> Answer {
+fn json(status: StatusCode, index: u64, body: &impl Serialize) -> FullResponse {
     let mut body = serde_json::to_vec(body).expect("text and numbers can be encoded");
     body.push(b'\n');
-    let mut answer = Response::new(Full::new(Bytes::from(body)));
-    *answer.status_mut() = status;
-    answer.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static("application/json"));
-    with_index(answer, index)
+    let mut response = Response::new(Full::new(Bytes::from(body)));
+    *response.status_mut() = status;
+    response.headers_mut().insert(CONTENT_TYPE, http::HeaderValue::from_static("application/json"));
+    with_index(response, index)
 }
 
-fn with_index(mut answer: Answer, index: u64) -> Answer {
-    answer.headers_mut().insert("x-etcd-index", index.into());
-    answer
+fn with_index(mut response: FullResponse, index: u64) -> FullResponse {
+    response.headers_mut().insert("x-etcd-index", index.into());
+    response
 }
