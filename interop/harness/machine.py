@@ -148,7 +148,7 @@ class Host:
         file.write_text(text)
 
     def get(self, url: str, body: str | None = None) -> str:
-        """Requests a URL in the host's network. The answer must have the status 200."""
+        """Requests a URL in the host's network. The response must have the status 200."""
         post = [] if body is None else ["--data", body]
         return run_here([*self.network_only(), "curl", "--silent", "--show-error", "--fail-with-body", *post, url])
 

@@ -1,4 +1,4 @@
-"""A service that registers itself in etcd under a lease, with a common mistake: it does not read the answer to a renewal.
+"""A service that registers itself in etcd under a lease, with a common mistake: it does not read the response to a renewal.
 
     quorate-sim scenario scenarios/programs/lease-ends.scenario --real /usr/bin/etcd -- python3 scenarios/programs/my-service.py
 

@@ -6,7 +6,7 @@
 //! 1. [`run`] draws a plan from the seed and builds a [`world`]: clock, disks, network, machines.
 //! 2. It starts members and clients. Clients follow [`workloads`] while [`faults`] strike.
 //! 3. It heals a quorum, which must serve. Then it repairs everything, and waits until the cluster serves every client.
-//! 4. Each of the [`checkers`] decides if the answers that clients got can be true. They replay the writes on a
+//! 4. Each of the [`checkers`] decides if the responses that clients got can be true. They replay the writes on a
 //!    [`model`] of the store, which is simple and slow.
 //!
 //! Some seeds play a preset of the run instead, whose script chooses the faults: one of the [`exams`], a [`service`] run

@@ -74,7 +74,7 @@ impl LogCollector {
     /// Collects the log of this thread until the guard is dropped.
     pub(crate) fn install(self) -> DefaultGuard {
         // While a process has only one subscriber, tracing asks the thread that reaches a line first whether to log it,
-        // and keeps that answer for all threads. A thread without a collector would silence the line in this one.
+        // and keeps that result for all threads. A thread without a collector would silence the line in this one.
         static SECOND: LazyLock<Dispatch> = LazyLock::new(|| Dispatch::new(LogCollector::default()));
         LazyLock::force(&SECOND);
         tracing::subscriber::set_default(self)

@@ -1,5 +1,5 @@
 //! A preset is a run whose cluster and faults are not drawn from all that is possible, because its script checks exact
-//! times or answers. Otherwise it is a run like any other: it heals, is audited, and meets all checkers.
+//! times or responses. Otherwise it is a run like any other: it heals, is audited, and meets all checkers.
 
 use std::sync::Arc;
 

@@ -4,8 +4,8 @@
 //! kind, and each kind has fields of its own:
 //!
 //! - `operation`: `client`, `start_ns`, `end_ns`; `call`, which is `range`, `put`, `delete`, `txn` or `compact`;
-//!   `request`; and one of `answer`, `refused` (`{"code":N,"message":TEXT}`) and `unknown` (`true`).
-//! - `tap`: `revision`, `changed`. These are the changes of a revision that no answered write claims: each key with its
+//!   `request`; and one of `response`, `refused` (`{"code":N,"message":TEXT}`) and `unknown` (`true`).
+//! - `tap`: `revision`, `changed`. These are the changes of a revision that no served write claims: each key with its
 //!   row, or with null if it was deleted.
 //! - `crash`: `at_ns`.
 //! - `healed`: `at_ns`, `limit_ns`, `clients`. From this time on, each of these clients must be served within the
@@ -13,9 +13,9 @@
 //! - `hash`: `member`, `revision`, `compact_revision`, `hash`.
 //! - `complaint`: `text`, a failure of a member that nothing excuses.
 //!
-//! Times are nanoseconds of one clock that never goes back. Messages (requests, answers, rows) are encoded as protobuf.
-//! Encoded messages and keys are written in hexadecimal. `refused` is only for errors that promise that nothing was
-//! changed, and that the checkers can judge. An error that promises nothing is `unknown`.
+//! Times are nanoseconds of one clock that never goes back. Messages (requests, responses, rows) are encoded as
+//! protobuf. Encoded messages and keys are written in hexadecimal. `refused` is only for errors that promise that
+//! nothing was changed, and that the checkers can judge. An error that promises nothing is `unknown`.
 
 use bytes::Bytes;
 use prost::Message;

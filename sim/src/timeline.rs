@@ -110,7 +110,7 @@ pub enum Deed {
     /// Kills the process and replaces the disk by an empty one.
     Wipe(MachineSelector),
     /// Lets the member run on outside the cluster: only the timeline still calls it, and the checkers do not judge its
-    /// answers.
+    /// responses.
     SetApart(MachineSelector),
     /// Declares that all data which this member lacks is lost. The checkers then do not demand that data.
     DeclareLost(MachineSelector),
@@ -181,7 +181,7 @@ pub enum ProgramDeed {
     Reconnect,
     /// Revokes the leases that it was granted.
     RevokeLeases,
-    /// Closes a connection after a write has taken effect, and before its answer has arrived.
+    /// Closes a connection after a write has taken effect, and before its response has arrived.
     LoseResponse,
     /// Cuts the member at which it watches, or which it has called last, off from the other members.
     IsolateMember,
@@ -253,7 +253,7 @@ pub enum TimelineCall {
     Get {
         /// The key.
         key: String,
-        /// True for a serializable read, which the called member answers from its own state.
+        /// True for a serializable read, which the called member serves from its own state.
         local: bool,
         /// The value that the scenario demands, if any; an inner `None` demands that the key does not exist.
         is: Option<Option<String>>,
@@ -349,7 +349,7 @@ pub enum WantedResult {
     Success,
     /// Any result.
     Anything,
-    /// The call is refused or not answered, and the error contains these words.
+    /// The call is refused or gets no response, and the error contains these words.
     Failure(Option<String>),
 }
 
@@ -426,7 +426,7 @@ pub enum Condition {
     NoLeader,
     /// This member leads.
     Leads(MachineSelector),
-    /// These members answer linearizable reads.
+    /// These members serve linearizable reads.
     Serves(MachineSelector),
     /// The process has ended by itself, with these words if they are given.
     Ended(MachineSelector, Option<String>),

@@ -18,7 +18,7 @@ use quorate_sim::world::{World, in_world};
 
 const SEEDS: u64 = 20;
 
-/// Asks the server for a token until it answers, and returns its URL.
+/// Asks the server for a token until it responds, and returns its URL.
 async fn new_token(rt: &Rt, size: usize) -> String {
     let address = DiscoveryMachine::url().strip_prefix("http://").unwrap().parse().unwrap();
     loop {

@@ -70,7 +70,7 @@ async fn stop_while_waiting(world: Arc<World>) -> bool {
     let (cluster, machines) = founded(&world).await;
     let [old_leader, leaver, stayer] = &machines;
 
-    // The removal reaches the log of the leaving member, but its answer reaches no other member.
+    // The removal reaches the log of the leaving member, but its response reaches no other member.
     let rt = client_runtime(&world, 0);
     let (client, id) = (connect(&rt, old_leader).await, started(leaver).id().0);
     for (from, to) in [(old_leader, stayer), (stayer, old_leader), (leaver, old_leader)] {

@@ -1,5 +1,5 @@
 //! Two gRPC proxies that own keys (`--experimental-leasing-prefix`), while members and proxies die and links fail. All
-//! clients use the proxies, and must see linearizable answers.
+//! clients use the proxies, and must see linearizable responses.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -40,7 +40,7 @@ const FAULTS_FOR: Duration = Duration::from_secs(40);
 const CALM_FOR: Duration = Duration::from_secs(80);
 const CALL_LIMIT: Duration = Duration::from_secs(5);
 
-/// An answered read or write of a key. Versions are mod revisions; 0 means that the key did not exist.
+/// A served read or write of a key. Versions are mod revisions; 0 means that the key did not exist.
 #[derive(Clone, Debug)]
 struct Access {
     start: SimTime,
@@ -131,7 +131,7 @@ async fn use_keys(rt: Rt, client: u64, mut dice: Dice, until: SimTime, history: 
     }
 }
 
-/// Each version has one value, and no answer has an older version than one that was known before its call began.
+/// Each version has one value, and no response has an older version than one that was known before its call began.
 fn check(history: &[Access]) {
     for key in 0..KEYS {
         let mut values = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! A disk that does not answer for minutes. Its member's callers get an error in time.
+//! A disk that does not respond for minutes. Its member's callers get an error in time.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
 //! Generates Rust code from `proto/*.proto`, without protoc.
 //!
-//! Answers and events contain `mvccpb.KeyValue` messages. In the generated structs such a field is a `Bytes` with the
+//! Responses and events contain `mvccpb.KeyValue` messages. In the generated structs such a field is a `Bytes` with the
 //! *encoded* message. An absent message is empty; a real one never is, because keys are not empty. The bytes on the
-//! wire are the same. The store keeps each row as an encoded KeyValue, so a range copies rows into its answer without
+//! wire are the same. The store keeps each row as an encoded KeyValue, so a range copies rows into its response without
 //! decoding them, and a watch event is encoded once for all watchers. Code that needs the fields calls
 //! `KeyValue::decode`.
 

@@ -36,7 +36,7 @@ pub const PARSERS: &[Parser] = &[Parser {
     allowance: Allowance { fixed_bytes: 8 << 20, ..Allowance::TREE },
 }];
 
-/// Explains up to four logs that are separated by form feeds. No answer may pass a control character to a terminal.
+/// Explains up to four logs that are separated by form feeds. No response may pass a control character to a terminal.
 fn explain(input: &[u8]) {
     let mut reader = Reader::default();
     // What gzip unpacks is not in proportion to the input.

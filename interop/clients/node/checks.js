@@ -23,7 +23,7 @@ export async function waitUntil(name, condition) {
   check(name, condition(), true);
 }
 
-// Repeats `call` while no server answers. `call` must be idempotent.
+// Repeats `call` while no server responds. `call` must be idempotent.
 export async function persist(call) {
   const deadline = Date.now() + PATIENCE_MS;
   for (;;) {

@@ -1,5 +1,5 @@
 // Makes the calls of the group `judge` with the npm client `etcd3`. groups/clusters/judge/worker.go describes the orders
-// and the answers.
+// and the responses.
 
 import { randomBytes } from 'node:crypto';
 import { createInterface } from 'node:readline';

@@ -14,14 +14,14 @@ const COUNTS_MIN = 50;
 const PATIENCE_MS = 30_000;
 const [COMPARE_FAILED, EXISTS] = [101, 105];
 
-// A member that has lost its leader may take some seconds to answer.
+// A member that has lost its leader may take some seconds to respond.
 const client = new Etcd(process.argv.slice(2), { timeout: 2000 });
 const call = {};
 for (const name of ['get', 'set', 'compareAndSwap']) {
   call[name] = promisify(client[name]).bind(client);
 }
 
-// Repeats a call while no server answers it. etcd's own errors have a code.
+// Repeats a call while no server responds to it. etcd's own errors have a code.
 async function persist(attempt) {
   const deadline = Date.now() + PATIENCE_MS;
   for (;;) {

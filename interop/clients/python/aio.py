@@ -59,7 +59,7 @@ class Connection:
         self.client = self.connect()
 
     async def call(self, function):
-        """Calls `function` with the client, and again with another client while no server answers. So `function` must
+        """Calls `function` with the client, and again with another client while no server responds. So `function` must
         be idempotent."""
         deadline = asyncio.get_running_loop().time() + PATIENCE_SECS
         while True:

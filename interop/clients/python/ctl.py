@@ -38,7 +38,7 @@ class Etcdctl:
         self.lasting = []
 
     def run(self, *words, stdin=""):
-        """Returns the command's answer. None if it fails; then the outcome is unknown."""
+        """Returns the command's response. None if it fails; then the outcome is unknown."""
         command = [self.program, COMMAND_TIMEOUT, "--write-out=json", *words]
         done = subprocess.run(command, input=stdin, capture_output=True, text=True, env=self.environment)
         return json.loads(done.stdout) if done.returncode == 0 else None

@@ -53,7 +53,7 @@ class Connection:
         self.connect()
 
     def call(self, function):
-        """Calls `function` with the client, and again with another client while no server answers. So `function` must
+        """Calls `function` with the client, and again with another client while no server responds. So `function` must
         be idempotent."""
         deadline = time.monotonic() + PATIENCE_SECS
         while True:

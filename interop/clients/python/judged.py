@@ -1,6 +1,6 @@
 """Makes the calls of the group `judge` with a PyPI client: `judged.py etcd3|aetcd|etcd3gw`.
 
-groups/clusters/judge/worker.go describes the orders and the answers. Each client has its own virtual environment, so
+groups/clusters/judge/worker.go describes the orders and the responses. Each client has its own virtual environment, so
 only the chosen one is imported. No watch is started again: few programs do that.
 """
 

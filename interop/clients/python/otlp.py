@@ -1,7 +1,7 @@
 """A collector of traces, made of gRPC's server and the OpenTelemetry project's generated code.
 
     otlp.py collect PORT            prints each request as a line of JSON
-    otlp.py hang PORT               accepts requests, and never answers
+    otlp.py hang PORT               accepts requests, and never responds
     otlp.py get PORT KEY PARENT     reads a key at a member, with PARENT as the header traceparent
 """
 

@@ -12,7 +12,7 @@ from checks import check, have_leader_killed
 from worker import PATIENCE_SECS, Worker
 
 TTL_SECS = 8
-# A member that has lost its leader may take some seconds to answer.
+# A member that has lost its leader may take some seconds to respond.
 CALL_TIMEOUT_SECS = 2
 COUNT_EVERY_SECS = 0.02
 # Number of increments that must succeed after the leader's death.
@@ -20,7 +20,7 @@ COUNTS_AFTER_MIN = 50
 
 SHOP = "/shop"
 COUNTER, KEPT, FORSAKEN, LOCK = f"{SHOP}/orders", f"{SHOP}/web-1", f"{SHOP}/web-2", f"{SHOP}/lock"
-# What the servers answer while they have no leader. The client has a type for the second one only.
+# How the servers respond while they have no leader. The client has a type for the second one only.
 NO_LEADER = {300, 301}
 
 
@@ -45,7 +45,7 @@ class Connection:
         self.connect()
 
     def call(self, function):
-        """Calls `function` with the client, and again at another server while there is no answer."""
+        """Calls `function` with the client, and again at another server while there is no response."""
         deadline = time.monotonic() + PATIENCE_SECS
         while True:
             try:

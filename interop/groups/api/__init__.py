@@ -1,1 +1,1 @@
-"""The answers of each service, compared with etcd's."""
+"""The responses of each service, compared with etcd's."""

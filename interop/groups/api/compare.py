@@ -1,5 +1,5 @@
 """All services: Go tests in compare/ send the same requests to etcd 3.7 and to quorate, and compare every field of
-every answer. Some requests come from a list, others are generated from a seed."""
+every response. Some requests come from a list, others are generated from a seed."""
 
 import os
 

@@ -1,4 +1,4 @@
-"""Locks and elections: Go tests in concurrency/ compare every field of every answer of etcd 3.7 and quorate."""
+"""Locks and elections: Go tests in concurrency/ compare every field of every response of etcd 3.7 and quorate."""
 
 from harness import gotests, install
 

@@ -1,4 +1,4 @@
-"""Plain HTTP, mainly the JSON gateway, and gRPC's standard services: Go tests in http/ compare every answer of etcd 3.7
+"""Plain HTTP, mainly the JSON gateway, and gRPC's standard services: Go tests in http/ compare every response of etcd 3.7
 and quorate."""
 
 from harness import gotests, install

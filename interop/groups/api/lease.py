@@ -1,4 +1,4 @@
-"""Leases: compares etcdctl's output for etcd and for quorate. Go tests in lease/ compare every field of every answer.
+"""Leases: compares etcdctl's output for etcd and for quorate. Go tests in lease/ compare every field of every response.
 
 Each server chooses its own lease ids, so a command refers to a lease by its position: LEASE1 is the first one that was
 granted.

@@ -1,4 +1,4 @@
-"""Maintenance: Go tests in maintenance/ compare every field of every answer of etcd 3.7 and quorate."""
+"""Maintenance: Go tests in maintenance/ compare every field of every response of etcd 3.7 and quorate."""
 
 from harness import gotests, install
 

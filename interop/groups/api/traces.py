@@ -83,7 +83,7 @@ def flags(port: int, rate: int, prefix: str = "--") -> list[str]:
 
 
 def post(server: Server, path: str, body: Json, times: int = 1) -> float:
-    """Calls the JSON gateway, and reads the first line of the answer. Returns the longest duration."""
+    """Calls the JSON gateway, and reads the first line of the response. Returns the longest duration."""
     longest = 0.0
     with closing(http.client.HTTPConnection("127.0.0.1", server.client_port, timeout=20)) as connection:
         for _ in range(times):

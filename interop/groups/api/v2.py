@@ -1,5 +1,5 @@
 """The v2 API: Go tests in v2/ send the same requests to etcd 3.4 and to quorate, and compare status, headers and body of
-every answer. Some requests come from a list, others are generated from a seed. Then the PyPI client `python-etcd`."""
+every response. Some requests come from a list, others are generated from a seed. Then the PyPI client `python-etcd`."""
 
 import os
 

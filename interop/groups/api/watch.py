@@ -1,5 +1,5 @@
 """Watches: compares the output of Debian's etcdctl for etcd and for quorate. Go tests in watch/ compare every field of
-every answer with etcd 3.7.
+every response with etcd 3.7.
 
 Each scenario starts an `etcdctl watch`, waits until the server's metric shows its watchers, runs commands, and compares
 the output of the watch.

@@ -285,7 +285,7 @@ def check_v2(report, options, work):
 
 
 def v2_answers(report, binary, flags, work, ports, client_port):
-    """Starts etcd 3.4 with the v2 API and a proxy in front of it. Returns the answers to all requests."""
+    """Starts etcd 3.4 with the v2 API and a proxy in front of it. Returns the responses to all requests."""
     work.mkdir()
     label = f"--proxy of {work.name.removeprefix('v2-')}"
     member = Server(install.etcd(), work / "member", ports, flags=["--logger=zap", "--enable-v2"])
@@ -338,7 +338,7 @@ def v2_answers(report, binary, flags, work, ports, client_port):
 
 
 def v2_answer(method, path, body, endpoint):
-    """The parts of an answer that must be equal: status, body, and the headers except those of Go's server."""
+    """The parts of a response that must be equal: status, body, and the headers except those of Go's server."""
     status, headers, text = request(method, endpoint + path, body)
     kept = sorted((name.lower(), value) for name, value in headers.items() if name.lower() not in ("date", "content-length", "transfer-encoding", "connection"))
     return status, MASKED_TIME.sub(r'"\1":*', text), kept

@@ -69,7 +69,7 @@ def write_until_killed(server, prefix, acks, kill_after_secs):
 
 
 def restart_secs(server, key):
-    """Starts the server. Returns the time until it answered a linearizable get of `key`."""
+    """Starts the server. Returns the time until it served a linearizable get of `key`."""
     waiting = subprocess.Popen(
         [str(install.go_build("load")), "await", "-endpoint", server.endpoint, "-key", key],
         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,

@@ -5,7 +5,7 @@ and each put asks for the previous value. So the trace shows three events for pu
 
     W  the end of the write of value i to a file of the log
     S  the end of an fdatasync (or fsync) of that file which began after W and succeeded
-    A  the beginning of the write of value i-1 to a socket; only the answer to put i contains that value
+    A  the beginning of the write of value i-1 to a socket; only the response to put i contains that value
 
 W < S < A must hold for each put. With --unsafe-no-fsync the same check must fail. Otherwise it would prove nothing.
 """

@@ -196,7 +196,7 @@ def check_cluster(report: Report, image: Image, work: Path, full: bool) -> None:
     [container] = stateful["spec"]["template"]["spec"]["containers"]
     user = stateful["spec"]["template"]["spec"]["securityContext"]["runAsUser"]
     names = [f"{stateful['metadata']['name']}-{number}" for number in range(MEMBERS)]
-    # The name service of a Kubernetes cluster answers with these names.
+    # The name service of a Kubernetes cluster responds with these names.
     hosts = "127.0.0.1 localhost\n" + "".join(
         f"10.0.0.{number} {name}.{stateful['spec']['serviceName']}.test.svc\n" for number, name in enumerate(names, 1)
     )

@@ -83,7 +83,7 @@ def revision_of(host: Machine) -> int:
 
 
 def stored(host: Machine, lease: str, compacted: int, revision: int) -> dict[str, Any]:
-    """What a member answers about everything that `fill` has stored."""
+    """A member's responses about everything that `fill` has stored."""
     return {
         "keys": keys_at(host, revision),
         "history": keys_at(host, compacted),

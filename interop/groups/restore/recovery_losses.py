@@ -130,7 +130,7 @@ def check_emptied(report: Report, tools: Tools) -> None:
     with tools.member("emptied-member", "--archive", archive) as member:
         write(tools, member, 5)
         until("the member has checked the archive", lambda: list(archive.glob("*/head")))
-        # Long enough for the writer to answer the first failed check with a snapshot.
+        # Long enough for the writer to respond to the first failed check with a snapshot.
         write(tools, member, 45)
         archive.rename(tools.work / "emptied-away")
         (archive / "series").mkdir(parents=True)

@@ -340,7 +340,7 @@ def check_names(report: Report, options: argparse.Namespace, work: Path, authori
 
 
 def serve_names(dns: socket.socket, names: list[str]) -> None:
-    """Answers each query with these names of an address, until the socket is closed."""
+    """Responds to each query with these names of an address, until the socket is closed."""
     encoded = [b"".join(bytes([len(label)]) + label.encode() for label in name.split(".")) + b"\0" for name in names]
     records = b"".join(struct.pack(">HHHIH", 0xC00C, 12, 1, 60, len(name)) + name for name in encoded)
     with contextlib.suppress(OSError):

@@ -62,7 +62,7 @@ def log_in(server):
 
 
 def call(server, method, request, token=None):
-    """Calls a method through the JSON gateway. Returns the status and the answer."""
+    """Calls a method through the JSON gateway. Returns the status and the response."""
     headers = {"Authorization": token} if token else {}
     request = urllib.request.Request(f"{server.endpoint}/v3/{method}", json.dumps(request).encode(), headers)
     try:

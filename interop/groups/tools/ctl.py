@@ -256,7 +256,7 @@ def check_authority(report: Report, options: argparse.Namespace, work: Path, new
             for endpoint, wanted in [(f"http://{name}", name), (f"unix://{socket}", socket.name), (f"unix:{socket.name}", socket.name)]:
                 known = len(server.log_text())
                 subprocess.run([program, "--endpoints", endpoint, "put", "a", "1"], capture_output=True, check=True, cwd=work)
-                # The server writes its log on another thread, so the line may come after the answer.
+                # The server writes its log on another thread, so the line may come after the response.
                 deadline = time.monotonic() + 10
                 while not (sent := set(re.findall(r'":authority" = "(.*)"', server.log_text()[known:]))) and time.monotonic() < deadline:
                     time.sleep(0.05)

@@ -74,12 +74,12 @@ func (a *APIServer) Kill() {
 	a.process.Wait()
 }
 
-// Call makes a request about a resource of the namespace `default`, and returns the answer.
+// Call makes a request about a resource of the namespace `default`, and returns the response.
 func (a *APIServer) Call(method, resource, body string) ([]byte, error) {
 	return a.CallPath(method, "/api/v1/namespaces/default/"+resource, body)
 }
 
-// CallPath makes a request to any path, and returns the answer.
+// CallPath makes a request to any path, and returns the response.
 func (a *APIServer) CallPath(method, path, body string) ([]byte, error) {
 	request, err := http.NewRequest(method, a.url+path, strings.NewReader(body))
 	if err != nil {

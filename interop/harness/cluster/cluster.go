@@ -106,7 +106,7 @@ func (c *Cluster) Start() {
 	c.AwaitReady()
 }
 
-// AwaitReady waits until every member answers a linearizable read.
+// AwaitReady waits until every member serves a linearizable read.
 func (c *Cluster) AwaitReady() {
 	c.t.Helper()
 	for _, m := range c.Members {

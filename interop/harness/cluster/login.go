@@ -70,7 +70,7 @@ func (l *login) call(ctx context.Context, method string, request, reply any, con
 	return call(identified, method, request, reply, conn, options...)
 }
 
-// stream uses the token of an earlier call. A watch is refused in its first answer, so it could not be repeated here.
+// stream uses the token of an earlier call. A watch is refused in its first response, so it could not be repeated here.
 func (l *login) stream(ctx context.Context, kind *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, options ...grpc.CallOption) (grpc.ClientStream, error) {
 	identified, _ := l.identified(ctx)
 	return open(identified, kind, conn, method, options...)

@@ -20,7 +20,7 @@ const RequestMax = 2 * ElectionTimeout
 const attemptMax = ElectionTimeout
 
 // retryAfter is the pause of clientv3 between two attempts. While etcd hands over leadership, it drops requests that
-// other members forward to it, without an answer.
+// other members forward to it, without a response.
 const retryAfter = 25 * time.Millisecond
 
 // Gauge judges requests of clients while members are added and removed. A request may take at most RequestMax, and may

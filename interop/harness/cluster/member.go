@@ -88,7 +88,7 @@ type Member struct {
 	exit error
 }
 
-// ID returns the member's id from one of its answers.
+// ID returns the member's id from one of its responses.
 func (m *Member) ID(ctx context.Context) (uint64, error) {
 	status, err := m.Status(ctx)
 	if err != nil {
@@ -265,7 +265,7 @@ func (m *Member) HTTP() *http.Client {
 	return &http.Client{Transport: &http.Transport{TLSClientConfig: m.settings(), DisableKeepAlives: true}}
 }
 
-// KV returns the generated client, which does not process the answers.
+// KV returns the generated client, which does not process the responses.
 func (m *Member) KV() etcdserverpb.KVClient {
 	return etcdserverpb.NewKVClient(m.Client().ActiveConnection())
 }
@@ -275,7 +275,7 @@ func (m *Member) Status(ctx context.Context) (*clientv3.StatusResponse, error) {
 	return m.Client().Status(ctx, m.ClientURL)
 }
 
-// AwaitReady waits until the member answers a linearizable read.
+// AwaitReady waits until the member serves a linearizable read.
 func (m *Member) AwaitReady() error {
 	deadline := time.Now().Add(startTimeout)
 	for {

@@ -19,7 +19,7 @@ import (
 // no connection. After the repair, waiting bytes are delivered if both ends are still connected.
 //
 // Links can be broken for each direction. What A sends to B travels on connections that A has opened, and in the
-// answers on connections that B has opened. To find out which member has opened a connection, the proxy looks for the
+// responses on connections that B has opened. To find out which member has opened a connection, the proxy looks for the
 // process that owns the socket.
 type Network struct {
 	// Delay is the time that bytes need in each direction. Set it before the members start.

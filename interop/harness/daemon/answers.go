@@ -12,7 +12,7 @@ func Failure(err error) string {
 	return fmt.Sprintf("%s: %q", status.Code(err), status.Convert(err).Message())
 }
 
-// Header formats the header of an answer without the values that always differ between two servers.
+// Header formats the header of a response without the values that always differ between two servers.
 func Header(h *etcdserverpb.ResponseHeader) string {
 	if h == nil {
 		return "no header"

@@ -15,7 +15,7 @@ type Server struct {
 	Conn *grpc.ClientConn
 }
 
-// Connect connects to a server until the end of the test, and waits until it answers a linearizable read.
+// Connect connects to a server until the end of the test, and waits until it serves a linearizable read.
 func Connect(t *testing.T, name, endpoint string) Server {
 	t.Helper()
 	s := Server{name, Dial(t, endpoint)}

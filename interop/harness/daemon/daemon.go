@@ -73,7 +73,7 @@ func (d *Daemon) WALDir() string { return filepath.Join(d.dataDir, "member", "wa
 // LogPath returns the path of the server's log.
 func (d *Daemon) LogPath() string { return d.dataDir + ".log" }
 
-// Start starts the server, and waits until it answers a linearizable read.
+// Start starts the server, and waits until it serves a linearizable read.
 func (d *Daemon) Start(t *testing.T) {
 	t.Helper()
 	binary := os.Getenv("QUORATE_SERVER")
@@ -131,7 +131,7 @@ func (d *Daemon) waitForAnswer() error {
 		_, err := client.Get(ctx, "any")
 		cancel()
 		switch {
-		// A server that asks for a login answers, too.
+		// A server that asks for a login responds, too.
 		case err == nil || errors.Is(err, rpctypes.ErrUserEmpty):
 			return nil
 		case time.Now().After(deadline):

@@ -2,7 +2,7 @@ package daemon
 
 import "testing"
 
-// CompareTranscripts checks that two servers have given the same answers, line by line.
+// CompareTranscripts checks that two servers have given the same responses, line by line.
 func CompareTranscripts(t *testing.T, theirs, ours []string) {
 	t.Helper()
 	for number := range max(len(theirs), len(ours)) {

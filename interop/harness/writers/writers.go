@@ -1,7 +1,7 @@
 // Package writers puts load on a server that will be killed, and records the acknowledged writes.
 //
-// Each writer puts one key after the other, waits for each answer, and stops at its first error. No key is used twice,
-// and the value follows from the key. So the state after a crash can be checked without further records: each
+// Each writer puts one key after the other, waits for each response, and stops at its first error. No key is used
+// twice, and the value follows from the key. So the state after a crash can be checked without further records: each
 // acknowledged put must be there with its value and revision. Of the other puts, only the one that each writer had in
 // flight may be there, and it must be complete.
 package writers

@@ -110,7 +110,7 @@ struct AlarmCalls<'a> {
     taken_back: Vec<&'a AlarmCall>,
     /// In this time members may take the alarm back by themselves.
     may_clear: Option<Range<SimTime>>,
-    /// When a member first began to take the alarm back. As with an unanswered call, that may take effect at any later time.
+    /// When a member first began to take the alarm back. Like a lost call, that may take effect at any later time.
     disarmed_from: Option<SimTime>,
 }
 
@@ -192,7 +192,7 @@ mod tests {
         history.raise(ONE).raise(OTHER).take_back(ONE).put("k", "1");
         let said = judged(&history).unwrap_err();
         assert!(said.contains("no call has taken the alarm back since") && said.contains("Put"), "{said}");
-        // The call may have taken effect before its client had the answer.
+        // The call may have taken effect before its client had the response.
         history.take_back(OTHER);
         history.alarms.last_mut().unwrap().start = SimTime::default();
         assert_eq!(judged(&history), Ok(()));

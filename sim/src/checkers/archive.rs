@@ -13,7 +13,7 @@ use crate::world::clock::SimTime;
 pub struct ArchiveEvidence {
     /// A revision that the healed cluster has not made restorable in time.
     pub lacking: Option<i64>,
-    /// Each wrong answer of `archive verify`.
+    /// Each wrong verdict of `archive verify`.
     pub faults: Vec<String>,
     /// The restores.
     pub restores: Vec<Restore>,

@@ -1,5 +1,5 @@
 //! The checker `connections`: as long as a member serves, it never ends the connection of a client. Calls that are
-//! answered, given up, late or numerous must not disturb the other calls and watches on their connection.
+//! served, given up, late or numerous must not disturb the other calls and watches on their connection.
 //!
 //! This holds for the clients of the simulator, which follow all rules of HTTP/2. A connection may still end because
 //! the network breaks it, the member's process dies, or the client closes it. It may also end if the member's clock

@@ -79,7 +79,7 @@ pub fn everything() -> pb::RangeRequest {
 }
 
 impl DoctoredHistory {
-    /// Makes the call `request`, and gives it the true answer.
+    /// Makes the call `request`, and gives it the true response.
     pub fn call(&mut self, request: KvRequest) -> &mut Self {
         let outcome = match self.model.execute(&request) {
             Ok(mut response) => {
@@ -123,7 +123,7 @@ impl DoctoredHistory {
         self
     }
 
-    /// The header that an answer would have now.
+    /// The header that a response would have now.
     pub fn header(&self) -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader { cluster_id: 1, member_id: 2, raft_term: 3, revision: self.model.revision() })
     }
@@ -186,7 +186,7 @@ impl DoctoredHistory {
         self.happens(keys.into_iter().map(|key| (key, None)).collect())
     }
 
-    /// Adds a revision that changes `diff`, and that no answered call claims.
+    /// Adds a revision that changes `diff`, and that no served call claims.
     pub fn happens(&mut self, diff: RevisionDiff) -> &mut Self {
         if !diff.is_empty() {
             self.model.apply_diff(&diff).expect("rows decode");
@@ -195,7 +195,7 @@ impl DoctoredHistory {
         self
     }
 
-    /// Asks for a lock. Its key is put, and the answer says that the caller owns the lock.
+    /// Asks for a lock. Its key is put, and the response says that the caller owns the lock.
     pub fn lock(&mut self, name: &str, lease: i64) -> &mut Self {
         let request = LockRequest::Lock(v3lockpb::LockRequest { name: name.to_owned().into(), lease });
         let mut call = self.call_of(request, LockCallResponse::Unlock(v3lockpb::UnlockResponse::default()));
@@ -274,7 +274,7 @@ impl DoctoredHistory {
         self
     }
 
-    /// The answer to a Leader request at this moment, or `None` if the election has no leader.
+    /// The response to a Leader request at this moment, or `None` if the election has no leader.
     fn leader_now(&self, name: &str) -> Option<v3electionpb::LeaderResponse> {
         let rows = self.model.rows_with_prefix(&queue::prefix(name.as_bytes()), self.model.revision());
         let first = rows.into_iter().min_by_key(|row| row.create_revision)?;
@@ -309,7 +309,7 @@ impl DoctoredHistory {
         self
     }
 
-    /// Calls the Auth service, and gets this answer.
+    /// Calls the Auth service, and gets this response.
     pub fn auth(&mut self, request: AuthRequest, response: AuthResponse) -> &mut Self {
         let call = self.call_of(request, response);
         self.auth.push(call);
@@ -321,7 +321,7 @@ impl DoctoredHistory {
         self.auth(request, AuthResponse::Changed)
     }
 
-    /// Makes the call `request` as `user`, who has just logged in, and gives it the true answer.
+    /// Makes the call `request` as `user`, who has just logged in, and gives it the true response.
     pub(crate) fn call_as(&mut self, user: &str, request: KvRequest) -> &mut Self {
         let since = at_ms(self.now_ms);
         let needs = request.needs();
@@ -360,7 +360,7 @@ impl DoctoredHistory {
         self.last().response().expect("it was answered").clone()
     }
 
-    /// Changes the last answer.
+    /// Changes the last response.
     pub(crate) fn doctor_last(&mut self, falsify: impl FnOnce(&mut KvResponse)) {
         let Outcome::Served(response) = &mut self.last().outcome else { panic!("the last call was not answered") };
         falsify(response);
@@ -401,7 +401,7 @@ impl DoctoredHistory {
         self.alarm(AlarmAction::Deactivate, accused, &[accused])
     }
 
-    /// Lists the alarms, with an answer that names these members.
+    /// Lists the alarms, with a response that names these members.
     pub(crate) fn list_alarms(&mut self, accused: &[u64]) -> &mut Self {
         self.alarm(AlarmAction::Get, 0, accused)
     }

@@ -70,7 +70,7 @@ struct AckedPut<'a> {
     newest: &'a Operation,
 }
 
-/// For each key its acknowledged puts, in the order of their answers.
+/// For each key its acknowledged puts, in the order of their responses.
 fn acked_puts(operations: &[Operation]) -> BTreeMap<&Bytes, Vec<AckedPut<'_>>> {
     let mut acked: BTreeMap<&Bytes, Vec<AckedPut>> = BTreeMap::new();
     for operation in operations {

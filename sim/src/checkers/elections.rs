@@ -1,9 +1,9 @@
 //! The checker `elections`: at each revision an election has at most one leader, the owner of its oldest key.
 //!
-//! - A Campaign is answered when all older keys of the election are gone. (If the caller's own lease ends meanwhile,
+//! - A Campaign is served when all older keys of the election are gone. (If the caller's own lease ends meanwhile,
 //!   etcd does not report that.)
-//! - A Proclaim has put its value at the revision in its answer. A Leader call returns the leader at the revision in
-//!   its answer.
+//! - A Proclaim has put its value at the revision in its response. A Leader call returns the leader at the revision in
+//!   its response.
 //! - An observer is told of each leader that it finds, and of each value that this leader proclaims, in order.
 //! - If a request is refused because there is no leader, or because its key does not lead, this was true at some moment
 //!   of the call.
@@ -89,7 +89,7 @@ impl ElectionJudge<'_> {
         }
     }
 
-    /// Checks a successful campaign. `at` is the revision of its answer, at which its key was in the queue.
+    /// Checks a successful campaign. `at` is the revision of its response, at which its key was in the queue.
     fn won(
         &self,
         call: &ElectionCall,

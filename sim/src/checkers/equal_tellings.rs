@@ -1,5 +1,5 @@
-//! The checker `equal_tellings`: at the end of a run all members give clients the same answers about the cluster, and
-//! each reports its own name and URLs correctly. After a restart of all members the answers are the same, except that
+//! The checker `equal_tellings`: at the end of a run all members give clients the same responses about the cluster, and
+//! each reports its own name and URLs correctly. After a restart of all members the responses are the same, except that
 //! leases may have ended.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb as pb;
 
 use super::{Case, Checker};
 
-/// One member's answers about the cluster: its members, alarms, version and leases.
+/// One member's responses about the cluster: its members, alarms, version and leases.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Telling {
     /// The name with which the member was started.
@@ -18,7 +18,7 @@ pub struct Telling {
     pub id: u64,
     /// The client URLs with which the member was started.
     pub client_urls: Vec<String>,
-    /// True if all members were restarted before this answer.
+    /// True if all members were restarted before this response.
     pub after_restart: bool,
     /// The list of members.
     pub members: Vec<pb::Member>,
@@ -43,7 +43,7 @@ impl Telling {
             == (&other.members, &other.alarms, &other.cluster_version, &other.leases)
     }
 
-    /// True if these answers are allowed after a restart of all members. `before` has the answers from before the
+    /// True if these responses are allowed after a restart of all members. `before` has the responses from before the
     /// restart.
     fn may_follow(&self, before: &Self) -> bool {
         let is_known = |(id, lease): (&i64, &(i64, Vec<Bytes>))| before.leases.get(id) == Some(lease);
@@ -91,7 +91,7 @@ mod tests {
         pb::Member { id, name: format!("m{id}"), client_ur_ls: client_urls, ..Default::default() }
     }
 
-    /// The answers of two members, before and after a restart of both.
+    /// The responses of two members, before and after a restart of both.
     fn tellings() -> Vec<Telling> {
         let telling = |(id, after_restart)| Telling {
             by: format!("m{id}"),

@@ -1,14 +1,14 @@
-//! The checker `linearizable`: a single store that executes one request at a time could have given all answers. Answers
-//! contain revisions, so the order need not be searched.
+//! The checker `linearizable`: a single store that executes one request at a time could have given all responses.
+//! Responses contain revisions, so the order need not be searched.
 //!
-//! 1. The writes are replayed in the order of their revisions (see [`Replay`]). The model must give every answer, byte
-//!    for byte.
-//! 2. Every read is answered at the revision in its header. The model must give the same answer there.
-//! 3. Real time must agree. No answer depends on a write that had not begun. No linearizable answer misses a write that
-//!    was answered before the call began. If write A was answered before write B began, B does not get a lower revision
-//!    than A.
+//! 1. The writes are replayed in the order of their revisions (see [`Replay`]). The model must give every response,
+//!    byte for byte.
+//! 2. Every read is served at the revision in its header. The model must give the same response there.
+//! 3. Real time must agree. No response depends on a write that had not begun. No linearizable response misses a write
+//!    that was served before the call began. If write A was served before write B began, B does not get a lower
+//!    revision than A.
 //!
-//! A refusal contains no revision. It must be correct at some revision between the last write that was answered before
+//! A refusal contains no revision. It must be correct at some revision between the last write that was served before
 //! the call began and the last write that began before the call ended. Compactions are judged by time, too: a read that
 //! begins after a compaction cannot see the compacted revisions, and a request is refused as compacted only if a
 //! compaction that explains this had begun.
@@ -29,7 +29,7 @@ use crate::history::{KvOp, KvRequest, KvResponse, Operation, Outcome, is_filled}
 use crate::world::clock::SimTime;
 use crate::world::loss::DeclaredLoss;
 
-/// Checks that the answers of the KV service are linearizable.
+/// Checks that the responses of the KV service are linearizable.
 pub struct LinearizableChecker;
 
 impl Checker for LinearizableChecker {

@@ -1,9 +1,9 @@
 //! The checker `locks`: at each revision a lock has at most one owner.
 //!
 //! A client that asks for a lock puts a key of its own, attached to its lease. The oldest key owns the lock until an
-//! Unlock or the end of the lease deletes it. So the answer to a Lock contains a revision at which the caller's key
-//! exists, under its lease, and no older key of the lock does. The answer to an Unlock contains a revision at which the
-//! key is gone. Real time must agree with both.
+//! Unlock or the end of the lease deletes it. So the response to a Lock contains a revision at which the caller's key
+//! exists, under its lease, and no older key of the lock does. The response to an Unlock contains a revision at which
+//! the key is gone. Real time must agree with both.
 //!
 //! It follows that two clients never own a lock at the same revision, and that the second becomes the owner only after
 //! the first has lost its key. The replay finds the call or the lease that deleted that key, and the checker `leases`
@@ -115,7 +115,7 @@ mod tests {
         assert_eq!(verdict(&history), Ok(()), "another lock");
         history.lock("door", OTHER);
         assert!(verdict(&history).unwrap_err().contains("another client owns the lock"));
-        // The second client waits, and gets its answer after the first has released the lock.
+        // The second client waits, and gets its response after the first has released the lock.
         history.unlock("door", ONE);
         let header = history.header();
         change_response(&mut history.locks[2], |response| response.header = header);
@@ -143,7 +143,7 @@ mod tests {
             change_response(&mut locks[0], |response| response.header.as_mut().unwrap().revision = 3);
             locks[0].end = locks[0].start;
         });
-        // An owner that asks again is answered at once, but not with an old revision.
+        // An owner that asks again is served at once, but not with an old revision.
         must_say("a stale answer: revision 3 existed before", |locks| {
             let (start, end) = (SimTime::from_nanos(8_000_000), SimTime::from_nanos(9_000_000));
             locks.push(LockCall { start, end, ..locks[0].clone() });

@@ -1,4 +1,4 @@
-//! The checker `members`: a linearizable list of members contains every change that was answered before the call began.
+//! The checker `members`: a linearizable list of members contains every change that was served before the call began.
 //! An added member is in it, a removed one is not, a promoted learner votes, and each member has the URLs that it was
 //! given last. A learner becomes a voter only by a promotion, and no member stops as removed unless it is. Only a member
 //! whose log has met a mishap may go without a call, until its machine has a sound one again.
@@ -19,9 +19,9 @@ pub struct MembersChecker;
 /// The calls that changed one member. Refused calls are left out.
 #[derive(Default)]
 struct MemberCalls<'a> {
-    /// The first call whose answer lists this member.
+    /// The first call whose response lists this member.
     seen: Option<&'a OperatorCall>,
-    /// The first call whose answer lists it as a learner, unless it promotes itself. A standby never does.
+    /// The first call whose response lists it as a learner, unless it promotes itself. A standby never does.
     learned: Option<&'a OperatorCall>,
     /// When it has lost its log.
     forgot_at: Option<SimTime>,
@@ -93,7 +93,7 @@ fn listed(call: &OperatorCall) -> &[pb::Member] {
 }
 
 impl MemberCalls<'_> {
-    /// Checks the answer to `call` for this member. `member` is its entry in the list, or `None` if the list lacks it.
+    /// Checks the response to `call` for this member. `member` is its entry in the list, if the list has one.
     fn judge(&self, call: &OperatorCall, member: Option<&pb::Member>) -> Result<(), String> {
         let was_before = |change: &&OperatorCall| change.effective_end() < call.start;
         let Some(member) = member else {
@@ -116,7 +116,7 @@ impl MemberCalls<'_> {
             return Err(format!("it was a learner in {}, and no call has promoted it", learned.describe()));
         }
         let is_told = |urls: &[String]| urls == member.peer_ur_ls;
-        // The last update that was answered before the call began. The list may also show the URLs of any update that
+        // The last update that was served before the call began. The list may also show the URLs of any update that
         // may have taken effect after it.
         let last = self.updated.iter().filter(|(update, _)| was_before(update)).max_by_key(|(update, _)| update.start);
         let may_be = |(update, urls): &(&OperatorCall, &[String])| {
@@ -143,7 +143,7 @@ mod tests {
         pb::Member { id, peer_ur_ls: vec![url.to_owned()], is_learner, ..Default::default() }
     }
 
-    /// Makes one call after the other, with these answers.
+    /// Makes one call after the other, with these responses.
     fn judged(calls: Vec<(OperatorRequest, Option<Vec<pb::Member>>)>) -> Result<(), String> {
         let at = |ms: usize| SimTime::from_nanos(ms as u64 * 1_000_000);
         let call = |(number, (request, members)): (usize, (_, Option<_>))| OperatorCall {

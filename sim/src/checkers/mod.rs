@@ -119,7 +119,7 @@ pub struct Evidence {
     pub stops_as_removed: Vec<(String, u64, SimTime)>,
     /// True if learners become voters without a recorded call.
     pub learners_promote_themselves: bool,
-    /// True if each revision that no answer claims is taken from [`Self::committed`].
+    /// True if each revision that no response claims is taken from [`Self::committed`].
     pub is_untapped: bool,
     /// True if the revisions cannot be replayed, because some were skipped.
     pub lacks_revisions: bool,
@@ -191,7 +191,7 @@ pub struct Evidence {
     pub election_timeout_ms: u64,
     /// The largest clock errors of all members.
     pub clocks: ClockErrors,
-    /// The changes of revisions that no answered write claims, as they were read from the store.
+    /// The changes of revisions that no served write claims, as they were read from the store.
     pub taps: BTreeMap<i64, RevisionDiff>,
     /// The encoded request that made each revision, as members reported it when they applied it.
     pub committed: BTreeMap<i64, Vec<u8>>,
@@ -205,7 +205,7 @@ pub struct Evidence {
     pub compacted_before: i64,
     /// The declared losses, in order.
     pub losses: Vec<DeclaredLoss>,
-    /// For each loss that Quorate has survived: the highest revision in an answer before it.
+    /// For each loss that Quorate has survived: the highest revision in a response before it.
     pub told_before_losses: Vec<i64>,
     /// Calls that ended before this time rest only on entries that no loss has taken back. `None` if it is not known.
     pub kept_until: Option<SimTime>,
@@ -242,7 +242,7 @@ pub struct Evidence {
     pub tellings: Vec<Telling>,
     /// True if a member of the healed cluster did not catch up with the others in time.
     pub straggling: bool,
-    /// Each member with its revision when the wait for them has ended. `None` if it did not answer.
+    /// Each member with its revision when the wait for them has ended. `None` if it did not respond.
     pub revisions: Vec<(String, Option<i64>)>,
     /// True if the healed cluster could not reach a membership in which all members vote and run.
     pub unsettled: bool,
@@ -297,7 +297,7 @@ impl Evidence {
         self.operations.splice(0..0, requests.into_iter().map(unknown));
     }
 
-    /// Each revision that a client saw in an answer, an observation or an event, with the time at which it saw it.
+    /// Each revision that a client saw in a response, an observation or an event, with the time at which it saw it.
     fn sightings(&self) -> impl Iterator<Item = (i64, SimTime)> {
         let responses = self.operations.iter().filter_map(|call| Some((call.response()?.revision(), call.end)));
         let locks = self.locks.iter().filter_map(|call| Some((call.response()?.revision(), call.end)));
@@ -428,7 +428,7 @@ fn judge_by(checkers: Vec<Box<dyn Checker>>, evidence: &Evidence) -> Vec<Violati
     judged.filter_map(|(checker, verdict)| verdict.err().map(|what| Violation { checker, what })).collect()
 }
 
-/// Decodes a row of an answer or of an event.
+/// Decodes a row of a response or of an event.
 fn decode_row(row: &Bytes) -> Result<KeyValue, String> {
     KeyValue::decode(row.clone()).map_err(|error| format!("a row does not decode: {error}"))
 }

@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use crate::history::Operation;
 
 /// Checks that no call is told a smaller number than a call that had ended before it began. `told` lists the calls with
-/// the numbers in their answers, and `what` names the number in the error.
+/// the numbers in their responses, and `what` names the number in the error.
 pub(super) fn never_falls<'a, Q: Debug + 'a, A: Debug + 'a, N: Copy + Ord>(
     what: &str,
     told: impl Iterator<Item = (&'a Operation<Q, A>, N)>,

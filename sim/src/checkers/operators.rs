@@ -1,8 +1,8 @@
 //! The checker `operators`: what a member tells an operator about itself is true.
 //!
 //! - A running member has applied everything that it had applied before, even after a crash. So its revision, its term
-//!   and its indexes never go back. Its status is never behind its earlier answers to clients. Exception: the commit index
-//!   is not synced, so after a start a member may lack the last entries until it has had a leader.
+//!   and its indexes never go back. Its status is never behind its earlier responses to clients. Exception: the commit
+//!   index is not synced, so after a start a member may lack the last entries until it has had a leader.
 //! - All members name the same leader for a term.
 //! - At the same revision, and with the same compaction, all members have the same hash. Exception, as in etcd: if no
 //!   key exists at that revision, a compaction at that revision may give a second hash.
@@ -26,7 +26,7 @@ use crate::world::release::{Installed, Minor};
 /// Checks that members tell operators the truth about themselves.
 pub struct OperatorsChecker;
 
-/// The answer to a Status call.
+/// The response to a Status call.
 struct StatusCall<'a> {
     call: &'a OperatorCall,
     status: &'a pb::StatusResponse,

@@ -122,7 +122,7 @@ fn check_overshoot(truth: &Truth, tenant: &str, rows: &[Row]) -> Result<(), Stri
         let (mut stored, mut beyond, mut has_others) = (0, 0, false);
         for row in rows[..=at].iter().filter(|row| row.gone_at > compacted) {
             stored += row.bytes;
-            // A write that was answered later may have been admitted after a later compaction.
+            // A write that was served later may have been admitted after a later compaction.
             let is_counted = |other: &Operation| member_of(other) == member_of(call) && other.end <= call.end;
             if stored > LIMIT_BYTES && row.put_by.is_some_and(is_counted) {
                 beyond += row.bytes;

@@ -1,9 +1,9 @@
 //! The checker `revisions`: the revision never goes back, the term of a member never goes back, and no two writes get
 //! the same revision. That holds across a loss of writes, too.
 //!
-//! It works without the model. If a linearizable call begins after another one has ended, its answer does not contain a
-//! smaller revision. Terms are compared for each member separately, because a member that campaigns without success can
-//! have a higher term than a leader that has not heard of the campaign.
+//! It works without the model. If a linearizable call begins after another one has ended, its response does not contain
+//! a smaller revision. Terms are compared for each member separately, because a member that campaigns without success
+//! can have a higher term than a leader that has not heard of the campaign.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! The exam `any_request` draws requests from the protobuf descriptors, so each field of each method gets values that no
 //! client would combine.
 //!
-//! A member must answer or refuse each of them, and never blame itself. The run's checkers then judge what they have changed.
+//! A member must serve or refuse each of them, and never blame itself. The run's checkers then judge what they have changed.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const REQUESTS: usize = 300;
 const LEVELS: u32 = 5;
 
 const BYTES: [&[u8]; 7] = [b"\0", b"a", b"a", b"b", b"b/1", b"b0", b"\xff"];
-/// None is a peer URL, a version or `root`. These would change who may call, and who must answer.
+/// None is a peer URL, a version or `root`. These would change who may call, and who must respond.
 const STRINGS: [&str; 5] = ["a", "a", "b", "http://", "\0"];
 const NUMBERS: [i64; 9] = [i64::MIN, -1, 1, 1, 2, 3, 60, 1 << 33, i64::MAX];
 

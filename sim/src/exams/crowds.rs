@@ -1,5 +1,5 @@
 //! The exam `crowds`: clients ask for more than the member has memory or time for. They read slowly, give up and try
-//! again, or want many previous values. Their answers must be right, and other clients must not wait for them.
+//! again, or want many previous values. Their responses must be right, and other clients must not wait for them.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::world::clock::by;
 use crate::world::dice::Latency;
 
 pub async fn sit(mut bench: Bench) -> Verdict {
-    // An answer of 256 KiB takes turns as one of 32 MiB does in production.
+    // A response of 256 KiB takes turns as one of 32 MiB does in production.
     thresholds::switch_to(&[ThresholdOverride { name: "turn-bytes", values: vec![Some(16 << 10)] }]);
     bench.configure(|settings| (settings.member.inflight_bytes_max, settings.member.cache_bytes) = (4 << 20, 64 << 10));
     if bench.part(8) == 7 {
@@ -110,7 +110,7 @@ async fn churn(bench: &mut Bench, volume_bytes: u64) -> Verdict {
 }
 
 /// Clients pause in each kind of long read while another one writes. The writer loses nothing. The readers get their whole
-/// answers later, unless they are too many for the volume.
+/// responses later, unless they are too many for the volume.
 async fn pause_beside_a_writer(bench: &mut Bench) -> Verdict {
     const VOLUME_BYTES: u64 = 28 << 20;
     bench.disk(0).tune(|knobs| (knobs.capacity_bytes, knobs.log_capacity_bytes) = (Some(VOLUME_BYTES), Some(1 << 40)));
@@ -142,7 +142,7 @@ async fn pause_beside_a_writer(bench: &mut Bench) -> Verdict {
     let (data, digest) = file.split_last_chunk::<32>().ok_or("a paused snapshot is empty")?;
     demand(Sha256::digest(data)[..] == digest[..], "a paused snapshot has another digest")?;
 
-    // The one client that goes on reading outlasts a crowd whose answers do not fit.
+    // The one client that goes on reading outlasts a crowd whose responses do not fit.
     let mut crowd = stalled_lists(bench, 5).await?;
     for _ in 0..15 {
         crowd.push(bench.examiner(0).with_window(1000).begin(Method::Snapshot, &json!({})).await?);

@@ -134,7 +134,7 @@ async fn play(stage: &Stage, log: Log<'_>, trouble: &Trouble, mut dice: Dice) ->
 }
 
 /// Writes, reads and renews at one member until the trouble is over. Returns the longest wait, and the verdict on the
-/// answers.
+/// responses.
 async fn clients(scene: &Scene, machine: u64, wants_leader: bool, is_over: &Cell<bool>) -> (Duration, Verdict) {
     let examiner = scene.examiner(machine);
     let examiner = if wants_leader { examiner.with("hasleader", "true") } else { examiner };

@@ -1,6 +1,6 @@
 //! The exam `full_disk`: a member whose disk is nearly full steps aside. If the majority needs it, the cluster refuses new
 //! data, still serves everything else, and goes on by itself when there is room. If a disk is suddenly full, its member still
-//! answers reads.
+//! serves reads.
 
 use futures_util::future::join_all;
 use quorate_proto::etcdserverpb as pb;
@@ -69,7 +69,7 @@ impl Session {
         }
     }
 
-    /// After a while, a put must succeed or be refused as `has_room` says. Reads must be answered.
+    /// After a while, a put must succeed or be refused as `has_room` says. Reads must be served.
     async fn then_puts(&self, has_room: bool) -> Verdict {
         wait(A_WHILE_MS).await;
         let put = self.examiner.call::<pb::PutResponse>(Method::Put, &key("more")).await;

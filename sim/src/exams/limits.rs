@@ -14,7 +14,7 @@ use super::wire::{Ask, Call, Door, Examiner, base64, encoded};
 use crate::world::clock;
 use crate::world::disk::Death;
 
-/// The memory for large requests, and also for large answers.
+/// The memory for large requests, and also for large responses.
 const BUDGET_BYTES: usize = 100 << 10;
 
 /// Two messages of this size do not fit into the budget.
@@ -65,7 +65,7 @@ async fn take_all_descriptors(mut bench: Bench) -> Verdict {
 /// A watcher and a streamed range have more to get than fits into the largest message that clients take.
 async fn fall_behind(mut bench: Bench) -> Verdict {
     const KEYS: usize = 5;
-    // Current events reach a stream in answers of any size. Here old ones do.
+    // Current events reach a stream in responses of any size. Here old ones do.
     bench.configure(|host| host.member.watch_limits.response_bytes_max = 16 << 20);
     bench.found().await?;
     let examiner = bench.examiner(0);

@@ -47,7 +47,7 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     }
 }
 
-/// The member is alive and not ready, and no gRPC client gets an answer.
+/// The member is alive and not ready, and no gRPC client gets a response.
 async fn is_waiting(bench: &Bench, host: usize) -> Verdict {
     let probe = bench.examiner(host).at_port(METRICS_PORT);
     probe.get("/livez").await?.is(200, "ok\n")?;
@@ -113,7 +113,7 @@ async fn names_come_and_go(bench: &mut Bench) -> Verdict {
     let before = members(bench).await?;
     let own_name = std::mem::replace(&mut bench.hosts[SPARE].settings.member.name, "m2".to_owned());
     bench.refuses_to_start(SPARE, "has this name").await?;
-    // A process that claims the URL of a living member is not the one that answers there.
+    // A process that claims the URL of a living member is not the one that responds there.
     let others = bench.hosts[1].settings.member.advertise_peer_urls.clone();
     let own_urls = std::mem::replace(&mut bench.hosts[SPARE].settings.member.advertise_peer_urls, others);
     bench.launch(SPARE);

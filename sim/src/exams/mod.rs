@@ -1,4 +1,4 @@
-//! Exams: one script questions a cluster that nothing else disturbs, and knows each answer in advance.
+//! Exams: one script questions a cluster that nothing else disturbs, and knows each response in advance.
 //!
 //! Among faults and other clients many outcomes are possible, so checkers must accept them all. Here there is only one:
 //! the exact refusal, the exact time. An exam is a preset of the run: afterwards its cluster heals, and meets all checkers.
@@ -33,7 +33,7 @@ use crate::log::LogCollector;
 use crate::preset::{Script, Setup};
 use crate::world::World;
 
-/// The script of an exam. It leaves a cluster that can heal. The error says which answer was wrong.
+/// The script of an exam. It leaves a cluster that can heal. The error says which response was wrong.
 type OnBench = for<'a> fn(Bench, Log<'a>) -> LocalBoxFuture<'a, Verdict>;
 
 /// How an exam is played.
@@ -82,7 +82,7 @@ pub(crate) fn preset(world: &Arc<World>) -> (Setup, Script) {
     (bench::setup(founders), Box::new(move |stage, log| Box::pin(async move { script(stage, log).await })))
 }
 
-/// Reports the wrong answer of an exam, or else its wrong warnings.
+/// Reports the wrong response of an exam, or else its wrong warnings.
 fn judge(name: &str, verdict: Verdict, log: &LogCollector) -> Vec<Violation> {
     // Requests that are drawn at random may cause any warning.
     let check_warnings = |()| if name == "any_request" { Ok(()) } else { warnings::check(name, &log.lines()) };

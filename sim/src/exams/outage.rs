@@ -69,7 +69,7 @@ async fn fall_out_of_touch(bench: &mut Bench, leader: usize, follower: usize) ->
     let mut watcher = bench.examiner(follower).begin(Method::Watch, &watch).await?;
     watcher.more().await?;
     others().for_each(|other| world.net.cut(own, other));
-    // More appends than a leader sends without an answer.
+    // More appends than a leader sends without a response.
     let examiner = bench.examiner(leader);
     for _ in 0..300 {
         examiner.ask(Method::Put, &json!({"key": base64("b")})).await?;
@@ -82,7 +82,7 @@ async fn fall_out_of_touch(bench: &mut Bench, leader: usize, follower: usize) ->
     bench.stop(follower).await?;
     bench.launch(follower);
     wait(3000).await;
-    // It answers operators. Even a read of its own state waits until it has caught up.
+    // It responds to operators. Even a read of its own state waits until it has caught up.
     let (status, alone) = (bench.status(follower).await?, bench.examiner(follower));
     same("the leader and the errors", (status.leader, status.errors), (0, vec![Error::NoLeader.message().to_owned()]))?;
     alone.ask(Method::MemberList, &json!({})).await?;

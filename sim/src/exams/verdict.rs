@@ -1,4 +1,4 @@
-//! How an exam says that an answer is wrong.
+//! How an exam says that a response is wrong.
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
@@ -14,7 +14,7 @@ pub type Log<'a> = &'a dyn Fn() -> Vec<String>;
 /// The result of a part of an exam. The error says what was wrong.
 pub type Verdict<T = ()> = Result<T, String>;
 
-/// Without faults, every answer comes within this time.
+/// Without faults, every response comes within this time.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// The status of a call that has failed.

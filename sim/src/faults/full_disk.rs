@@ -3,7 +3,7 @@
 //!
 //! Its budget, that is what it may break and what must still hold: the disk has little free space, for as long as an
 //! operator would take to notice. Meanwhile the member may raise its alarm, so that the cluster refuses requests that
-//! need space. It may also stop, and fail to start. Reads that it answers must be right, and acknowledged writes must
+//! need space. It may also stop, and fail to start. Reads that it serves must be right, and acknowledged writes must
 //! stay. When there is room again, everything must go on without help.
 
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! includes it.
 //!
 //! Its budget, that is what it may break and what must still hold: one change at a time. The operator looks at the list
-//! of members before and after each change, and goes on although answers get lost. A machine whose member was removed
+//! of members before and after each change, and goes on although responses get lost. A machine whose member was removed
 //! gets an empty disk before a new member runs on it. The cluster itself must refuse a change that would cost it the
 //! quorum. Afterwards every acknowledged write must be on the remaining and the new members, and removed members must
 //! have no influence.
@@ -41,7 +41,7 @@ pub const STRIKES: &[&str] = &["member_added", "member_promoted", "member_remove
 /// The number of the client machine on which this fault's operator works.
 const OPERATOR: u64 = 50;
 
-/// How long the operator waits for an answer.
+/// How long the operator waits for a response.
 const PATIENCE: Duration = Duration::from_secs(8);
 
 /// How long to wait for a member that was added after all faults have ended. By then it has its snapshot, if it needs
@@ -126,7 +126,7 @@ pub struct Operator {
     was_refused: bool,
     /// The peer URLs of the members that were started to join by themselves, and are not listed yet.
     joining: Vec<String>,
-    /// Percent of changes after whose answer the power fails, while some members do not know of the change yet.
+    /// Percent of changes after whose response the power fails, while some members do not know of the change yet.
     crashes: u64,
 }
 
@@ -267,7 +267,7 @@ impl Operator {
         false
     }
 
-    /// Brings the machines in line with the list of members. They can differ if the answer to a change was lost. May
+    /// Brings the machines in line with the list of members. They can differ if the response to a change was lost. May
     /// promote a learner, too. False if no member returns the list now.
     async fn look(&mut self) -> bool {
         self.reconcile();
@@ -299,7 +299,7 @@ impl Operator {
     }
 
     /// Starts each member that was added but does not run on its machine yet, with an empty disk. This happens if the
-    /// answer to the addition got lost, or if the machine still has the data of a removed member. Until such a member
+    /// response to the addition got lost, or if the machine still has the data of a removed member. Until such a member
     /// runs, it may cost the cluster its quorum.
     fn reconcile(&self) {
         for (machine, members) in self.stage.cluster.awaited() {
@@ -336,7 +336,7 @@ impl Operator {
             self.dice.percent(learners) || may_be_refused || !self.stage.budget.affords_voter(cluster, machine);
         self.note(TimelineCall::Add(MachineSelector::Machine(machine.machine), is_learner));
         let request = pb::MemberAddRequest { peer_ur_ls: vec![machine.peer_url.clone()], is_learner };
-        // If the answer is lost, the next look at the list shows if the member was added.
+        // If the response is lost, the next look at the list shows if the member was added.
         let Some(OperatorResponse::Members(members)) = self.ask(OperatorRequest::Add(request)).await else { return };
         let members: Vec<_> = members.into_iter().map(|member| member.peer_ur_ls).collect();
         if machine.is_among(&members) {
@@ -435,7 +435,7 @@ impl Operator {
         }
     }
 
-    /// Sends `request` to a random member, and records the outcome. `None` if the member refused or did not answer in
+    /// Sends `request` to a random member, and records the outcome. `None` if it refused or did not respond in
     /// time.
     pub(super) async fn ask(&mut self, request: OperatorRequest) -> Option<OperatorResponse> {
         let (members, machine) = (self.stage.cluster.members(), self.pick_endpoint());
@@ -450,8 +450,8 @@ impl Operator {
         Some(response)
     }
 
-    /// Sends `request` to the member on `machine`, and records the outcome. `None` if the member refused or did not
-    /// answer in time.
+    /// Sends `request` to the member on `machine`, and records the outcome. `None` if it refused or did not
+    /// respond in time.
     pub(super) async fn ask_at(
         &mut self,
         machine: &Arc<MemberMachine>,
@@ -477,7 +477,7 @@ impl Operator {
         self.heard(result).await
     }
 
-    /// Sends a request to a random member without recording it. `None` if the member refused or did not answer in time.
+    /// Sends a request to a random member without recording it. `None` if it refused or did not respond in time.
     async fn call<T, F>(&mut self, ask: impl FnOnce(Connection) -> F) -> Option<T>
     where
         F: Future<Output = Result<tonic::Response<T>, Status>>,
@@ -514,7 +514,7 @@ impl Operator {
         }
     }
 
-    /// Returns the answer in `result`. If the call failed, writes the reason to the story and waits for a moment.
+    /// Returns the response in `result`. If the call failed, writes the reason to the story and waits for a moment.
     async fn heard<T>(&mut self, result: Result<T, Status>) -> Option<T> {
         match result {
             Ok(response) => Some(response),

@@ -153,7 +153,7 @@ impl Stage {
         *lock(&self.pace)
     }
 
-    /// From now on faults strike as in a long run, so that clients get their answers.
+    /// From now on faults strike as in a long run, so that clients get their responses.
     pub(crate) fn slow_down(&self) {
         *lock(&self.pace) = Pace::default();
     }

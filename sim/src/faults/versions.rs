@@ -139,7 +139,7 @@ impl ReleaseOperator<'_> {
             }
             return self.without_downgrade(odds, spoken.version).await;
         };
-        // The downgrade is new to the operator if the answer to the request that enabled it was lost.
+        // The downgrade is new to the operator if the response to the request that enabled it was lost.
         let mut downgrade = self.downgrade.take().unwrap_or(Downgrade { target, is_ready: false, idle_looks: 0 });
         downgrade.is_ready = downgrade.is_ready || self.all_hold(target).await;
         if self.operator.dice.percent(odds.cancels) || downgrade.idle_looks > IDLE_LOOKS_MAX {
@@ -153,7 +153,7 @@ impl ReleaseOperator<'_> {
     }
 
     /// Asks a member for its versions, after a linearizable read has shown that the member is up to date. `None` if it
-    /// does not answer.
+    /// does not respond.
     async fn ask(&mut self, machine: &Arc<MemberMachine>) -> Option<ReportedVersions> {
         self.operator.ask_at(machine, OperatorRequest::List(MemberListRequest { linearizable: true })).await?;
         let OperatorResponse::Status(status) = self.operator.ask_at(machine, OperatorRequest::Status).await? else {

@@ -54,11 +54,11 @@ pub enum Need {
 /// Whether a member admitted a call or refused it for lack of rights, as far as the client knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// The call was answered, at this revision of the store. It is 0 if the answer has none.
+    /// The call was served, at this revision of the store. It is 0 if the response has none.
     Admitted(i64),
     /// The call was refused with this error, which is about rights.
     Refused(String),
-    /// The call failed for another reason, or had no answer.
+    /// The call failed for another reason, or had no response.
     Unknown,
 }
 
@@ -165,7 +165,7 @@ fn of_txn(txn: &pb::TxnRequest, needs: &mut Vec<Need>) {
 
 impl LeaseRequest {
     /// The rights that the request needs. The rights for renewals and reads depend on the keys that the lease has on
-    /// the called member, so the checker demands none. But an answer that names keys needs the right to read them.
+    /// the called member, so the checker demands none. But a response that names keys needs the right to read them.
     pub fn needs(&self) -> Vec<Need> {
         match self {
             LeaseRequest::Grant(_) => vec![Need::User],

@@ -46,12 +46,12 @@ pub enum AuthRequest {
     RevokePermission(pb::AuthRoleRevokePermissionRequest),
 }
 
-/// An answer of the Auth service, without its header.
+/// A response of the Auth service, without its header.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AuthResponse {
     /// The change was made.
     Changed,
-    /// The answer to an AuthStatus.
+    /// The response to an AuthStatus.
     Status {
         /// Authentication is on.
         is_enabled: bool,

@@ -7,7 +7,7 @@ use quorate_proto::v3electionpb as pb;
 use super::{KvRequest, Operation, Outcome, RecordedHistory, Service, queue, revision_of};
 use crate::world::clock::SimTime;
 
-/// A request to the election service that has one answer.
+/// A request to the election service that has one response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ElectionRequest {
     /// Campaign.
@@ -20,16 +20,16 @@ pub enum ElectionRequest {
     Resign(pb::ResignRequest),
 }
 
-/// An answer of the election service.
+/// A response of the election service.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ElectionResponse {
-    /// The answer to a Campaign.
+    /// The response to a Campaign.
     Campaign(pb::CampaignResponse),
-    /// The answer to a Proclaim.
+    /// The response to a Proclaim.
     Proclaim(pb::ProclaimResponse),
-    /// The answer to a Leader.
+    /// The response to a Leader.
     Leader(pb::LeaderResponse),
-    /// The answer to a Resign.
+    /// The response to a Resign.
     Resign(pb::ResignResponse),
 }
 

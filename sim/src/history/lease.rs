@@ -24,23 +24,23 @@ pub enum LeaseRequest {
     Leases(pb::LeaseLeasesRequest),
 }
 
-/// An answer of the lease service.
+/// A response of the lease service.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LeaseResponse {
-    /// The answer to a LeaseGrant.
+    /// The response to a LeaseGrant.
     Grant(pb::LeaseGrantResponse),
-    /// The answer to a message of LeaseKeepAlive. A TTL of 0 says that the lease does not exist.
+    /// The response to a message of LeaseKeepAlive. A TTL of 0 says that the lease does not exist.
     KeepAlive(pb::LeaseKeepAliveResponse),
-    /// The answer to a LeaseRevoke.
+    /// The response to a LeaseRevoke.
     Revoke(pb::LeaseRevokeResponse),
-    /// The answer to a LeaseTimeToLive. A TTL of -1 says that the lease does not exist.
+    /// The response to a LeaseTimeToLive. A TTL of -1 says that the lease does not exist.
     TimeToLive(pb::LeaseTimeToLiveResponse),
-    /// The answer to a LeaseLeases.
+    /// The response to a LeaseLeases.
     Leases(pb::LeaseLeasesResponse),
 }
 
 impl LeaseResponse {
-    /// The names of keys in the answer. A member shows them only to users who may read the keys.
+    /// The names of keys in the response. A member shows them only to users who may read the keys.
     pub(crate) fn shown_keys(&self) -> impl Iterator<Item = &Bytes> {
         let keys = match self {
             LeaseResponse::TimeToLive(response) => response.keys.as_slice(),
@@ -54,7 +54,7 @@ impl LeaseResponse {
 pub type LeaseCall = Operation<LeaseRequest, LeaseResponse>;
 
 impl LeaseCall {
-    /// The lease that the call is about. If the server chose the id of a grant, it is known from the answer.
+    /// The lease that the call is about. If the server chose the id of a grant, it is known from the response.
     pub fn lease(&self) -> Option<i64> {
         match (&self.request, self.response()) {
             (LeaseRequest::Grant(_), Some(LeaseResponse::Grant(response))) => Some(response.id),

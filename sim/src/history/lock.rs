@@ -16,12 +16,12 @@ pub enum LockRequest {
     Unlock(pb::UnlockRequest),
 }
 
-/// An answer of the lock service.
+/// A response of the lock service.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LockCallResponse {
-    /// The answer to a Lock.
+    /// The response to a Lock.
     Lock(pb::LockResponse),
-    /// The answer to an Unlock.
+    /// The response to an Unlock.
     Unlock(pb::UnlockResponse),
 }
 

@@ -55,23 +55,23 @@ pub enum KvRequest {
     Compact(pb::CompactionRequest),
 }
 
-/// An answer of the KV service.
+/// A response of the KV service.
 #[derive(Clone, Debug, PartialEq)]
 pub enum KvResponse {
-    /// The answer to a Range.
+    /// The response to a Range.
     Range(pb::RangeResponse),
-    /// The answer to a Put.
+    /// The response to a Put.
     Put(pb::PutResponse),
-    /// The answer to a DeleteRange.
+    /// The response to a DeleteRange.
     Delete(pb::DeleteRangeResponse),
-    /// The answer to a Txn.
+    /// The response to a Txn.
     Txn(pb::TxnResponse),
-    /// The answer to a Compact.
+    /// The response to a Compact.
     Compact(pb::CompactionResponse),
 }
 
 impl KvResponse {
-    /// The header. Every answer of etcd has one.
+    /// The header. Every response of etcd has one.
     pub fn header(&self) -> Option<&pb::ResponseHeader> {
         match self {
             KvResponse::Range(response) => response.header.as_ref(),
@@ -82,7 +82,7 @@ impl KvResponse {
         }
     }
 
-    /// Mutable access to the header. Tests falsify answers with it.
+    /// Mutable access to the header. Tests falsify responses with it.
     pub(crate) fn header_mut(&mut self) -> &mut Option<pb::ResponseHeader> {
         match self {
             KvResponse::Range(response) => &mut response.header,
@@ -123,7 +123,7 @@ pub(crate) fn is_filled(header: &pb::ResponseHeader) -> bool {
 /// How a call ended, as far as its client knows.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Outcome<A = KvResponse> {
-    /// The call was answered.
+    /// The call was served.
     Served(A),
     /// The call failed with an error that promises that nothing was changed.
     Refused {
@@ -132,8 +132,8 @@ pub enum Outcome<A = KvResponse> {
         /// The text of the error.
         message: String,
     },
-    /// The client does not know: it had no answer in time, its connection broke, or the error promises nothing. A write
-    /// may have happened, may still happen, or may never happen.
+    /// The client does not know: it had no response in time, its connection broke, or the error promises nothing. A
+    /// write may have happened, may still happen, or may never happen.
     Unknown,
 }
 
@@ -153,7 +153,7 @@ pub struct Operation<Q = KvRequest, A = KvResponse> {
 }
 
 impl<Q: Debug, A: Debug> Operation<Q, A> {
-    /// The answer, if there was one.
+    /// The response, if there was one.
     pub fn response(&self) -> Option<&A> {
         match &self.outcome {
             Outcome::Served(response) => Some(response),
@@ -190,7 +190,7 @@ pub struct CallSpan {
     pub start: SimTime,
     /// When the client knew the outcome.
     pub end: SimTime,
-    /// The call was answered.
+    /// The call was served.
     pub is_served: bool,
 }
 
@@ -242,7 +242,7 @@ pub struct RecordedHistory {
 }
 
 impl RecordedHistory {
-    /// True if the answer tells of a revision that the survivor of a loss did not hold.
+    /// True if the response tells of a revision that the survivor of a loss did not hold.
     fn is_lost(&self, operation: &Operation) -> bool {
         let revision = operation.response().map_or(0, KvResponse::revision);
         // A refusal names no revision, and may rest on any entry before it. Left out, it still must have had no effect.
@@ -256,8 +256,8 @@ impl RecordedHistory {
         self.kept_until.is_none_or(|until| until <= call.end) && self.losses.iter().any(|loss| call.start < loss.at)
     }
 
-    /// True if the survivor of a loss may lack the revision in the answer. An answer that arrived after the declaration
-    /// may have been sent before it.
+    /// True if the survivor of a loss may lack the revision in the response. A response that arrived after the
+    /// declaration may have been sent before it.
     fn may_be_lost(&self, operation: &Operation) -> bool {
         let revision = operation.response().map_or(0, KvResponse::revision);
         // A compaction makes no revision. So the survivor is known to have the compaction only if it has a later
@@ -279,7 +279,7 @@ impl RecordedHistory {
 
 /// A service whose calls are recorded. The service's request type implements this trait.
 pub trait Service: Sized {
-    /// The type of its answers.
+    /// The type of its responses.
     type Response;
     /// The service's number in the trace, different for each service.
     const NUMBER: u64;
@@ -289,7 +289,7 @@ pub trait Service: Sized {
     /// The recorded calls of this service.
     fn calls(recorded: &mut RecordedHistory) -> &mut Vec<Operation<Self, Self::Response>>;
 
-    /// The encoded answer, as it came over the wire.
+    /// The encoded response, as it came over the wire.
     fn encoded(response: &Self::Response) -> Vec<u8>;
 }
 
@@ -420,8 +420,8 @@ impl Recorder {
     }
 
     /// Declares that a majority of the members is gone, and with it all revisions that the survivor lacks. The record
-    /// then leaves out answers that contain such a revision, and all earlier watches, because their events may be lost,
-    /// too.
+    /// then leaves out responses that contain such a revision, and all earlier watches, because their events may be
+    /// lost, too.
     pub(crate) fn declare_lost(&self, loss: DeclaredLoss) {
         let mut state = lock(&self.state);
         state.taps.retain(|&revision, _| revision <= loss.revision);
@@ -439,7 +439,7 @@ impl Recorder {
         });
     }
 
-    /// For each loss, the highest revision in an answer before it.
+    /// For each loss, the highest revision in a response before it.
     pub(crate) fn told_before_losses(&self) -> Vec<i64> {
         let state = lock(&self.state);
         let told = |loss: &DeclaredLoss| {
@@ -459,13 +459,13 @@ impl Recorder {
         state.newest_revision = state.newest_revision.max(revision);
     }
 
-    /// The highest revision that a client was told of and that is not lost. After a loss it may be too high, if an
-    /// answer from before the loss arrives late.
+    /// The highest revision that a client was told of and that is not lost. After a loss it may be too high, if a
+    /// response from before the loss arrives late.
     pub(crate) fn newest_revision(&self) -> i64 {
         lock(&self.state).newest_revision
     }
 
-    /// The number of answered calls.
+    /// The number of served calls.
     pub fn served(&self) -> u64 {
         lock(&self.state).served
     }
@@ -494,7 +494,7 @@ impl Recorder {
         lock(&self.state).untapped_until
     }
 
-    /// The revisions in `from..=to` that no answered write claims and whose changes were not read yet. After a raise they
+    /// The revisions in `from..=to` that no served write claims and whose changes were not read yet. After a raise they
     /// are too many to be listed.
     pub(crate) fn unexplained(&self, from: i64, to: i64) -> impl DoubleEndedIterator<Item = i64> + use<> {
         let state = lock(&self.state);
@@ -504,8 +504,8 @@ impl Recorder {
         (from..=to).filter(move |revision| !explained.contains(revision))
     }
 
-    /// All calls of the KV service, in the order in which they began. Calls whose answers tell of lost revisions are
-    /// left out. If the revision in an answer is only possibly lost, the call's outcome becomes unknown.
+    /// All calls of the KV service, in the order in which they began. Calls whose responses tell of lost revisions are
+    /// left out. If the revision in a response is only possibly lost, the call's outcome becomes unknown.
     pub fn operations(&self) -> Vec<Operation> {
         let state = lock(&self.state);
         let kept = state.operations.iter().filter(|operation| !state.is_lost(operation));
@@ -609,7 +609,7 @@ impl Recorder {
 }
 
 impl Operation {
-    /// The revision that the operation made, if it was answered and wrote something.
+    /// The revision that the operation made, if it was served and wrote something.
     pub fn written_revision(&self) -> Option<i64> {
         let response = self.response()?;
         let wrote = match response {

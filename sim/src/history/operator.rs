@@ -39,19 +39,19 @@ pub struct AddressedRequest {
     pub request: OperatorRequest,
 }
 
-/// An answer of the maintenance service or the cluster service.
+/// A response of the maintenance service or the cluster service.
 #[derive(Clone, Debug, PartialEq)]
 pub enum OperatorResponse {
-    /// The answer to a Status.
+    /// The response to a Status.
     Status(Box<pb::StatusResponse>),
-    /// The answer to a HashKV.
+    /// The response to a HashKV.
     HashKv(pb::HashKvResponse),
-    /// The answer to a MoveLeader is empty, so this records the leaders of all terms from the called member's term at
-    /// the start of the call until the answer.
+    /// The response to a MoveLeader is empty, so this records the leaders of all terms from the called member's term at
+    /// the start of the call until the response.
     MoveLeader(Vec<u64>),
-    /// The answer to a Downgrade.
+    /// The response to a Downgrade.
     Downgrade(pb::DowngradeResponse),
-    /// The answer to any call of the cluster service: the list of members.
+    /// The response to any call of the cluster service: the list of members.
     Members(Vec<pb::Member>),
 }
 

@@ -19,7 +19,7 @@ pub enum KvOp<'a> {
 }
 
 impl KvRequest {
-    /// True if the member may answer from its local state, however stale that is.
+    /// True if the member may respond from its local state, however stale that is.
     pub fn is_serializable(&self) -> bool {
         match self {
             KvRequest::Range(range) => range.serializable,

@@ -16,7 +16,7 @@ use crate::world::lock;
 /// Keys and values are cut after this many characters.
 const BYTES_SHOWN: usize = 24;
 
-/// The keys of an answer are named if there are at most this many.
+/// The keys of a response are named if there are at most this many.
 const KEYS_SHOWN: usize = 4;
 
 /// Lists of names are cut after this many characters.
@@ -31,7 +31,7 @@ pub struct ShownCall {
     pub start: SimTime,
     /// When the client knew the outcome.
     pub end: SimTime,
-    /// The outcome, without the answer.
+    /// The outcome, without the response.
     pub outcome: Outcome<()>,
     /// What a client is called that makes such calls: `writer`. `None` for a login, which any client makes.
     pub role: Option<&'static str>,
@@ -41,7 +41,7 @@ pub struct ShownCall {
     pub citation: Option<String>,
 }
 
-/// A request that can be put into words, with its answer.
+/// A request that can be put into words, with its response.
 trait Worded<A> {
     /// See [`ShownCall::role`].
     fn role(&self) -> Option<&'static str>;

@@ -40,19 +40,19 @@ pub enum V2Request {
     },
 }
 
-/// An answer about v2 keys, and the process that gave it.
+/// A response about v2 keys, and the process that gave it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct V2Response {
     /// The machine of the member and the number of its process.
     pub process: (MachineId, u64),
-    /// The content of the answer.
+    /// The content of the response.
     pub told: V2Told,
 }
 
-/// The content of an answer about v2 keys.
+/// The content of a response about v2 keys.
 #[derive(Clone, Debug, PartialEq)]
 pub enum V2Told {
-    /// The request was answered.
+    /// The request was served.
     Event(Box<v2::Event>),
     /// The v2 store has refused the request.
     Refused(v2::Error),
@@ -82,7 +82,7 @@ impl V2Response {
 }
 
 impl V2Request {
-    /// True if the answer must show everything that was acknowledged before the call.
+    /// True if the response must show everything that was acknowledged before the call.
     pub(crate) fn is_linearizable(&self) -> bool {
         matches!(self, Self::Do { .. })
     }

@@ -1,6 +1,6 @@
 //! A model of the store: etcd's rules for the KV service, over an ordered map that keeps the whole history of each key.
 //!
-//! It is simple and slow, and shares no code with `quorate-store`. It keeps every version of every key, and answers any
+//! It is simple and slow, and shares no code with `quorate-store`. It keeps every version of every key, and serves any
 //! request at any revision. Writes are executed in the order of their revisions, and reads at the revision in their
 //! header. The checkers judge the end of leases and compacted revisions. Only exams, which know when these happen, tell
 //! the model of them.
@@ -70,7 +70,7 @@ impl Model {
         self.revision
     }
 
-    /// Executes a request as the next one. The header of the answer contains only the revision.
+    /// Executes a request as the next one. The header of the response contains only the revision.
     pub fn execute(&mut self, request: &KvRequest) -> Result<KvResponse, Error> {
         self.execute_and_tell(request).0
     }
@@ -120,7 +120,7 @@ impl Model {
         self.compacted.unwrap_or(-1)
     }
 
-    /// The answer and the changes that a request would have right after `revision`.
+    /// The response and the changes that a request would have right after `revision`.
     pub(crate) fn try_at(&self, request: &KvRequest, revision: i64) -> (Result<KvResponse, Error>, KeyChanges) {
         let mut execution = Execution { model: self, before: revision, changes: Vec::new() };
         let response = execution.run(request);

@@ -1,4 +1,4 @@
-//! The model's answer to a Range: filters, order, limit, and the parts that are left out.
+//! The model's response to a Range: filters, order, limit, and the parts that are left out.
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
@@ -7,7 +7,7 @@ use quorate_proto::mvccpb::KeyValue;
 use super::{Execution, encoded, header};
 
 impl Execution<'_> {
-    /// Answers a Range. A read of the newest revision also sees the earlier writes of the same request.
+    /// Responds to a Range. A read of the newest revision also sees the earlier writes of the same request.
     pub(super) fn range(&self, range: &pb::RangeRequest) -> pb::RangeResponse {
         let at = (range.revision > 0).then_some(range.revision);
         let mut rows = self.select(&range.key, &range.range_end, at);
@@ -30,7 +30,7 @@ impl Execution<'_> {
         for row in &mut rows {
             if range.keys_only {
                 row.value.clear();
-                // etcd 3.7 then answers from its index, which has no leases. Only sorting by value makes it read the
+                // etcd 3.7 then responds from its index, which has no leases. Only sorting by value makes it read the
                 // rows.
                 if range.sort_target() != SortTarget::Value {
                     row.lease = 0;
@@ -41,7 +41,7 @@ impl Execution<'_> {
     }
 }
 
-/// True if the answer to `range` contains every existing key of the range, because there is no limit and no filter.
+/// True if the response to `range` contains every existing key of the range, because there is no limit and no filter.
 pub(crate) fn shows_all(range: &pb::RangeRequest) -> bool {
     range.limit == 0 && !has_filters(range)
 }

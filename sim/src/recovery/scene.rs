@@ -81,7 +81,7 @@ pub fn setup(world: &World) -> Setup {
 impl Scene {
     pub fn new(stage: &Arc<Stage>) -> Self {
         let (world, cluster) = (Arc::clone(&stage.world), Arc::clone(&stage.cluster));
-        // Exact answers need a store without troubles. They begin with the other faults.
+        // Exact responses need a store without troubles. They begin with the other faults.
         cluster.bucket.iter().for_each(|bucket| bucket.mend());
         Self { live: Live(Members::new(&world, &cluster, 0)), world, cluster, stage: Arc::clone(stage) }
     }
@@ -148,7 +148,7 @@ impl Scene {
     }
 }
 
-/// Tries the members in turn, and repeats every call that gets no answer.
+/// Tries the members in turn, and repeats every call that gets no response.
 pub struct Members {
     rt: Rt,
     cluster: Arc<Cluster>,

@@ -411,7 +411,7 @@ fn state_of(view: &View) -> Option<ArchivedState> {
         revision: view.revision().0,
         keys: pairs.iter().fold(0, |sum, pair| crc32c::crc32c_append(sum, pair)),
         compact_revision: view.compact_revision().0,
-        // At the revision of a compaction, a member that has applied it answers with the hash of that compaction.
+        // At the revision of a compaction, a member that has applied it responds with the hash of that compaction.
         hash: (view.compact_revision() < view.revision()).then_some(hash.hash),
         rest: format!("{:?}", (view.leases(), users, view.alarms(), view.v2_key_count())),
     })

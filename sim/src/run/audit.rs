@@ -52,7 +52,7 @@ impl Promises {
     pub async fn check(&self, cluster: &Cluster) -> Option<Violation> {
         let mut fault = self.space(cluster).await;
         if let Some(ttl) = self.token_ttl {
-            // Other checkers report a cluster that does not answer.
+            // Other checkers report a cluster that does not respond.
             fault = fault.or(by(clock::now().plus(RECOVERY_LIMIT), tokens(cluster, ttl)).await.flatten());
         }
         fault.map(|what| Violation { checker: AUDIT, what })

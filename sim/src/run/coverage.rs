@@ -1,6 +1,6 @@
 //! Finds out which faults met which workloads. A fault that strikes while no client works proves nothing. So a pair
 //! counts only if a call of the workload was under way when the fault struck, and a later call of that client was
-//! answered. `run` collects the pairs of each run, and `demands` requires that a large soak has every pair.
+//! served. `run` collects the pairs of each run, and `demands` requires that a large soak has every pair.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -18,14 +18,14 @@ pub const RUNS_FOR_CRASHES: u64 = 20;
 /// A sweep of at least this many runs is judged by the mean number of kinds of faults in a run.
 const RUNS_FOR_KINDS: u64 = 100;
 
-/// A sweep of at least this many runs must have answered every call of the API, applied every kind of entry, varied
+/// A sweep of at least this many runs must have responded to every call of the API, applied every kind of entry, varied
 /// every setting, and completed a downgrade.
 const RUNS_FOR_CALLS: u64 = 1500;
 
 /// A sweep of at least this many runs must have reached every mark, and combined every fault with every workload.
 pub const RUNS_FOR_ALL: u64 = 10_000;
 
-/// One short run may have few answered calls, but a sweep must have this many for each run.
+/// One short run may have few served calls, but a sweep must have this many for each run.
 const ACKED_MEAN_MIN: u64 = 150;
 
 /// Exceptions may leave no less than this percentage of the cases of a condition to be judged.
@@ -82,7 +82,7 @@ const PACKAGES: [&str; 3] = ["etcdserverpb", "v3lockpb", "v3electionpb"];
 /// Fields of an entry that are not requests, and requests that members no longer propose.
 const NO_ENTRIES: [&str; 4] = ["header", "ID", "range", "downgrade_version_test"];
 
-/// Returns the path of each call of the v3 API. A member marks this path when it answers the call.
+/// Returns the path of each call of the v3 API. A member marks this path when it responds to the call.
 fn calls(descriptors: &FileDescriptorSet) -> Vec<String> {
     let files = descriptors.file.iter().filter(|file| PACKAGES.contains(&file.package()));
     let services = files.flat_map(|file| file.service.iter().map(|service| (file.package(), service)));

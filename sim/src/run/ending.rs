@@ -120,7 +120,7 @@ pub(super) async fn hashes(cluster: &Cluster) -> Vec<MemberHash> {
     }
 }
 
-/// Repeats a put and a read until both were answered. The caller must set a time limit.
+/// Repeats a put and a read until both were served. The caller must set a time limit.
 pub async fn farewell(client: &mut SimClient) {
     let (mut wrote, mut read) = (false, false);
     while !(wrote && read) {
@@ -137,9 +137,9 @@ pub(super) async fn watch_with_leader(client: &mut SimClient) {
     }
 }
 
-/// Reads the changes of every revision that no answer claims, and the final state, both linearizably and serializably.
-/// There is no time limit. Leases may end meanwhile and make new revisions, so the audit is done only when it has also
-/// explained the newest revision in its own answers. Returns a time before which no newer revision was made.
+/// Reads the changes of every revision that no response claims, and the final state, both linearizably and
+/// serializably. There is no time limit. Leases may end meanwhile and make new revisions, so the audit is done only
+/// when it has also explained the newest revision that it saw. Returns a time before which no newer revision was made.
 pub async fn audit(client: &mut SimClient) -> SimTime {
     farewell(client).await;
     let mut explained = 0;

@@ -1,4 +1,4 @@
-//! Asks the commands of `quorateutl` that only read about the files that a run has left. Their answers must agree with what a
+//! Asks the commands of `quorateutl` that only read about the files that a run has left. Their output must agree with what a
 //! start would find there, and each filter must select exactly its lines of the whole dump.
 
 use std::collections::BTreeMap;

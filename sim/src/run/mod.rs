@@ -1,8 +1,8 @@
 //! One run of the simulator, from its seed to its report.
 //!
 //! A run has these steps: draw a plan from the seed; start the members; let clients and faults work until enough time
-//! has passed and enough calls were answered; stop the faults; heal a quorum, which must serve; repair everything; wait until every client was
-//! served; read the revisions that no recorded answer explains, and the final state; let the checkers judge. The same
+//! has passed and enough calls were served; stop the faults; heal a quorum, which must serve; repair everything; wait until every client was
+//! served; read the revisions that no recorded response explains, and the final state; let the checkers judge. The same
 //! binary, seed and options always give the same [`Report`], with the same trace hash.
 //!
 //! [`soak`] plays many seeds, and [`shrink`] cuts a failing run down.
@@ -76,7 +76,7 @@ const WATCH_LIMIT: Duration = Duration::from_secs(20);
 /// The healed cluster must serve every client within this time.
 pub const RECOVERY_LIMIT: Duration = Duration::from_secs(60);
 
-/// This percentage of the runs ends with a restart of all members. They must then give the same answers as before.
+/// This percentage of the runs ends with a restart of all members. They must then give the same responses as before.
 const STARTS_OF_ALL_PERCENT: u64 = 25;
 
 /// The percentage of clients without administrative calls that use the shared user `everyone`. The others are `root`.
@@ -91,7 +91,7 @@ const SCENARIO_OPERATOR: u64 = 52;
 /// The clients that a healed quorum must serve have this number plus that of their member's machine.
 const QUORUM_CLIENTS: u64 = 60;
 
-/// A run that still has too few answered calls ends after this many times its planned length.
+/// A run that still has too few served calls ends after this many times its planned length.
 const OVERTIME: u64 = 10;
 
 /// Plays one seed. A panic inside the run becomes a violation in the report.
@@ -478,8 +478,8 @@ pub async fn complained(cluster: &Cluster) {
     }
 }
 
-/// Waits until the run has lasted long enough and has had enough answers and events, or until it is clear that it will
-/// not.
+/// Waits until the run has lasted long enough and has had enough responses and events, or until it is clear that it
+/// will not.
 async fn play_long_enough(options: &Options, length: Length, stage: &Stage, recorder: &Recorder) {
     let wanted = Duration::from_secs(length.seconds);
     loop {
@@ -496,7 +496,7 @@ async fn play_long_enough(options: &Options, length: Length, stage: &Stage, reco
         if enough || played >= wanted * OVERTIME as u32 || !stage.cluster.complaints().is_empty() {
             return;
         }
-        // On busy processors a snapshot in tiny chunks may outlast every leader, and then nothing is ever answered.
+        // On busy processors a snapshot in tiny chunks may outlast every leader, and then nothing is ever served.
         if played >= wanted * OVERTIME as u32 / 2 {
             stage.world.wakes.be_idle();
         }

@@ -36,7 +36,7 @@ pub struct Report {
     pub seconds: f64,
     /// The real time that the run took. It is not printed.
     pub took: Duration,
-    /// The number of calls that were answered while clients and faults were at work.
+    /// The number of calls that were served while clients and faults were at work.
     pub acked: u64,
     /// The calls with an unknown outcome.
     pub unknown: u64,

@@ -27,7 +27,7 @@ pub struct Tally {
     pub by_depth: BTreeMap<&'static str, (f64, f64)>,
     /// For each kind of run: the runs, their crashes, and the real seconds that they took on one thread.
     pub by_kind: BTreeMap<&'static str, (u64, u64, f64)>,
-    /// Answered calls.
+    /// Served calls.
     pub acked: u64,
     /// Refused calls.
     pub refused: u64,
@@ -195,7 +195,7 @@ impl Tally {
     }
 }
 
-/// The kind of a mark in the table. A mark that begins with `/` is the path of an answered call, and one that begins
+/// The kind of a mark in the table. A mark that begins with `/` is the path of a served call, and one that begins
 /// with a capital letter is the kind of an applied entry.
 fn kind_of(mark: &str) -> &'static str {
     match mark.chars().next() {

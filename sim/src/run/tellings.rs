@@ -1,5 +1,5 @@
 //! Asks every member for its members, leases, alarms and cluster version. The questions need no quorum. `run` asks at
-//! the end of a run, and the checker `equal_tellings` compares the answers.
+//! the end of a run, and the checker `equal_tellings` compares the responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,11 +18,11 @@ use crate::world::cluster::{Cluster, MemberMachine};
 /// The time between two attempts.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// As long as an answer is missing, or a member does not list itself correctly, all members are asked again, up to this
-/// many times. After that the answers count as they are.
+/// As long as a response is missing, or a member does not list itself correctly, all members are asked again, up to
+/// this many times. After that the responses count as they are.
 const LOOKS_MAX: u64 = 100;
 
-/// The answers of all members at a moment when all of them have applied the same entries, at least up to `at_least`.
+/// The responses of all members at a moment when all of them have applied the same entries, at least up to `at_least`.
 /// Also returns that applied index. Waits without limit for a member that does not run.
 pub async fn of_all(cluster: &Cluster, at_least: LogIndex) -> (LogIndex, Vec<Telling>) {
     let mut looks = 0;
@@ -51,7 +51,7 @@ fn applied_by_all(cluster: &Cluster) -> Option<LogIndex> {
     applied.iter().all(|index| *index == first).then_some(first)
 }
 
-/// The answers of one member, or `None` if it serves no clients now.
+/// The responses of one member, or `None` if it serves no clients now.
 async fn of(machine: &MemberMachine) -> Result<Option<Telling>, Status> {
     let (Some(member), Some(server)) = (machine.member(), machine.server()) else { return Ok(None) };
     // A login would need a quorum. The name in a client's certificate does not.
@@ -80,7 +80,7 @@ async fn of(machine: &MemberMachine) -> Result<Option<Telling>, Status> {
     }))
 }
 
-/// Starts all members after they were stopped, and returns their answers once they have applied everything up to `had`.
+/// Starts all members after they were stopped, and returns their responses once they have applied all up to `had`.
 pub async fn again(cluster: &Arc<Cluster>, had: LogIndex) -> Vec<Telling> {
     for machine in &cluster.machines {
         cluster.start(machine);

@@ -1,6 +1,6 @@
 //! Makes the calls of a timeline: a client's puts and gets, and an operator's changes of members.
 //!
-//! Calls to a member outside the cluster are not recorded, because its answers belong to another history.
+//! Calls to a member outside the cluster are not recorded, because its responses belong to another history.
 
 mod members;
 mod reclaim;
@@ -142,7 +142,7 @@ impl TimelineCaller {
         let login = self.users.get(user).filter(|login| login.token().is_some());
         let login = login.ok_or_else(|| format!("{user} has not logged in"))?.clone();
         let root = self.client.act_as(login);
-        // Any answer shows that the token is valid, even "permission denied".
+        // Any response shows that the token is valid, even "permission denied".
         let get = TimelineCall::Get { key: "k000".to_owned(), local: true, is: None };
         let result = self.call_once(&get, None, Some(machine)).await;
         // The token is kept, because other members may still accept it.
@@ -170,7 +170,7 @@ impl TimelineCaller {
                 Err(why) if (must_work || needs_new_token(&why)) && clock::now() < deadline => {
                     self.client.hear(&why);
                     clock::sleep(RETRY_AFTER).await;
-                    // A member that removes itself may leave before it answers. Then only the others can tell.
+                    // A member that removes itself may leave before it responds. Then only the others can tell.
                     if let (TimelineCall::Remove(_), Some(asked)) = (call, at)
                         && at == about
                         && self.processes.raft(asked).await.is_none()
@@ -251,7 +251,7 @@ impl TimelineCaller {
             }
             TimelineCall::Compact => {
                 let revision = self.client_for(at).newest_revision();
-                // The compaction hides what writes without an answer have changed, which the checkers must know.
+                // The compaction hides what writes without a response have changed, which the checkers must know.
                 tap::explain(self.client_for(at), revision).await;
                 let compact = pb::CompactionRequest { revision, physical: true };
                 self.kv(KvRequest::Compact(compact), at).await.map(drop)
@@ -308,7 +308,7 @@ impl TimelineCaller {
             let client = self.client_for(at);
             match client.auth(request).await {
                 Outcome::Served(_) => {}
-                // An earlier attempt may have succeeded, if its answer was lost.
+                // An earlier attempt may have succeeded, if its response was lost.
                 Outcome::Refused { message, .. } if IS_DONE.iter().any(|error| error.message() == message) => {}
                 _ => return Err(client.last_error.clone()),
             }

@@ -1,7 +1,7 @@
 //! Plays an etcd in the place of a stopped member, for the line `run etcd 3.7 as m3 for 5s`.
 //!
-//! It opens the streams of each member and answers heartbeats, so the leader sends it entries. It acknowledges none of them.
-//! An entry at which that release of etcd would panic becomes a complaint. It also forwards requests that etcd accepts
+//! It opens the streams of each member and responds to heartbeats, so the leader sends it entries. It acknowledges none of
+//! them. An entry at which that release of etcd would panic becomes a complaint. It also forwards requests that etcd accepts
 //! from its clients and Quorate does not. They change no key.
 
 use std::sync::Arc;

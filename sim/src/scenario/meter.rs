@@ -159,7 +159,7 @@ impl Meter {
         }
     }
 
-    /// Holds one lease after the other. As for etcd's clients, a lease is lost if no renewal is answered for its time.
+    /// Holds one lease after the other. As for etcd's clients, a lease is lost if no renewal is served for its time.
     async fn hold_leases(&self) {
         let Some(ttl) = self.lease_ttl else { return pending().await };
         let grant = pb::LeaseGrantRequest { ttl: ttl.as_secs() as i64, id: 0 };
@@ -185,7 +185,7 @@ impl Meter {
         }
     }
 
-    /// Makes the call at all members, and returns the first answer.
+    /// Makes the call at all members, and returns the first response.
     async fn at_any<T>(&self, question: Question<'_, T>) -> Option<T> {
         let members = self.cluster.members();
         if members.is_empty() {

@@ -119,7 +119,7 @@ pub struct Load {
     pub think: Duration,
     /// The number of keys that the clients share.
     pub keys: u64,
-    /// How long a client waits for an answer. By default it is a second more than the member's own limit.
+    /// How long a client waits for a response. By default it is a second more than the member's own limit.
     pub timeout: Option<Duration>,
     /// The largest padding in a value.
     pub padding_bytes_max: u64,

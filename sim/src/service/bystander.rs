@@ -72,7 +72,7 @@ pub async fn call(scene: &Scene, machine: MachineId) {
     );
 }
 
-/// Renews a lease each second. As for etcd's Go client, the lease is lost if no renewal is answered in its time to live.
+/// Renews a lease each second. As for etcd's Go client, the lease is lost if no renewal is served in its time to live.
 /// Returns only after a violation.
 pub async fn hold(scene: &Scene, machine: MachineId) {
     const TTL: Duration = Duration::from_secs(5);

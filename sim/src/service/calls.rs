@@ -61,7 +61,7 @@ impl RecordedClient {
 pub struct RecordedRenewals {
     stream: KeepAliveStream,
     recorder: Recorder,
-    /// The renewals without an answer. Answers come in their order.
+    /// The renewals without a response. Responses come in their order.
     open: VecDeque<Ticket<LeaseRequest>>,
 }
 

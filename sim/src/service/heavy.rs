@@ -102,7 +102,7 @@ async fn ask_once(scene: &Scene, kind: Heavy, machine: MachineId, dice: &mut Dic
     Ok(())
 }
 
-/// Rewrites one pod after the other at a healthy member, without waiting for the answers. Never returns.
+/// Rewrites one pod after the other at a healthy member, without waiting for the responses. Never returns.
 pub async fn write(scene: &Scene) {
     let mut dice = scene.world.dice("writer");
     let mut under_way = futures_util::stream::FuturesUnordered::new();

@@ -34,7 +34,7 @@ use crate::preset::{Script, Setup};
 use crate::world::dice::Dice;
 use crate::world::{World, clock};
 
-/// A small call at a healthy member is answered in bounded time.
+/// A small call at a healthy member is served in bounded time.
 pub(crate) const BYSTANDER: &str = "bystander";
 /// A lease that is renewed lives, and one that is not ends in bounded time.
 pub(crate) const LEASE_TIMES: &str = "lease_times";
@@ -49,7 +49,7 @@ pub(crate) const ERASED: &str = "erased";
 
 /// An open stream gets each commit in bounded time, or ends.
 pub(crate) const STREAMS: &str = "streams";
-/// An overloaded cluster answers at least half as many calls as it can, serves a quiet client, and keeps its leader.
+/// An overloaded cluster serves at least half as many calls as it can, serves a quiet client, and keeps its leader.
 pub(crate) const OVERLOAD: &str = "overload";
 
 /// The names under which a service run reports violations.

@@ -1,4 +1,4 @@
-//! Troubles that all members share: three times as many calls as they can answer, or databases that hang alike.
+//! Troubles that all members share: three times as many calls as they can serve, or databases that hang alike.
 //!
 //! No member is better than the leader then, so it must stay, and leases must live and end as usual.
 
@@ -101,8 +101,8 @@ async fn stall_syncs(scene: &Scene, at: SimTime) {
     }
 }
 
-/// A client with connections of its own makes one call at a time at each flooded member. One of them must answer before it
-/// gives up. A member that applies more slowly than the others need not: it falls behind, and does not slow them down.
+/// A client with connections of its own makes one call at a time at each flooded member. One of them must respond before
+/// it gives up. A member that applies more slowly than the others need not: it falls behind, and does not slow them down.
 async fn call_quietly(scene: &Scene, calls: &Calls, timeout: Duration, stall_at: SimTime) {
     let mut connections = calls.connect(scene).await;
     loop {

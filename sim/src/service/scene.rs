@@ -53,7 +53,7 @@ pub struct Scene {
     pub write_pause: Cell<Duration>,
     /// The size of each value that this client has had acknowledged, by its revision.
     pub written_bytes: RefCell<BTreeMap<i64, u64>>,
-    /// The revision of each acknowledged put of a bystander, with the time of its answer.
+    /// The revision of each acknowledged put of a bystander, with the time of its response.
     pub acknowledged: RefCell<BTreeMap<i64, SimTime>>,
     /// The members that can end no stream now.
     pub frozen: RefCell<BTreeSet<MachineId>>,

@@ -90,7 +90,7 @@ fn request(action: AlarmAction, member_id: u64) -> pb::AlarmRequest {
     pb::AlarmRequest { action: action.into(), member_id, alarm: AlarmType::Nospace.into() }
 }
 
-/// Takes back the alarms of this workload. True if every call was answered.
+/// Takes back the alarms of this workload. True if every call was served.
 async fn take_all_back(client: &mut SimClient) -> bool {
     let mut all = true;
     for accused in ACCUSED {

@@ -1,9 +1,9 @@
 //! The workload `bursts`: a client makes many calls at once on one connection, which also carries a watch, and often
 //! gives up soon.
 //!
-//! If the member is paused or its answers are slow, the client gives up all the calls, and the member then receives the
-//! calls and their cancellations together. At other times the member answers them all, and some clients end their
-//! requests only after the answer.
+//! If the member is paused or its responses are slow, the client gives up all the calls, and the member then receives
+//! the calls and their cancellations together. At other times the member serves them all, and some clients end their
+//! requests only after the response.
 //!
 //! None of this may harm more than the calls themselves. The connection must stay open (checker `connections`), and the
 //! watch must miss no event (checker `watch`).
@@ -28,7 +28,7 @@ use crate::world::dice::Dice;
 /// uses gRPC, which the other calls skip in that depth.
 const BURSTS_PERCENT: [(Depth, u64); 2] = [(Depth::Full, 3), (Depth::Core, 1)];
 
-/// The percentage of bursts in which the client waits for all answers.
+/// The percentage of bursts in which the client waits for all responses.
 const PATIENT_PERCENT: u64 = 30;
 
 /// Chooses at random between bursts of reads on one connection and single puts.

@@ -156,7 +156,7 @@ async fn attach(client: &mut SimClient, held: &[i64]) {
     }
 }
 
-/// Renews a lease. Returns its new TTL in seconds, or `None` if the lease has ended or no answer came.
+/// Renews a lease. Returns its new TTL in seconds, or `None` if the lease has ended or no response came.
 async fn renew(client: &mut SimClient, held: &mut Vec<i64>, id: i64) -> Option<u64> {
     let renewed = client.lease(LeaseRequest::KeepAlive(pb::LeaseKeepAliveRequest { id })).await;
     forget_dead(client, held, id, &renewed);
@@ -176,7 +176,7 @@ async fn renew_too_late(client: &mut SimClient, held: &mut Vec<i64>) {
     renew(client, held, id).await;
 }
 
-/// Renews all leases of the client on one stream, without waiting for an answer before the next request.
+/// Renews all leases of the client on one stream, without waiting for a response before the next request.
 async fn renew_all(client: &mut SimClient, held: &mut Vec<i64>) {
     let Some(mut stream) = client.keep_alive_stream().await else { return };
     let turns = client.dice.between(1, 4);
@@ -207,7 +207,7 @@ async fn renew_on(
     renewed
 }
 
-/// Removes the lease from `held` if the answer says that it has ended.
+/// Removes the lease from `held` if the response says that it has ended.
 fn forget_dead(client: &mut SimClient, held: &mut Vec<i64>, id: i64, renewed: &Outcome<LeaseResponse>) {
     if matches!(renewed, Outcome::Served(LeaseResponse::KeepAlive(response)) if response.ttl == 0) && !clings(client) {
         held.retain(|other| *other != id);

@@ -61,11 +61,11 @@ pub struct DirectLink {
 }
 
 /// With `ends_late`: the delay between a request's message and the end of its stream. It is shorter than a round trip.
-/// So a member may answer a read before the end arrives, but the client sends the end before it gets that answer.
+/// So a member may serve a read before the end arrives, but the client sends the end before it gets that response.
 const ENDS_AFTER: Duration = Duration::from_micros(100);
 
 /// Opens a connection to `address`, on which each call has the `token`. With `ends_late`, the stream of each request
-/// ends a moment after its message, as with tonic's clients. The member may then answer before the request has ended.
+/// ends a moment after its message, as with tonic's clients. The member may then respond before the request has ended.
 pub async fn connect(
     rt: &Rt,
     address: Address,
@@ -227,7 +227,7 @@ impl MemberLink {
         }
     }
 
-    /// Reads a range with RangeStream, and joins the pieces of the answer. In core depth this is a normal range,
+    /// Reads a range with RangeStream, and joins the pieces of the response. In core depth this is a normal range,
     /// because values travel in one piece.
     pub async fn stream(&mut self, range: pb::RangeRequest) -> Result<KvResponse, Status> {
         let kv = match self {

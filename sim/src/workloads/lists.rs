@@ -160,7 +160,7 @@ fn read(key: &Bytes, serializable: bool) -> pb::RequestOp {
     pb::RequestOp { request: Some(Op::RequestRange(range)) }
 }
 
-/// The lists that an answer contains. Rows that do not decode are left out here; the checkers report them.
+/// The lists that a response contains. Rows that do not decode are left out here; the checkers report them.
 fn rows(response: &pb::TxnResponse) -> BTreeMap<Bytes, ListVersion> {
     let ranges = response.responses.iter().filter_map(|op| match &op.response {
         Some(Response::ResponseRange(range)) => Some(&range.kvs),

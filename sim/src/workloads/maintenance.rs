@@ -196,7 +196,7 @@ async fn insist(client: &mut SimClient) {
 }
 
 /// Calls the maintenance service of a random member. Operators maintain every member, so this may be a member that
-/// cannot serve clients now. The answer is ignored: it contains nothing that could be checked.
+/// cannot serve clients now. The response is ignored: it contains nothing that could be checked.
 async fn ask(client: &mut SimClient, call: impl AsyncFnOnce(&mut MaintenanceClient<Connection>) -> Result<(), Status>) {
     if let Some(connection) = client.connection_to_any().await {
         let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
@@ -212,7 +212,7 @@ fn everything() -> pb::RangeRequest {
     pb::RangeRequest { key: zero.clone(), range_end: zero, serializable: true, ..Default::default() }
 }
 
-/// The answer that a range over all keys would have in the state that the file holds.
+/// The response that a range over all keys would have in the state that the file holds.
 fn state(file: Vec<u8>) -> Result<pb::RangeResponse, String> {
     let reader = Reader::open(Box::new(Image(file)), Path::new("snapshot")).map_err(|error| error.to_string())?;
     let pairs = |bucket: &str| {

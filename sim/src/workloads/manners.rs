@@ -43,7 +43,7 @@ impl Manners {
         }
     }
 
-    /// True if a call that got no answer is made again at once, while the first one may still take effect.
+    /// True if a call that got no response is made again at once, while the first one may still take effect.
     pub fn retries(&mut self) -> bool {
         self.dice.percent(self.retries)
     }

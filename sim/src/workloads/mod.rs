@@ -1,7 +1,7 @@
 //! The workloads: what the clients of a run do while faults happen. Each workload has a file, and [`ALL`] lists them.
 //!
 //! `run` gives each client the workload that the plan has chosen for it. A workload is a loop that lasts until the
-//! faults end (see `faults::Stage`): the client pauses ("thinks"), calls, and remembers the answer. Its calls are
+//! faults end (see `faults::Stage`): the client pauses ("thinks"), calls, and remembers the response. Its calls are
 //! recorded, and the checkers judge them. All values are unique, so that a value that was read shows which call wrote
 //! it.
 

@@ -34,7 +34,7 @@ pub async fn kv(connection: &Connection, request: KvRequest) -> Result<KvRespons
     })
 }
 
-/// Sends one message, and returns the one that answers it.
+/// Sends one message, and returns the one that responds to it.
 async fn call<A: Message + Default>(connection: &Connection, path: &str, asked: &impl Message) -> Result<A, Status> {
     let uri = format!("{}{path}", connection.origin().to_string().trim_end_matches('/'));
     let request = http::Request::post(uri)

@@ -1,9 +1,9 @@
-//! The tap: for each revision that no answered write accounts for, it reads the changes from the store and records
+//! The tap: for each revision that no served write accounts for, it reads the changes from the store and records
 //! them. This is called *explaining* the revision. The workloads `compaction` and `quota` must do this before they
 //! compact, because compaction hides the change. `run` does it for the remaining revisions at the end of a run.
 //!
-//! Such a revision may come from a write whose answer was lost. The difference between the whole store at this revision
-//! and at the one before shows what the write did. The replay of the history needs this to find the place of the write.
+//! Such a revision may come from a write whose response was lost. The difference between the whole store at this
+//! revision and at the one before shows what the write did. The replay of the history needs this to place the write.
 //! The stores of presets are too large for that, so their checkers take such revisions from the committed entries.
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! The workload `txns`: clients make random transactions. A transaction compares any field of keys and of ranges.
 //! Both of its branches put, delete and read ranges, with nested transactions a few levels deep.
 //!
-//! The checker `linearizable` judges the answers.
+//! The checker `linearizable` judges the responses.
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;

@@ -82,8 +82,8 @@ impl UserLogin {
         AuthRequest::Authenticate(pb::AuthenticateRequest { name, password })
     }
 
-    /// Notes the answer to [`UserLogin::request`]. While authentication is off, calls need no token. False if the login
-    /// failed and the client still needs a token.
+    /// Notes the response to [`UserLogin::request`]. While authentication is off, calls need no token. False if the
+    /// login failed and the client still needs a token.
     pub fn on_response(&mut self, response: Result<&AuthResponse, &str>) -> bool {
         match response {
             Ok(AuthResponse::Token(token)) => self.token = Some((token.as_str().into(), clock::now())),

@@ -3,7 +3,7 @@
 //! removed object, which can leave a page of a listing empty.
 //!
 //! In half of the runs it is also faithless: it loses objects that it has accepted, hides them from listings for a while, and
-//! stores them only seconds after its answer.
+//! stores them only seconds after its response.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -69,7 +69,7 @@ struct State {
     lacking: BTreeSet<String>,
     /// The objects that it had and has lost, each with the time.
     lost: Vec<(SimTime, String, Bytes)>,
-    /// The most keys that an answer covers.
+    /// The most keys that a response covers.
     page_names: usize,
     trouble: Trouble,
     /// The only machine that has the trouble; `None` for all.

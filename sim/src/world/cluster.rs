@@ -92,7 +92,7 @@ pub struct MemberServices {
     pub api: Arc<Api>,
     /// The number of the process on its machine, counted from 1.
     pub process: u64,
-    /// The order in which the process answers calls in core depth.
+    /// The order in which the process responds to calls in core depth.
     pub line: Arc<Line>,
 }
 
@@ -175,7 +175,7 @@ pub enum StopOutcome {
 enum MachineRole {
     /// Its member is a founder of the cluster.
     Founder,
-    /// Its member joins an existing cluster. Holds the peer URLs of each member, as in the answer to its addition.
+    /// Its member joins an existing cluster. Holds the peer URLs of each member, as in the response to its addition.
     Joiner(Vec<Vec<String>>),
     /// The machine has no member now.
     Spare,
@@ -424,8 +424,8 @@ impl Cluster {
     }
 
     /// Returns the machines whose member has been added to the cluster but does not run, each with the peer URLs of all
-    /// members. This happens in two cases. The request to add the member got no answer, so the machine is still spare.
-    /// Or the new process asked a lagging follower, and wrongly concluded that its member was removed.
+    /// members. This happens in two cases. The request to add the member got no response, so the machine is still
+    /// spare. Or the new process asked a lagging follower, and wrongly concluded that its member was removed.
     ///
     /// The newest view may lag behind, too, and still name an earlier member of the machine. So neither its last member
     /// counts, nor one that has published its name.
@@ -490,7 +490,7 @@ impl Cluster {
 
     /// Returns the settings for the next start of the member on `machine`. A joining member is told the current
     /// members, as an operator would do it. If the newest view of the running members does not list it, it is told the
-    /// members in the answer to its addition.
+    /// members in the response to its addition.
     pub fn settings(&self, machine: &MemberMachine, flags: &[Setting]) -> MemberConfig {
         let mut settings = machine.limits.settings.clone();
         let role = {

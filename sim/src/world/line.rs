@@ -52,7 +52,7 @@ impl Line {
 }
 
 impl Place {
-    /// The call has its answer.
+    /// The call has its response.
     pub fn served(self) {
         lock(&self.line.0).push((self.kind, self.came));
     }

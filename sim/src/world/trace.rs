@@ -1,9 +1,9 @@
 //! The trace hash: one number over everything that happened in a run. Two runs of the same seed must have the same
 //! hash; otherwise something outside the seed has influenced the run.
 //!
-//! Every delivered byte, every disk call and every answer is mixed into it, with its time. That costs a few nanoseconds
-//! an event. The disk, the network and the recorder of calls note these events, and `run` puts the hash into its
-//! report.
+//! Every delivered byte, every disk call and every response is mixed into it, with its time. That costs a few
+//! nanoseconds an event. The disk, the network and the recorder of calls note these events, and `run` puts the hash
+//! into its report.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,8 +1,8 @@
 //! Chooses the calls for the audit log, and describes them: `grpc` those of gRPC and its JSON gateway, `pages` those of the v2
 //! API and of plain HTTP. Without an audit log none of this runs.
 //!
-//! A call is recorded when it ends, before its client has the answer. One that is given up is recorded too, because it may
-//! still take effect.
+//! A call is recorded when it ends, before its client has the response. One that is given up is recorded too, because it
+//! may still take effect.
 
 pub(crate) mod grpc;
 pub(crate) mod pages;

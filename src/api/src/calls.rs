@@ -1,4 +1,4 @@
-//! The way of a gRPC call to its handler, and of its answer back.
+//! The way of a gRPC call to its handler, and of its response back.
 
 pub(crate) mod admission;
 pub(crate) mod call;

@@ -21,7 +21,7 @@ pub fn read_failed(member: &Member, failure: ReadError) -> Status {
     }
 }
 
-/// The gRPC status if the answer to an applied write cannot be read. It leaves open whether the write was applied.
+/// The gRPC status if the response to an applied write cannot be read. It leaves open whether the write was applied.
 pub fn read_after_write_failed(member: &Member, failure: ReadError) -> Status {
     read_failed(member, failure);
     status(Error::Stopped)

@@ -61,7 +61,7 @@ pub fn head(parts: &Parts) {
     gateway::fuzzing::head(parts);
 }
 
-/// Decodes and checks `message` as a transaction, and decodes it as the answer to one.
+/// Decodes and checks `message` as a transaction, and decodes it as the response to one.
 pub fn transaction(message: &[u8]) {
     for method in [Method::Txn, Method::Range, Method::Put, Method::Resign] {
         let _ = top::touched::by(method, message);

@@ -22,8 +22,8 @@
 //! - `login` identifies the caller, and refuses calls that need a login or the role `root`.
 //! - `deadline` ends calls whose clients stop waiting. If there is no leader, `leader_watch` ends the streams whose
 //!   clients require one.
-//! - `memory_budget` limits the memory for large messages. `arrival` receives requests within it, `large_answer` sends
-//!   responses, and `pace` finds clients that are too slow for either. `elements` limits the lists in a request.
+//! - `memory_budget` limits the memory for large messages. `arrival` receives requests within it, `large_response`
+//!   sends responses, and `pace` finds clients that are too slow for either. `elements` limits the lists in a request.
 //! - `listing` chooses the rows of a large response, in its turn (`turns`). They are read as they are sent (`unread`).
 //! - `request_body` reads requests to their end.
 //! - `metrics` and `call_counters` count calls. `timed_read` and `request_stats` log slow ones.

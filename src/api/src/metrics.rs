@@ -70,7 +70,7 @@ impl ProbeMetrics {
 
 /// Counts requests for `/metrics`. The names are those of Prometheus' library for Go.
 pub struct ScrapeMetrics {
-    /// Requests that are being answered.
+    /// Requests that are being served.
     in_flight: IntGauge,
     good: IntCounter,
     failed: IntCounter,
@@ -89,7 +89,7 @@ impl ScrapeMetrics {
         Ok(Self { in_flight, good, failed })
     }
 
-    /// Counts a request that `serve` answers. In the metrics that `serve` returns, this request is still in flight.
+    /// Counts a request that `serve` handles. In the metrics that `serve` returns, this request is still in flight.
     pub(crate) fn count<T, E>(&self, serve: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         self.in_flight.inc();
         let served = serve();

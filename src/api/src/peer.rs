@@ -1,6 +1,6 @@
 //! The service of the port for other members. Clients' calls are not served here, as in etcd since 3.6.
 //!
-//! | path | answered by |
+//! | path | served by |
 //! |---|---|
 //! | `/raft` and below | the member's transport |
 //! | `/members`, `/members/promote/<id>` | `members` |
@@ -89,7 +89,7 @@ pub struct PeerPort {
 }
 
 impl PeerPort {
-    /// Answers for `member`. `api` answers the pages that this port shares with the client port.
+    /// Responds for `member`. `api` serves the pages that this port shares with the client port.
     pub fn new(api: ApiService, member: Member) -> Self {
         PeerPort { api, member }
     }
@@ -109,7 +109,7 @@ impl PeerPort {
     }
 
     /// Tells whether the cluster is being downgraded (etcd `server/etcdserver/server.go`, `downgradeEnabledHandler`).
-    /// Before it answers, the member catches up with the cluster, unless that needs the new voter that is asking.
+    /// Before it responds, the member catches up with the cluster, unless that needs the new voter that is asking.
     async fn is_downgrading(&self) -> Response<ApiBody> {
         let has_quorum = {
             let view = self.member.view();

@@ -1,4 +1,4 @@
-//! The HTTP service of a listener for clients. `dispatch` answers gRPC calls, and `router` answers all other requests.
+//! The HTTP service of a listener for clients. `dispatch` handles gRPC calls, and `router` handles all other requests.
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -25,7 +25,7 @@ use crate::services::snapshot::WantedState;
 use crate::state::{Api, ApiOptions, ClientAddress};
 use crate::top;
 
-/// Which requests a listener answers.
+/// Which requests a listener serves.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Traffic {
     /// All requests.
@@ -68,7 +68,7 @@ impl ApiService {
         Self { api, traffic: Traffic::Both, remote: None, certificate: ClientCertificate::default(), holds: false }
     }
 
-    /// A service for a listener that only answers `traffic`.
+    /// A service for a listener that only serves `traffic`.
     pub fn for_traffic(&self, traffic: Traffic) -> Self {
         Self { traffic, ..self.clone() }
     }
@@ -115,7 +115,7 @@ impl ApiService {
         self.holds && !self.api.member.is_ready() && !needs_no_quorum()
     }
 
-    /// Answers `request` once the member is ready.
+    /// Responds to `request` once the member is ready.
     fn hold(&self, request: Request<RequestBody>) -> ResponseFuture {
         let (is_grpc, uri) = (grpc::is_grpc(request.headers()), request.uri().clone());
         let refusal = move |error: Error| match is_grpc {

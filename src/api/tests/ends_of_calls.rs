@@ -31,7 +31,7 @@ fn a_connection_survives_thousands_of_requests_that_end_after_their_response() {
     with_member(plain, 1, async |served| {
         let get = message(&RangeRequest { key: "k".into(), serializable: true, ..Default::default() });
         let nothing = message(&RangeRequest::default());
-        // The first two are answered. The third one is refused after its request was read, and the last one before.
+        // The first two are served. The third one is refused after its request was read, and the last one before.
         let calls = [(PUT, put_of("v")), (RANGE, get.clone()), (RANGE, nothing), ("/etcdserverpb.Auth/Nonsense", get)];
         let mut client = Frames::connect(&served.rt, served.address.clone()).await;
         // These are more errors than the HTTP library tolerates on one connection.

@@ -122,7 +122,7 @@ impl Frames {
         assert_eq!(rest, [0; 0], "after its last frame");
     }
 
-    /// Sends a ping and returns all frames up to its answer.
+    /// Sends a ping and returns all frames up to its response.
     pub async fn until_pong(&mut self) -> Vec<Frame> {
         self.send(&frame(PING, 0, 0, b"all done")).await;
         self.until(|frame| (frame.kind, frame.flags) == (PING, ACK)).await

@@ -25,7 +25,7 @@ impl ServedMember {
         }
     }
 
-    /// Puts a key in the innermost of `levels` transactions. Returns the levels of the answer.
+    /// Puts a key in the innermost of `levels` transactions. Returns the levels of the response.
     async fn put_nested(&self, levels: usize) -> Result<usize, Status> {
         let txn = |request| TxnRequest { success: vec![RequestOp { request: Some(request) }], ..Default::default() };
         let put = txn(Request::RequestPut(PutRequest { key: "k".into(), ..Default::default() }));
@@ -39,7 +39,7 @@ impl ServedMember {
         Ok(levels.count())
     }
 
-    /// Sends a put inside `levels` transactions to the JSON gateway. Returns the text of the answer.
+    /// Sends a put inside `levels` transactions to the JSON gateway. Returns the text of the response.
     async fn put_nested_json(&self, levels: usize) -> String {
         let put = r#"{"success":[{"request_put":{"key":"aw=="}}]}"#;
         let text = r#"{"success":[{"request_txn":"#.repeat(levels - 1) + put + &"}]}".repeat(levels - 1);

@@ -168,7 +168,7 @@ async fn peer_routes(served: &ServedMember) -> BTreeSet<String> {
             let request = Request::builder().method(verb).uri(&path).body(Full::<Bytes>::default()).unwrap();
             let Ok(response) = served.within(&path, port.call(request)).await;
             let status = response.status();
-            // A route may answer 404 too, for example about an unknown lease.
+            // A route may respond with 404 too, for example about an unknown lease.
             let is_unknown = status == 404 && {
                 let text = response.into_body().collect().await.unwrap();
                 text.to_bytes().starts_with(b"404 page not found")

@@ -26,8 +26,8 @@ use tonic::{Code, Request, Response, Status};
 use crate::frames::{ACK, DATA, END_STREAM, Frame, Frames, GOAWAY, LOCALHOST, PING, RST_STREAM, frame, headers};
 use crate::served::PATIENCE;
 
-/// Answers a put with its own value, and a delete with the number of puts so far. Answers a compaction once the test
-/// allows it.
+/// Responds to a put with its own value, and a delete with the number of puts so far. Responds to a compaction once the
+/// test allows it.
 #[derive(Default)]
 struct TestKv {
     puts: AtomicUsize,
@@ -102,7 +102,7 @@ impl TestServer {
     }
 
     /// Returns once the server has read everything that was sent to it before this call. The server has a single
-    /// reactor, so it answers this later call after that.
+    /// reactor, so it responds to this later call after that.
     async fn has_read(&self, client: &mut KvClient<Connection>) {
         assert!(client.txn(TxnRequest::default()).await.unwrap().into_inner().succeeded);
     }
@@ -179,7 +179,7 @@ fn http1_works_on_the_same_port_and_has_no_date_header() {
                 head.push(within(&rt, "an answer", stream.read_u8()).await.unwrap());
             }
             let head = String::from_utf8(head).unwrap().to_ascii_lowercase();
-            // tonic answers unknown paths like this.
+            // tonic responds to unknown paths like this.
             assert!(head.starts_with("http/1.1 200 ok\r\n"), "{head}");
             assert!(head.contains("grpc-status: 12\r\n"), "{head}");
             assert!(!head.contains("\r\ndate:"), "{head}");

@@ -115,7 +115,7 @@ impl ServedMember {
         self.until(&format!("{count} keys in {queue}"), is_reached).await;
     }
 
-    /// Checks that `work` is blocked: a put that begins later is answered first.
+    /// Checks that `work` is blocked: a put that begins later gets a response first.
     pub async fn expect_waiting<T>(&self, work: impl Future<Output = T> + Unpin) {
         select! {
             // If both can go on, `work` comes first.

@@ -1,4 +1,4 @@
-//! Tests the v2 API on a real member. `interop/groups/api/v2` compares its answers with those of etcd.
+//! Tests the v2 API on a real member. `interop/groups/api/v2` compares its responses with those of etcd.
 
 use bytes::Bytes;
 use http::{Method, Request, Response};

@@ -59,7 +59,7 @@ impl Watcher<'_> {
         self.served.within("an end", ended).await
     }
 
-    /// Checks that no response is waiting: the next one answers a progress request that is sent now, and has
+    /// Checks that no response is waiting: the next one responds to a progress request that is sent now, and has
     /// `revision`.
     async fn expect_nothing_more(&mut self, revision: i64) {
         self.stream.request_progress();
@@ -133,7 +133,7 @@ fn a_watch_gets_all_events_of_its_keys_in_order() {
 fn a_refused_watch_leaves_its_stream_open() {
     with_member(plain, 2, async |served| {
         let mut watcher = served.open().await;
-        // The stream has no watches, so this request gets no answer.
+        // The stream has no watches, so this request gets no response.
         watcher.stream.request_progress();
         watcher.stream.create(WatchCreateRequest { watch_id: 5, ..on("a") });
         watcher.expect_created(5, 1).await;

@@ -15,7 +15,7 @@ use tokio_tungstenite::tungstenite::protocol::{Message, Role, WebSocketConfig};
 
 use super::served::{ServedMember, plain, with_member};
 
-/// The key in the standard's example, and the server's answer to it.
+/// The key in the standard's example, and the server's response to it.
 const KEY: &str = "dGhlIHNhbXBsZSBub25jZQ==";
 const ACCEPTED: &str = "s3pPLMBiTxaQ9kYGzzhZRbK+xOo=";
 
@@ -191,7 +191,7 @@ fn a_websocket_carries_requests_and_responses_of_a_watch_stream() {
         assert_eq!(events(&watch.next().await), [("PUT", "Mg==")]);
         watch.send(r#"{"cancel_request":{"watch_id":"7"}}"#).await;
         assert_eq!(watch.next().await["result"]["canceled"], true);
-        // The client closes. The server answers the close and ends the call.
+        // The client closes. The server responds to the close and ends the call.
         watch.socket.close(None).await.unwrap();
         assert!(matches!(watch.frame().await, Some(Message::Close(None)) | None));
         assert!(watch.frame().await.is_none());

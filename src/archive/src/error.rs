@@ -7,7 +7,7 @@ use quorate_types::io_error_text;
 /// Why an archive cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum ArchiveError {
-    /// The directory or the bucket has refused a call, or has not answered.
+    /// The directory or the bucket has refused a call, or has not responded.
     #[error("cannot {action} {name} in the archive: {}", io_error_text(.source))]
     Store {
         /// The call.

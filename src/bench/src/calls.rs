@@ -75,7 +75,7 @@ pub fn until_caught_up(
     let started = Instant::now();
     while started.elapsed() < patience {
         let wanted = status(leader)?.raft_index;
-        // The follower gives no answer while it is starting.
+        // The follower gives no response while it is starting.
         if status(follower).is_ok_and(|status| status.raft_applied_index + lag_entries >= wanted) {
             return Ok(started.elapsed());
         }

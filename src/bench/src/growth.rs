@@ -4,7 +4,7 @@
 //!
 //! 1. puts of existing keys, as many as the first step has keys, and gets of random keys; or events for watchers;
 //! 2. the compaction of that history. It is equally long at each step, so the compaction should be, too;
-//! 3. a restart, up to the first answer;
+//! 3. a restart, up to the first response;
 //! 4. a new learner, up to the last entry. Afterwards it is removed.
 //!
 //! The watchers have ended before the compaction.

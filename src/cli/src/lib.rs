@@ -8,7 +8,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | [`command`] [`flag`] [`words`] | describe commands and flags, and find them in a command line |
-//! | [`help`] [`completion`] | format help texts, and answer a shell |
+//! | [`help`] [`completion`] | format help texts, and complete words for a shell |
 //! | [`terminal`] [`time`] | write text for 80 columns, and read times |
 //! | [`files`] | what `quoratectl` needs from `quorateutl` |
 

@@ -70,7 +70,7 @@ pub enum ConnectError {
 pub struct Pings {
     /// How long a call may be silent before a ping. etcd ends connections that ping more often than every 5 s.
     pub after: Duration,
-    /// How long the server may take to answer a ping. Then the connection fails.
+    /// How long the server may take to respond to a ping. Then the connection fails.
     pub patience: Duration,
     /// Whether to ping also while there are no calls.
     pub while_idle: bool,

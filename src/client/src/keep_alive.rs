@@ -1,4 +1,4 @@
-//! Renews leases over one streaming call. The server answers each message in order.
+//! Renews leases over one streaming call. The server responds to each message in order.
 
 use futures_util::stream;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;

@@ -7,8 +7,8 @@
 //!
 //! let connection = quorate_client::Connection::connect(&rt, Address::Tcp("127.0.0.1:2379".parse()?)).await?;
 //! let mut kv = KvClient::with_origin(connection.clone(), connection.origin());
-//! let answer = kv.put(PutRequest { key: "a".into(), value: "1".into(), ..Default::default() }).await?;
-//! println!("revision {}", answer.into_inner().header.unwrap_or_default().revision);
+//! let response = kv.put(PutRequest { key: "a".into(), value: "1".into(), ..Default::default() }).await?;
+//! println!("revision {}", response.into_inner().header.unwrap_or_default().revision);
 //! # Ok(())
 //! # }
 //! ```

@@ -3,7 +3,7 @@
 //! 1. [`plan`] only reads. It refuses if the work would do harm.
 //! 2. [`reclaim`] takes one voter at a time, the leader last. It asks the member for the compaction, which returns once
 //!    that member has deleted the rows, also if another member has compacted before. Then the member defragments.
-//! 3. Alarms are disarmed last, and only if every member that answers has room. Otherwise the next write would raise
+//! 3. Alarms are disarmed last, and only if every member that responds has room. Otherwise the next write would raise
 //!    them again.
 //!
 //! Each step may be repeated, and none is recorded outside the cluster. So after an interruption it is enough to start
@@ -29,7 +29,7 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// A member of Quorate whose disk is nearly full raises its alarm again within this time.
 const ALARM_RETURNS_WITHIN: Duration = Duration::from_millis(1500);
 
-/// The calls that are needed. An error is the server's message, or why there is no answer.
+/// The calls that are needed. An error is the server's message, or why there is no response.
 pub trait ClusterCalls {
     /// Lists the members, linearizably.
     fn members(&mut self) -> impl Future<Output = Result<Vec<Member>, String>>;
@@ -71,7 +71,7 @@ pub enum Refusal {
     NoCluster(String),
     /// There is a CORRUPT alarm. A compaction would remove the history that shows which member is wrong.
     Corrupt,
-    /// This voter does not answer, and the work can wait because there is no alarm. An etcd does not serve while it
+    /// This voter does not respond, and the work can wait because there is no alarm. An etcd does not serve while it
     /// defragments, so the cluster could lose its quorum.
     Absent(Member, String),
 }
@@ -81,7 +81,7 @@ pub enum Refusal {
 pub struct MemberRoom {
     /// The member.
     pub member: Member,
-    /// Its status at the time of the plan. `None` if it did not answer.
+    /// Its status at the time of the plan. `None` if it did not respond.
     pub before: Option<StatusResponse>,
     /// Its status after its turn.
     pub after: Option<StatusResponse>,
@@ -192,7 +192,7 @@ pub async fn reclaim(
         }
     }
     match outcome {
-        // The answer to an earlier attempt was lost.
+        // The response to an earlier attempt was lost.
         Ok(AlarmOutcome::None) if plan.has_alarm => AlarmOutcome::Disarmed,
         outcome => outcome.unwrap_or_else(AlarmOutcome::Unknown),
     }

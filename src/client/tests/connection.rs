@@ -25,7 +25,7 @@ use tonic::{Code, Request, Response, Status};
 /// Longer than any of the awaited events takes.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Counts puts, but never answers one of the key `hang`. Answers a range with one value of `limit` bytes.
+/// Counts puts, but never responds to one of the key `hang`. Responds to a range with one value of `limit` bytes.
 #[derive(Clone, Default)]
 struct TestKv {
     puts: Arc<AtomicU64>,

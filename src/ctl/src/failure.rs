@@ -7,13 +7,13 @@ use std::process::ExitCode;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// The server refused the request, or did not answer.
+    /// The server refused the request, or did not respond.
     Error = 1,
     /// The login failed, no endpoint was given, or a call about leases failed.
     BadConnection = 2,
     /// Standard input was not valid (`txn`, `watch -i`), or the prefix of a `check` already has keys.
     InvalidInput = 3,
-    /// A flag has an unsupported value, or an output format does not support the answer.
+    /// A flag has an unsupported value, or an output format does not support the response.
     BadFeature = 4,
     /// The server cancelled a watch, or a snapshot was not completed.
     Interrupted = 5,

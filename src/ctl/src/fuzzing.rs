@@ -36,7 +36,7 @@ pub fn terminal_keys(bytes: &[u8]) {
     assert!(top::terminal::decoded(bytes).len() <= bytes.len());
 }
 
-/// Reads a member's answer as each page that `doctor` knows, and judges it. Its first line is the header `Date`. No
+/// Reads a member's response as each page that `doctor` knows, and judges it. Its first line is the header `Date`. No
 /// control character may come out.
 pub fn page_of_a_member(response: &[u8]) {
     let (date, body) = response.split_at(response.iter().position(|byte| *byte == b'\n').unwrap_or(0));

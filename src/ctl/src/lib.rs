@@ -6,7 +6,7 @@
 //! 2. Its file in `commands` builds a request from them. Wrong arguments end here, before anything is sent.
 //! 3. `options` reads the global options, also from the environment.
 //! 4. `client` finds a server and makes the call.
-//! 5. `output` prints the answer in the form that the user has chosen.
+//! 5. `output` prints the response in the form that the user has chosen.
 //!
 //! `failure::Failure` carries an error with its exit status back to [`run`]. `watcher` and `holder` are for
 //! commands that run for a long time: watches, locks and elections. `v2` has the commands for etcd's older API.

@@ -122,11 +122,11 @@ pub struct ClientLimits {
     pub command: Duration,
     /// After this time without data, the client checks that the server is still there.
     pub keepalive: Duration,
-    /// How long the server may take to answer that check.
+    /// How long the server may take to respond to that check.
     pub keepalive_response: Duration,
     /// The largest request.
     pub request_bytes: usize,
-    /// The largest answer.
+    /// The largest response.
     pub response_bytes: usize,
     /// Whether to say which servers are tried (`--debug`).
     pub verbose: bool,
@@ -145,7 +145,7 @@ pub struct GlobalOptions {
     pub limits: ClientLimits,
     /// True if `--command-timeout` was set. Only then does it apply to `snapshot save`.
     pub has_command_timeout: bool,
-    /// Prints answers in the form that the user has chosen.
+    /// Prints responses in the form that the user has chosen.
     pub printer: Printer,
     /// All flags, from the command line and the environment.
     pub flags: Values,

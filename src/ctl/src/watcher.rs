@@ -21,7 +21,7 @@ impl Watcher {
         Self { client: client.within(None), request, stream: None }
     }
 
-    /// Asks the server up to which revision all events were sent. The answer is a response without events.
+    /// Asks the server up to which revision all events were sent. The response is a response without events.
     pub fn request_progress(&self) {
         if let Some(stream) = &self.stream {
             stream.request_progress();

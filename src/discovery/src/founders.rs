@@ -52,7 +52,7 @@ pub enum JoinError {
     /// A member has registered a value that is not a list of peer URLs.
     #[error("discovery: invalid peer URL")]
     InvalidPeerUrl,
-    /// The server's answer does not belong to the protocol.
+    /// The server's response does not belong to the protocol.
     #[error("discovery: bad discovery endpoint")]
     BadEndpoint,
     /// Any other error that another attempt would not cure.

@@ -32,7 +32,7 @@ fn with_server(dir: &Path, test: impl AsyncFnOnce(Rt, String)) {
     });
 }
 
-/// Sends a request, and returns the whole answer.
+/// Sends a request, and returns the whole response.
 async fn send(rt: &Rt, url: &str, method: &str, path: &str, form: &str) -> String {
     let address = url.strip_prefix("http://").unwrap();
     let mut stream = rt.connect(Address::Tcp(address.parse().unwrap())).await.unwrap();
@@ -99,7 +99,7 @@ fn a_proxy_gets_the_whole_url() {
     let dir = tempfile::tempdir().unwrap();
     with_server(dir.path(), async |rt: Rt, server: String| {
         let token = token(&rt, &server, 1).await;
-        // The server also answers requests with a whole URL, whatever host that names. So it can stand for a proxy.
+        // The server also responds to requests with a whole URL, whatever host that names. So it can stand for a proxy.
         let elsewhere = token.replace(&server, "http://discovery.invalid");
         let proxy = server.strip_prefix("http://").unwrap();
         assert_eq!(url::join(&rt, &elsewhere, proxy, &founder(1)).await.unwrap().len(), 1);

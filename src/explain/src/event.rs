@@ -81,7 +81,7 @@ pub enum Kind {
     QuorumLost,
     /// It gives its vote to the peer. The value is the id that had its vote before.
     Voted,
-    /// It refuses or ignores the peer's request for a vote, or answers a pre-vote. The value is the id that has its vote.
+    /// It refuses or ignores the peer's request for a vote, or responds to a pre-vote. The value is the id it voted for.
     Asked,
     /// It counts the peer's vote.
     VoteCounted,
@@ -157,7 +157,7 @@ pub enum Delay {
     Writes,
     /// Anything from the peer.
     Silence,
-    /// The peer's answer to a probe.
+    /// The peer's response to a probe.
     RoundTrip,
 }
 
@@ -251,7 +251,7 @@ pub enum Failure {
     Closed,
     /// Nothing more has arrived on a stream.
     Silent,
-    /// A new connection or a request got no answer.
+    /// A new connection or a request got no response.
     NoResponse,
     /// A request was sent on a connection, and no response came. A peer that hangs looks the same as a dead link.
     Unserved,

@@ -1,12 +1,12 @@
-//! Lets a server answer clients that close their sending side after the request.
+//! Lets a server respond to clients that close their sending side after the request.
 //!
 //! `printf 'GET /version HTTP/1.0\r\n\r\n' | nc -N host port` does that. A server cannot tell such a client from a
-//! client that is gone. With hyper's option `half_close` the server answers, but then hyper does not notice during a
+//! client that is gone. With hyper's option `half_close` the server responds, but then hyper does not notice during a
 //! response that its client is gone: a watch over HTTP/1 would go on until its next event.
 //!
 //! [`HalfClose`] notices a client that is gone, in hyper's place. Once the client's side has ended, the response must
-//! begin within [`ANSWER_PAUSE_MAX`], and must not pause for longer. Otherwise the connection fails, and its call leaves
-//! the queue in which it waits. If hyper reads again, it gets the end of the stream as usual.
+//! begin within [`RESPONSE_PAUSE_MAX`], and must not pause for longer. Otherwise the connection fails, and its call
+//! leaves the queue in which it waits. If hyper reads again, it gets the end of the stream as usual.
 
 use std::io;
 use std::pin::Pin;

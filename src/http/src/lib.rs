@@ -8,7 +8,7 @@
 //!
 //! - [`AuthorityFilter`] accepts clients that send an invalid `:authority`.
 //! - [`PingLimit`] ends the connections of clients that ping too often.
-//! - [`HalfClose`] answers clients that close their sending side after the request.
+//! - [`HalfClose`] serves clients that close their sending side after the request.
 //!
 //! [`GatheredWrites`] sends many frames of HTTP/2 with one system call.
 //! [`UpgradedStream`] is a connection that has switched from HTTP to another protocol. [`ConnectionLimit`] limits the

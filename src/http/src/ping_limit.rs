@@ -1,11 +1,11 @@
 //! Ends the connections of clients that ping too often.
 //!
-//! Clients use pings to check that their connection still works. Each ping wakes the server and costs an answer. A
+//! Clients use pings to check that their connection still works. Each ping wakes the server and costs a response. A
 //! client that sends too many gets GOAWAY with `ENHANCE_YOUR_CALM` and `too_many_pings`, and its connection ends. gRPC
 //! clients then ping half as often.
 //!
-//! hyper answers pings without telling the server. So the API's server puts a [`PingLimit`] between each connection and
-//! the HTTP parser. There the limit follows the frames in both directions.
+//! hyper responds to pings without telling the server. So the API's server puts a [`PingLimit`] between each connection
+//! and the HTTP parser. There the limit follows the frames in both directions.
 //!
 //! The rules are those of gRPC's Go server (`internal/transport/http2_server.go`, `handlePing`):
 //!

@@ -1,13 +1,13 @@
-//! The apply loop: applies committed entries to the store, answers the callers that wait for them, and writes the state
-//! to the database.
+//! The apply loop: applies committed entries to the store, responds to the callers that wait for them, and writes the
+//! state to the database.
 //!
 //! The start of a member (`start`) spawns the loop. The loop owns the store. The raft loop sends it committed entries;
 //! the module `messages` lists everything that the two loops exchange.
 //!
 //! *Order.* For each batch of entries, the loop first applies them in order, then publishes one view (the state that
-//! readers see), and then answers the callers whose entries were in the batch. So a caller that has its answer can read
-//! its own write. All answers of a batch are sent before the loop yields, so that each client connection can send its
-//! answers in one write.
+//! readers see), and then responds to the callers whose entries were in the batch. So a caller that has its response
+//! can read its own write. All responses of a batch are sent before the loop yields, so that each client connection can
+//! send its responses in one write.
 //!
 //! *Fairness.* Entries are applied in slices of about a millisecond. Other tasks of the reactor run between two slices.
 //! So a delete of a million keys does not stop heartbeats, and causes no election.
@@ -16,7 +16,7 @@
 //! keep their places in `admission`, and further ones wait there.
 //!
 //! *The disk.* The loop reads no row from the file. A worker reads those that decide the effect of an entry, and the
-//! caller reads those that only its answer needs. `jobs` writes to the database.
+//! caller reads those that only its response needs. `jobs` writes to the database.
 
 pub(crate) mod gates;
 mod jobs;
@@ -228,8 +228,8 @@ impl ApplyLoop {
                             RaftToApply::Committed(entries) => backlog.extend(entries),
                             RaftToApply::Tick => {
                                 self.tick(waiters);
-                                // Entries after this member's own removal never arrive here. Their callers are answered
-                                // now, while this member still runs.
+                                // Entries after this member's own removal never arrive here. Their callers get
+                                // responses now, while this member still runs.
                                 if backlog.is_empty() && self.context.status.is_removed() {
                                     waiters.fail_all();
                                 }
@@ -336,10 +336,10 @@ impl ApplyLoop {
         Ok(())
     }
 
-    /// Applies entries for about [`SLICE`], publishes them, and answers their callers.
+    /// Applies entries for about [`SLICE`], publishes them, and responds to their callers.
     ///
     /// An entry that this version does not support ends the loop: the error is returned after the entries before it
-    /// were published and answered, and no entry after it is applied.
+    /// were published and responded to, and no entry after it is applied.
     async fn apply_slice(
         &mut self,
         backlog: &mut VecDeque<Committed>,
@@ -563,7 +563,7 @@ impl ApplyLoop {
         Some((id, Command::ConfChange { change, conf_state }))
     }
 
-    /// Tells the lessor what happened to leases, before callers are answered. If this member leads, the lessor begins
+    /// Tells the lessor what happened to leases, before callers get responses. If this member leads, the lessor begins
     /// to count down the leases once the first entry of the leader's term is applied.
     fn follow_leases(&mut self) {
         let (_, term) = self.store.applied();

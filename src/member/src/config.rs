@@ -171,7 +171,7 @@ pub struct MemberConfig {
     pub prefix_rules: Option<Arc<dyn crate::PrefixRulesSource>>,
     /// The largest encoded request. Never more than [`REQUEST_BYTES_MAX`](crate::REQUEST_BYTES_MAX).
     pub max_request_bytes: usize,
-    /// The most bytes of large requests that may be under way, and also of large answers. etcd has no such limit.
+    /// The most bytes of large requests that may be under way, and also of large responses. etcd has no such limit.
     pub inflight_bytes_max: usize,
     /// The memory that the process may use, if it has a limit. [`MemberConfig::fit_into_memory`] sets it.
     pub memory_limit_bytes: Option<usize>,
@@ -365,7 +365,7 @@ impl MemberConfig {
         Duration::from_secs(5) + 2 * self.election_timeout()
     }
 
-    /// How long another member's peer port may take to answer (etcd `server/config/config.go`, `PeerDialTimeout`).
+    /// How long another member's peer port may take to respond (etcd `server/config/config.go`, `PeerDialTimeout`).
     pub fn peer_dial_timeout(&self) -> Duration {
         Duration::from_secs(1) + self.election_timeout()
     }
@@ -397,7 +397,7 @@ impl MemberConfig {
         ]) {
             *bytes = share.of(Some(limit_bytes)).min(*bytes);
         }
-        // One stream, one answer and one step each take a part of the share for events.
+        // One stream, one response and one step each take a part of the share for events.
         let WatchLimits { stream_bytes_max, response_bytes_max, step_bytes_max, .. } = watches;
         for (bytes, part) in [(stream_bytes_max, 4), (response_bytes_max, 32), (step_bytes_max, 32)] {
             *bytes = (shares::WATCH_EVENTS.of(Some(limit_bytes)) / part).min(*bytes);

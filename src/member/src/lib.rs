@@ -170,7 +170,7 @@ impl Member {
     }
 
     /// Waits until the member is ready or stops, or until an election would have ended and it still has no leader.
-    /// From then on it should answer operators, who need its status to find out what is wrong.
+    /// From then on it should respond to operators, who need its status to find out what is wrong.
     pub async fn ready_or_without_quorum(&self) {
         start::waiting::until_ready_or_without_quorum(&self.parts.core, self.parts.ready.clone()).await;
     }
@@ -232,7 +232,7 @@ impl Member {
         self.parts.proposer.propose_decided(None, request)
     }
 
-    /// As [`Member::propose`], but leaves it to the caller to read the rows that the answer lacks. Under overload the
+    /// As [`Member::propose`], but leaves it to the caller to read the rows that the response lacks. Under overload the
     /// writes of one `caller` take turns with those of others.
     pub fn propose_unread(
         &self,
@@ -334,8 +334,8 @@ impl Member {
 
 /// Keys of the v2 API. Paths are complete: clients' keys are below `/1`, and the users of the v2 API below `/2`.
 impl Member {
-    /// Answers a request linearizably: `PUT`, `POST`, `DELETE`, or `QGET` for a read. Only a write that is not refused
-    /// beforehand enters the log, and gets an id. Its `expiration` is a date by this member's wall
+    /// Responds to a request linearizably: `PUT`, `POST`, `DELETE`, or `QGET` for a read. Only a write that is not
+    /// refused beforehand enters the log, and gets an id. Its `expiration` is a date by this member's wall
     /// clock, at the moment of the call.
     ///
     /// # Errors
@@ -476,12 +476,12 @@ impl Member {
     /// # Errors
     /// `LeaseNotFound` if there is no such lease, or if it has ended; `NotPrimary` if this member led and reached no
     /// quorum; `TimeoutWaitAppliedIndex` if it leads and is far behind with applying; `Timeout` or `NoLeader` if no
-    /// leader answered; `Stopped`.
+    /// leader responded; `Stopped`.
     pub async fn renew_lease(&self, id: LeaseId) -> Result<i64, Error> {
         self.parts.leases.renew(id).await
     }
 
-    /// Renews the leases that a peer names in `body` without forwarding, and returns the body of the answer.
+    /// Renews the leases that a peer names in `body` without forwarding, and returns the body of the response.
     /// `None` if the request is invalid.
     pub async fn renew_for_peer(&self, body: bytes::Bytes, limit: Duration) -> Option<Result<Vec<u8>, Error>> {
         self.parts.leases.renew_for_peer(body, limit).await

@@ -55,9 +55,9 @@ pub struct ProposalWaiter {
     pub request_id: u64,
     /// The caller gets an error if there is no outcome by then.
     pub deadline: MonoTime,
-    /// Propose only if this member leads in this term; otherwise answer `NotLeader`.
+    /// Propose only if this member leads in this term; otherwise respond with `NotLeader`.
     pub only_in: Option<Term>,
-    /// Propose only if no lease of this decision is another one by now; otherwise answer `LeaseNotFound`.
+    /// Propose only if no lease of this decision is another one by now; otherwise respond with `LeaseNotFound`.
     pub decision: Option<Box<LeaseDecision>>,
     /// Its share of the bound on writes, which lasts even if the caller gives up.
     pub admitted: Option<Admitted>,

@@ -24,7 +24,7 @@ const REMOVED_LINGERS_FOR: Duration = Duration::from_millis(500);
 /// The transport's peers.
 ///
 /// A removed member keeps its streams for a moment. The messages in them may tell it that its last entries are
-/// committed, among them its own removal. Then the callers that wait on the removed member get their answers.
+/// committed, among them its own removal. Then the callers that wait on the removed member get their responses.
 pub struct Peers {
     rt: Rt,
     transport: Arc<Transport>,

@@ -352,7 +352,7 @@ impl RaftLoop {
 
     fn on_peer_messages(&mut self, messages: &mut Vec<raftpb::Message>) {
         if self.context.status.joins_by_snapshot.load(Ordering::Acquire) || self.node.has_own_changes() {
-            // Raft sends the first entries in answer to such a message.
+            // Raft sends the first entries in response to such a message.
             self.node.release_beginning();
         }
         let now = self.context.rt.mono_now();
@@ -741,7 +741,7 @@ impl RaftLoop {
         // acknowledged. Two conditions ensure the last part:
         // - It has applied an entry of its own term, and so everything of earlier terms.
         // - It has applied everything that was committed when the configuration last changed. Until then, another voter
-        //   may have answered clients from entries that this member does not show yet. That is a voter that has just
+        //   may have served clients from entries that this member does not show yet. That is a voter that has just
         //   left, or a learner that has applied its own promotion before this member has.
         let has_applied_in_term = self.applied.1 == status.term;
         let shows_all = self.applied.0 >= self.configured_at;

@@ -10,7 +10,7 @@ pub const SERVER_VERSION: &str = "3.7.1";
 /// The cluster version that belongs to [`SERVER_VERSION`].
 pub const CLUSTER_VERSION: &str = "3.7.0";
 
-/// The JSON body of a member's answer to `GET /version`.
+/// The JSON body of a member's response to `GET /version`.
 #[derive(Debug, Deserialize)]
 pub struct VersionResponse {
     /// The server's release.

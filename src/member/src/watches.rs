@@ -237,7 +237,7 @@ pub struct WatchStream {
 }
 
 impl WatchStream {
-    /// Creates a watch. The answer comes on the stream.
+    /// Creates a watch. The response comes on the stream.
     ///
     /// # Errors
     /// If the store cannot be read.
@@ -251,7 +251,7 @@ impl WatchStream {
         Ok(())
     }
 
-    /// Ends a watch. If there is one with this id, an answer comes on the stream.
+    /// Ends a watch. If there is one with this id, a response comes on the stream.
     pub fn cancel(&self, watch_id: i64) {
         self.hub.with(|state| {
             state.hub.cancel(&self.reader, self.id, watch_id);
@@ -259,7 +259,7 @@ impl WatchStream {
         });
     }
 
-    /// Asks for the revision up to which all watches of the stream have been served. There is an answer only if all of
+    /// Asks for the revision up to which all watches of the stream have been served. There is a response only if all of
     /// them are up to date.
     ///
     /// # Errors
@@ -284,8 +284,8 @@ impl WatchStream {
         self.hub.with(|state| state.hub.tell_last_progress(self.id, to_all));
     }
 
-    /// Moves waiting answers into `taken`, in order, until there are `answers_max` or they have `bytes_max` bytes. Their
-    /// events may lack previous values, which [`StoreReader::list_previous`] finds.
+    /// Moves waiting responses into `taken`, in order, until there are `responses_max` or they have `bytes_max` bytes.
+    /// Their events may lack previous values, which [`StoreReader::list_previous`] finds.
     pub fn take(&self, responses_max: usize, bytes_max: usize, taken: &mut Vec<HubResponse>) {
         self.hub.with(|state| {
             state.hub.take(self.id, responses_max, bytes_max, taken);
@@ -295,7 +295,7 @@ impl WatchStream {
         self.hub.metrics.watch_events.inc_by(events as u64);
     }
 
-    /// Waits until the stream may have new answers. Call it after [`WatchStream::take`] has taken all waiting answers.
+    /// Waits until the stream may have new responses. Call it after [`WatchStream::take`] has taken all that wait.
     pub async fn news(&self) {
         self.bell.notified().await;
     }

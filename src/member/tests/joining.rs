@@ -1,5 +1,5 @@
 //! Tests what a member without data asks the other members before it founds or joins a cluster, and how it decides from
-//! their answers.
+//! their responses.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -13,7 +13,7 @@ use quorate_runtime_tokio::TokioRuntime;
 
 const CLUSTER: &str = "2d025cca623367cb";
 
-/// The answers of another member at its peer port.
+/// The responses of another member at its peer port.
 #[derive(Clone)]
 struct PeerResponses {
     cluster: Option<&'static str>,
@@ -23,7 +23,7 @@ struct PeerResponses {
 }
 
 impl PeerResponses {
-    /// The answers of a member of [`CLUSTER`] with version 3.7.0, which has the list `members`.
+    /// The responses of a member of [`CLUSTER`] with version 3.7.0, which has the list `members`.
     fn with(members: String) -> Self {
         Self {
             cluster: Some(CLUSTER),
@@ -34,7 +34,7 @@ impl PeerResponses {
     }
 }
 
-/// A peer port with given answers. Without any, it does not answer at all.
+/// A peer port with given responses. Without any, it does not respond at all.
 struct FakePeer {
     url: String,
     responses: Arc<Mutex<Option<PeerResponses>>>,
@@ -75,7 +75,7 @@ async fn respond(mut stream: BoxStream, responses: Arc<Mutex<Option<PeerResponse
         request.push(byte[0]);
     }
     let responses = responses.lock().unwrap().clone();
-    // Without answers, the connection hangs.
+    // Without responses, the connection hangs.
     let Some(responses) = responses else { return std::future::pending().await };
     let request = String::from_utf8(request).unwrap();
     let (status, body) = match request.split(' ').nth(1).unwrap() {
@@ -276,7 +276,7 @@ fn joining_is_refused_in_etcds_words() {
 fn a_member_that_has_been_running_before_does_not_found_a_cluster_again() {
     with_ports(2, async |rt, dir, ports| {
         let own = quorate_member::ids::founding_member_id(&[OWN.to_owned()], "etcd-cluster");
-        // One member does not answer. The other knows this member as one that has been running.
+        // One member does not respond. The other knows this member as one that has been running.
         let client_urls = r#","name":"m1","clientURLs":["http://127.0.0.1:22000"]"#;
         ports[1].respond_with(PeerResponses::with(format!("[{}]", shown(own.0, OWN, client_urls))));
         assert_eq!(refusal(&rt, config(dir, ports)).await, format!("member {own} has already been bootstrapped"));

@@ -1,4 +1,4 @@
-//! Tests requests to a peer port over real sockets: the bytes that are sent, the answer, and the text of each failure.
+//! Tests requests to a peer port over real sockets: the bytes sent, the response, and the text of each failure.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use quorate_runtime_tokio::TokioRuntime;
 
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// Serves one connection: reads until `ends_with`, and sends `answer`. Returns the URL, and a channel for what was
+/// Serves one connection: reads until `ends_with`, and sends `response`. Returns the URL, and a channel for what was
 /// read.
 async fn serve_once(rt: &Rt, ends_with: &'static str, response: Vec<u8>) -> (String, oneshot::Receiver<String>) {
     let any = Address::Tcp("127.0.0.1:0".parse().unwrap());
@@ -30,10 +30,10 @@ async fn serve_once(rt: &Rt, ends_with: &'static str, response: Vec<u8>) -> (Str
             assert!(count > 0, "the connection ended after {request:?}");
             request.extend_from_slice(&buffer[..count]);
         }
-        // The client may refuse the answer, and close the connection before all of it is written.
+        // The client may refuse the response, and close the connection before all of it is written.
         let _ = stream.write_all(&response).await;
         let _ = read_out.send(String::from_utf8(request).unwrap());
-        // The connection stays open, so the answer must end at the length that it names.
+        // The connection stays open, so the response must end at the length that it names.
         let mut end = [0; 1];
         let _ = stream.read(&mut end).await;
     }));
@@ -84,7 +84,7 @@ fn a_failure_names_the_request_and_its_url() {
         let listener = rt.listen(any, ListenOptions::default()).await.unwrap();
         let url = format!("http://{}", listener.local_address());
 
-        // The kernel accepts the connection, and no answer ever comes.
+        // The kernel accepts the connection, and no response ever comes.
         let error = get(&rt, &url, "/version", Duration::from_millis(50)).await.unwrap_err();
         assert!(matches!(error.cause, PeerHttpCause::Call(CallError::Timeout(_))), "{error:?}");
         assert_eq!(error.to_string(), format!("GET {url}/version: no answer within 50ms"));

@@ -1,8 +1,8 @@
 //! etcd's wire types: the public v3 API, internal Raft requests, Raft messages, and records of the write-ahead log.
 //!
 //! The code is generated at build time from `proto/`, with the names and numbers of etcd 3.7. All byte fields, such as
-//! keys and values, are [`bytes::Bytes`], so decoding from a `Bytes` copies nothing. Answers and events contain encoded
-//! [`mvccpb::KeyValue`]s as `Bytes`; `build.rs` has the reason.
+//! keys and values, are [`bytes::Bytes`], so decoding from a `Bytes` copies nothing. Responses and events contain
+//! encoded [`mvccpb::KeyValue`]s as `Bytes`; `build.rs` has the reason.
 //!
 //! The crates that use a message define its meaning. [`lenient`] decodes what etcd writes and prost refuses.
 

@@ -1,4 +1,4 @@
-//! Tests gRPC proxies that own keys: when they answer reads by themselves, and when they give a key up.
+//! Tests gRPC proxies that own keys: when they serve reads by themselves, and when they give a key up.
 
 use bytes::Bytes;
 use prost::Message as _;

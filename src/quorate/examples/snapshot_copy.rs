@@ -5,7 +5,7 @@
 //! the database of a member that is not running.
 //!
 //! Prints one JSON object: index, term, revision, compact_revision, membership (the v2 tree), and hashes. Those are
-//! HashKV's answers for each revision that the snapshot still has; without SNAPSHOT, only for the newest revision.
+//! HashKV's responses for each revision that the snapshot still has; without SNAPSHOT, only for the newest revision.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

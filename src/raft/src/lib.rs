@@ -8,7 +8,7 @@
 //! 4. [`node`] learns that a quorum has the entry on disk, and returns it as committed. The caller applies it.
 //!
 //! The other modules: [`log`] is the log as raft-rs reads it, with the newest entries in memory. [`read_index`] holds
-//! linearizable reads until they may be answered. [`wire`] translates between raft-rs's types and etcd's bytes; no
+//! linearizable reads until they may be served. [`wire`] translates between raft-rs's types and etcd's bytes; no
 //! other module knows both.
 //!
 //! Nothing in this crate knows what an entry means.

@@ -100,7 +100,7 @@ pub struct Node {
     /// The newest term in which a leader has sent an append or a heartbeat to this member, and the highest commit index
     /// that this leader has announced.
     told: (Term, LogIndex),
-    /// The term and the index of this member's last answer to an append.
+    /// The term and the index of this member's last response to an append.
     confirmed: (u64, u64),
     /// The indexes of all configuration changes in the log that are not known to be committed.
     changes: BTreeSet<u64>,
@@ -335,8 +335,8 @@ impl Node {
         self.keep_election_timeout();
     }
 
-    /// Handles a message from a peer. Messages that no longer matter are dropped, as Raft allows: answers from removed
-    /// members, messages of old terms, proposals that no leader can take now.
+    /// Handles a message from a peer. Messages that no longer matter are dropped, as Raft allows: responses from
+    /// removed members, messages of old terms, proposals that no leader can take now.
     ///
     /// # Errors
     /// The message has no equivalent in raft-rs. No peer may send such a message.
@@ -388,8 +388,8 @@ impl Node {
         Ok(())
     }
 
-    /// Drops the answer at the place `at`, if its append `only_commits` entries that this member has confirmed already. If
-    /// that confirmation was lost, the leader asks again after a heartbeat, and that append commits nothing new.
+    /// Drops the response at the place `at`, if its append `only_commits` entries that this member has confirmed already.
+    /// If that confirmation was lost, the leader asks again after a heartbeat, and that append commits nothing new.
     fn drop_repeated_response(&mut self, at: usize, leader: MemberId, only_commits: bool) {
         let [response] = &self.raw.raft.msgs[at..] else { return };
         let confirmed = (response.term, if response.reject { 0 } else { response.index });
@@ -426,7 +426,7 @@ impl Node {
     }
 
     /// Reports that a message to `peer` was lost, or that the peer cannot be reached. Raft then sends one message at a
-    /// time until the peer answers.
+    /// time until the peer responds.
     pub fn on_unreachable(&mut self, peer: MemberId) {
         self.raw.report_unreachable(peer.0);
         self.keep_election_timeout();
@@ -502,8 +502,8 @@ impl Node {
         all
     }
 
-    /// Asks the leader for a read index. The answer comes in [`ReadyWork::reads`] with the same `context`, or never: a
-    /// node drops the request if it has no leader, or if no entry of the term is committed. No context may be used
+    /// Asks the leader for a read index. The response comes in [`ReadyWork::reads`] with the same `context`, or never:
+    /// a node drops the request if it has no leader, or if no entry of the term is committed. No context may be used
     /// twice in a cluster.
     pub fn read_index(&mut self, context: u64) {
         self.raw.read_index(context.to_be_bytes().to_vec());
@@ -551,7 +551,7 @@ impl Node {
         if self.term_written_by.is_some() {
             work.messages_when_durable.append(&mut work.messages);
         }
-        // From now on the in-memory log answers raft-rs, even before the entries are on disk. raft-rs counts them as
+        // From now on the in-memory log serves raft-rs, even before the entries are on disk. raft-rs counts them as
         // written only after `on_persisted`.
         let log = self.raw.mut_store();
         if let Some(snapshot) = snapshot {
@@ -626,7 +626,7 @@ impl Node {
     /// Call this only after the removal was committed. From the first call on this member proposes nothing more, so
     /// that others can catch up.
     ///
-    /// A leader learns both conditions from the answers of its followers. Members of etcd do not report their commit
+    /// A leader learns both conditions from the responses of its followers. Members of etcd do not report their commit
     /// index, so they count as if it covered the removal. If there is no other voter, the leader may leave at once. A
     /// member that does not lead waits until the leader has announced that the removal is committed.
     pub fn may_leave(&mut self) -> bool {

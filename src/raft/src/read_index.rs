@@ -1,22 +1,22 @@
 //! The queue of linearizable reads: each read waits first for the leader, and then for an index to be applied (Raft
 //! thesis 6.4).
 //!
-//! A member may answer a read once two things have happened. The leader has confirmed that it still leads and told its
+//! A member may serve a read once two things have happened. The leader has confirmed that it still leads and told its
 //! commit index (the *read index*), and the member has applied everything up to that index. The raft loop in
 //! `quorate-member` owns the queue and sends the *questions*, which are Raft's `ReadIndex` requests.
 //!
 //! All reads that wait at one moment share one question to the leader. Reads that come while it is under way wait for
-//! the next question. They must not join the question under way: its answer may be older than a write that finished
+//! the next question. They must not join the question under way: its response may be older than a write that finished
 //! before they came.
 //!
-//! A question can be lost without a notice, if there is no leader or no entry of the term is committed. So the caller
-//! asks again, with a new context, after the first commit of a term and after each [`RETRY_AFTER`]. The earlier
-//! questions stay valid, because the leader may just be far away. An answer serves the reads of its own question and of
-//! all earlier ones, which began before it was asked. If another member has become the leader, the reads that wait for an answer of the old leader are given up, as in etcd.
+//! A question can be lost without a notice, if there is no leader or no entry of the term is committed. So the caller asks again, with a new context, after the first commit
+//! of a term and after each [`RETRY_AFTER`]. The earlier questions stay valid, because the leader may just be far away. A response serves the reads of its own question and
+//! of all earlier ones, which began before it was asked. If another member has become the leader, the reads that wait for a response of the old leader are given up, as in
+//! etcd.
 //!
-//! Each question has a *context*, a number that the answer repeats. Nothing else links an answer to its question. An
-//! answer can be so late that it reaches this member after a restart, with a read index from before the restart. So no
-//! context is ever used twice; see [`Contexts`].
+//! Each question has a *context*, a number that the response repeats. Nothing else links a response to its question. A
+//! response can be so late that it reaches this member after a restart, with a read index from before the restart. So
+//! no context is ever used twice; see [`Contexts`].
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -25,10 +25,10 @@ use quorate_runtime::bug;
 use quorate_runtime::clock::MonoTime;
 use quorate_types::LogIndex;
 
-/// A question without an answer is asked again after this time (etcd `server/etcdserver/v3_server.go`).
+/// A question without a response is asked again after this time (etcd `server/etcdserver/v3_server.go`).
 pub const RETRY_AFTER: Duration = Duration::from_millis(500);
 
-/// The most questions that wait for an answer. They cover more than the default timeout of a request.
+/// The most questions that wait for a response. They cover more than the default timeout of a request.
 const QUESTIONS_MAX: usize = 16;
 
 /// Makes contexts, which identify questions. Each start of a member counts up from a random 64-bit number. So no member
@@ -51,8 +51,8 @@ impl Contexts {
     }
 }
 
-/// Reads in three stages: waiting for the next question, waiting for the leader's answer, and waiting until the read
-/// index is applied. `W` is what the caller needs to answer a read.
+/// Reads in three stages: waiting for the next question, waiting for the leader's response, and waiting until the read
+/// index is applied. `W` is what the caller needs to serve a read.
 #[derive(Debug)]
 pub struct ReadQueue<W> {
     gathering: Vec<W>,
@@ -80,7 +80,7 @@ impl<W> ReadQueue<W> {
         self.gathering.push(waiter);
     }
 
-    /// True if the caller should send a question now: reads wait for one, or the last one has had no answer for
+    /// True if the caller should send a question now: reads wait for one, or the last one has had no response for
     /// [`RETRY_AFTER`].
     pub fn wants_to_ask(&self, now: MonoTime) -> bool {
         match self.asked.back() {
@@ -106,7 +106,7 @@ impl<W> ReadQueue<W> {
         self.gathering = waiters;
     }
 
-    /// Removes and returns the reads that wait for an answer of the old leader, because another member leads now. The
+    /// Removes and returns the reads that wait for a response of the old leader, because another member leads now. The
     /// caller reports the failure to their clients.
     pub fn give_up_asked(&mut self) -> Vec<W> {
         self.take_asked(self.asked.len())
@@ -122,8 +122,8 @@ impl<W> ReadQueue<W> {
         joined.unwrap_or_default()
     }
 
-    /// Handles the answer to the question `context`: its reads, and those of earlier questions, may be answered once
-    /// `index` is applied. Returns these reads, or `None` if no read waits for this answer.
+    /// Handles the response to the question `context`: its reads, and those of earlier questions, may be served once
+    /// `index` is applied. Returns these reads, or `None` if no read waits for this response.
     pub fn on_confirmed(&mut self, context: u64, index: LogIndex) -> Option<&mut [W]> {
         let waiters = self.take_asked(self.asked.iter().position(|asked| asked.context == context)? + 1);
         while self.asked.pop_front_if(|repeated| repeated.waiters.is_empty()).is_some() {}
@@ -132,7 +132,7 @@ impl<W> ReadQueue<W> {
         self.confirmed.back_mut().map(|(_, waiters)| waiters.as_mut_slice())
     }
 
-    /// Removes and returns the reads that may be answered, now that everything up to `applied` is applied.
+    /// Removes and returns the reads that may be served, now that everything up to `applied` is applied.
     pub fn take_ready(&mut self, applied: LogIndex) -> Vec<W> {
         let mut ready = Vec::new();
         while self.confirmed.front().is_some_and(|(index, _)| *index <= applied) {

@@ -145,10 +145,10 @@ pub fn message_to_raft(
 
 /// Translates a message from raft-rs's type to the one that etcd's members read.
 ///
-/// raft-rs fills in more fields than etcd does: priorities, and commit indexes in votes and their answers. They are
-/// left out, so that no member relies on them in a cluster that also has members of etcd. The only answer that carries
-/// a commit index is the answer to an append. etcd ignores that field, and a Quorate leader allows for members of etcd,
-/// which do not send it.
+/// raft-rs fills in more fields than etcd does: priorities, and commit indexes in votes and their responses. They are
+/// left out, so that no member relies on them in a cluster that also has members of etcd. The only response that
+/// carries a commit index is the response to an append. etcd ignores that field, and a Quorate leader allows for
+/// members of etcd, which do not send it.
 pub fn message_from_raft(message: eraftpb::Message) -> raftpb::Message {
     use eraftpb::MessageType as Type;
     let message_type = message.get_msg_type();

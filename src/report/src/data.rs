@@ -182,7 +182,7 @@ pub enum Kind {
     Action,
     /// A line or a call that proves what the headline says.
     Proof,
-    /// A call that was answered.
+    /// A call that was served.
     Answered,
     /// A call that was refused.
     Refused,

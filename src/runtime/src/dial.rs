@@ -36,7 +36,7 @@ impl From<DialError> for io::Error {
     }
 }
 
-/// Connects to the first address of `host` that answers. The caller limits the time.
+/// Connects to the first address of `host` that responds. The caller limits the time.
 pub async fn dial(rt: &Rt, host: &str, port: u16) -> Result<(BoxStream, Address), DialError> {
     dial_with(rt, host, port, |address| rt.connect(address)).await
 }

@@ -329,7 +329,7 @@ mod simulated {
     }
 
     /// Reports that `member` sends a request for a read index with this context. No two requests may have the same
-    /// context: an old answer would be taken for that of a newer request.
+    /// context: an old response would be taken for that of a newer request.
     pub fn asks(member: u64, context: u64) {
         record(|state| {
             if let Some(before) = state.contexts.insert(context, member) {

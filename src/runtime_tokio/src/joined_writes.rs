@@ -2,7 +2,7 @@
 //! `JoinedWrites`.
 //!
 //! `writev` passes through the kernel's layer for files before it reaches the socket. For the head and the body of a
-//! short answer, that costs more than to copy both into one buffer.
+//! short response, that costs more than to copy both into one buffer.
 
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;

@@ -32,9 +32,9 @@ const BACKLOG: i32 = 4096;
 /// Idle time before the other end of an accepted connection is probed, and the time between probes.
 const PROBE_ACCEPTED: Duration = Duration::from_secs(30);
 /// Idle time before the other end of a dialed connection is probed, and the time between probes. It is short because a
-/// caller that waits for an answer learns only by a probe that the other machine has restarted.
+/// caller that waits for a response learns only by a probe that the other machine has restarted.
 const PROBE_DIALED: Duration = Duration::from_secs(5);
-/// A connection whose probes are not answered ends after this time.
+/// A connection whose probes get no response ends after this time.
 const SILENCE_MAX: Duration = Duration::from_secs(300);
 /// Shortest and longest wait after an accept that failed for lack of descriptors or memory.
 const ACCEPT_WAIT_MIN: Duration = Duration::from_millis(5);

@@ -17,7 +17,7 @@ async fn listen(rt: &Rt, address: Address) -> std::io::Result<Box<dyn Listener>>
     rt.listen(address, ListenOptions::default()).await
 }
 
-/// Accepts a connection, moves it to the last reactor, and answers there in capitals.
+/// Accepts a connection, moves it to the last reactor, and responds there in capitals.
 async fn echo_once(rt: Rt, listener: &mut dyn Listener) -> Address {
     let incoming = listener.accept().await.unwrap();
     let peer = incoming.peer_address();

@@ -5,7 +5,7 @@
 //!    without a system call.
 //! 2. The first bytes of a connection tell its protocol: HTTP/2 (gRPC with prior knowledge) or HTTP/1.1. Both use the
 //!    same service. The layers below it come from `quorate-http`: [`AuthorityFilter`] accepts invalid authorities of
-//!    old etcd clients, [`PingLimit`] ends connections with too many pings, and [`HalfClose`] answers clients that
+//!    old etcd clients, [`PingLimit`] ends connections with too many pings, and [`HalfClose`] serves clients that
 //!    close their sending side after the request. If the connection switches to another protocol, [`AfterHttp`] goes on
 //!    with it.
 //! 3. When `shutdown` becomes true, or its sender is dropped, the listener closes and connections are asked to finish
@@ -76,7 +76,7 @@ pub struct ServerOptions {
     /// After this time without received data, the server pings the client (etcd's `--grpc-keepalive-interval`). `None`
     /// for never.
     pub keepalive_interval: Option<Duration>,
-    /// If the client does not answer a ping in this time, its connection ends (etcd's `--grpc-keepalive-timeout`).
+    /// If the client does not respond to a ping in this time, its connection ends (etcd's `--grpc-keepalive-timeout`).
     pub keepalive_timeout: Duration,
     /// The minimum time between two pings of a client (etcd's `--grpc-keepalive-min-time`).
     pub keepalive_min_time: Duration,

@@ -23,7 +23,7 @@ pub struct ServerConfig {
     pub member: MemberConfig,
     /// URLs to listen on for peers.
     pub listen_peer: Vec<Url>,
-    /// URLs to listen on for clients, by the requests that they answer.
+    /// URLs to listen on for clients, by the requests that they serve.
     pub listen_clients: Vec<(Traffic, Vec<Url>)>,
     /// Further URLs to listen on for metrics and health checks.
     pub listen_metrics: Vec<Url>,

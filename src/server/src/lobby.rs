@@ -1,4 +1,4 @@
-//! Answers on all ports while a starting member repairs its database or waits to join. The listeners are only lent for
+//! Responds on all ports while a starting member repairs its database or waits to join. The listeners are only lent for
 //! that, so no port is closed between then and the member's service.
 
 use std::io;

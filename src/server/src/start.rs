@@ -185,7 +185,7 @@ impl Listening {
     }
 }
 
-/// Starts the member, and answers on `listeners` while it is mended.
+/// Starts the member, and responds on `listeners` while it is mended.
 async fn start_member(
     rt: &Rt,
     config: &ServerConfig,

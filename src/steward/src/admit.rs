@@ -13,7 +13,7 @@ use super::trust;
 use super::wire::{self, Admission, JoinRequest, Refusal, Standing};
 use crate::parts::Parts;
 
-/// Answers the request in `body`.
+/// Responds to the request in `body`.
 pub async fn handle(parts: &Parts, body: &[u8]) -> Result<Admission, Refusal> {
     let request = wire::decode::<JoinRequest>(body);
     let asker = request.as_ref().map_or_else(

@@ -92,7 +92,7 @@ async fn compare(parts: &Parts, needs_all: bool) -> bool {
     false
 }
 
-/// The hashes of all members that answer. etcd is asked only if `needs_all`, or to decide between members of Quorate.
+/// The hashes of all members that respond. etcd is asked only if `needs_all`, or to decide between members of Quorate.
 async fn collect(parts: &Parts, needs_all: bool) -> Result<Comparison, Refusal> {
     let (core, peers) = (&parts.core, ask::peers_of(&parts.core.reader.view(), parts.core.own));
     if peers.is_empty() || core.stopping.damage().is_some() {

@@ -43,7 +43,7 @@ pub fn hashing_time(view: &View) -> Duration {
     Duration::from_secs(view.db_size_in_use_bytes() / HASHED_BYTES_PER_SEC)
 }
 
-/// Answers the request in `body`. The work ends when the receiver is dropped.
+/// Responds to the request in `body`. The work ends when the receiver is dropped.
 pub fn handle(parts: &Arc<Parts>, body: Bytes) -> mpsc::Receiver<Bytes> {
     let ((sender, pieces), parts) = (mpsc::channel(1), Arc::clone(parts));
     let request = wire::decode::<RepairRequest>(&body);
@@ -165,7 +165,7 @@ pub(super) fn hashes_in(of: &Confirmation) -> StateHashes {
     StateHashes { keys: (of.revision, of.compact_revision, of.hash), rest: Some(of.hash_of_rest) }
 }
 
-/// This member's state at a barrier, and the answers of the peers that expect it. An etcd's is [`Refusal::NotHere`].
+/// This member's state at a barrier, and the responses of the peers that expect it. An etcd's is [`Refusal::NotHere`].
 type AtBarrier<'a> = (Arc<View>, Confirmation, Vec<Result<PeerResponse<'a>, Refusal>>);
 
 /// Has `peers` and this member hash their states at one index.
@@ -270,7 +270,7 @@ async fn agreed_state(parts: &Parts, request: RepairRequest) -> Result<(Arc<View
 pub(super) async fn keys_of_etcd(parts: &Parts, view: &View, etcd: &HashSource) -> Option<(i64, i64, u32)> {
     let core = &parts.core;
     let (source, limit) = ([etcd.clone()], core.config.request_timeout() + hashing_time(view));
-    // For the revision of a compaction a member may answer an older hash from its memory.
+    // For the revision of a compaction a member may serve an older hash from its memory.
     let revision = if view.revision() == view.compact_revision() { Revision(0) } else { view.revision() };
     let asking = async {
         for _ in 0..LAGGING_TRIES {

@@ -1,8 +1,8 @@
 //! The steward of a member's data. It starts the member, and decides whether that member bootstraps, joins, is repaired or
 //! restored, goes on alone, or must not serve. docs/data-safety.md and docs/self-healing.md have the rules for operators.
 //!
-//! The pure functions in [`decide`] make all these decisions. A running member only stops when the answer changes. Its next
-//! start does the work, with no file open and no part in Raft. So a crash at any point leads to a start that goes on.
+//! The pure functions in [`decide`] make all these decisions. A running member only stops when the decision changes. Its
+//! next start does the work, with no file open and no part in Raft. So a crash at any point leads to a start that goes on.
 //!
 //! | file | who runs it | what it does |
 //! |---|---|---|
@@ -70,7 +70,7 @@ impl std::fmt::Debug for Steward {
 
 impl Steward {
     /// Does what the member's data needs, and starts the member on the reactor that calls this. Messages to other members go
-    /// through `carrier`, if there is one. The caller must answer on the member's ports from `lobby` while that is open.
+    /// through `carrier`, if there is one. The caller must respond on the member's ports from `lobby` while that is open.
     ///
     /// # Errors
     /// See [`StartError`].

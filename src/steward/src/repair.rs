@@ -80,7 +80,7 @@ impl WholeLog {
     }
 }
 
-/// The answer of a peer, as it arrives.
+/// The response of a peer, as it arrives.
 pub struct PeerResponse<'a> {
     rt: &'a Rt,
     connection: PeerConnection,
@@ -100,7 +100,7 @@ impl<'a> PeerResponse<'a> {
         Self::begin(rt, config, url, request).await?.confirmation().await
     }
 
-    /// Sends `request` to the member at `url`, and waits until that member has begun to answer.
+    /// Sends `request` to the member at `url`, and waits until that member has begun to respond.
     pub async fn begin(rt: &'a Rt, config: &MemberConfig, url: &str, request: RepairRequest) -> Result<Self, Refusal> {
         let silence_max = config.request_timeout();
         let asking = async {

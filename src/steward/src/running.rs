@@ -1,4 +1,4 @@
-//! The steward of a running member: it asks `decide` whenever the answer may have changed, and stops the member if it has.
+//! The steward of a running member: it asks `decide` whenever the facts may have changed, and stops the member if it must.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};

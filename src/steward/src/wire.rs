@@ -1,4 +1,4 @@
-//! The requests about mending that members send to each other's peer ports. Bodies are JSON. etcd answers 404.
+//! The requests about mending that members send to each other's peer ports. Bodies are JSON. etcd responds with 404.
 
 use std::time::Duration;
 
@@ -176,7 +176,7 @@ pub struct RepairRequest {
     pub is_damaged: bool,
     /// The member that asks has no repairs left, and only wants to know that the quorum can spare it.
     pub is_spent: bool,
-    /// If set, only the receiver's own hashes at this barrier are wanted. It expects the barrier once it has begun to answer.
+    /// If set, only the receiver's own hashes at this barrier are wanted. It expects the barrier once it begins to respond.
     pub barrier: Option<u64>,
     /// The barrier is that of a routine comparison (`divergence`), which is in no hurry and needs no credential.
     pub is_routine: bool,
@@ -252,7 +252,7 @@ pub async fn standing(rt: &Rt, url: &str, limit: Duration) -> Response {
     call(rt, url, Method::GET, STANDING_PATH, Bytes::new(), limit).await
 }
 
-/// Asks at all `urls` of one process. Returns the first answer with its URL, or else the first refusal.
+/// Asks at all `urls` of one process. Returns the first response with its URL, or else the first refusal.
 pub async fn standing_at(rt: &Rt, urls: &[String], limit: Duration) -> (String, Response) {
     let responses = futures_util::future::join_all(urls.iter().map(|url| standing(rt, url, limit))).await;
     let first = urls.iter().cloned().zip(responses).min_by_key(|(_, response)| response.is_err());

@@ -37,7 +37,7 @@ fn used_flag(own: Own<'_>) -> &'static str {
     }
 }
 
-/// The sentences for `reason`. `archive` is what the archive has answered.
+/// The sentences for `reason`. `archive` is the archive's response.
 pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way: WayOut) -> String {
     let (url, way_out) = (|index: usize| &around.responses[index].0, way_out(own, way));
     let compared = |index: usize| match around.history(index) {

@@ -61,7 +61,7 @@ impl ActiveAlarms {
         None
     }
 
-    /// Applies a request. Returns the same answer as etcd: the requested alarms, or the alarm that was raised or
+    /// Applies a request. Returns the same response as etcd: the requested alarms, or the alarm that was raised or
     /// cleared.
     pub(crate) fn apply(&mut self, request: &AlarmRequest) -> Vec<AlarmMember> {
         let named = AlarmMember { member_id: request.member_id, alarm: request.alarm };

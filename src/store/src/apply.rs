@@ -13,8 +13,8 @@
 //!   `StoreError::Unsupported`, and the member stops.
 //!
 //! Refusals are checked in etcd's order: the CORRUPT alarm, the NOSPACE alarm, the rights of the user, then the
-//! request. The quota comes last. A write that exceeds it is applied all the same, so that members stay equal, and is
-//! then answered with an error.
+//! request. The quota comes last. A write that exceeds it is applied all the same, so that members stay equal, and
+//! then gets an error.
 
 use quorate_proto::etcdserverpb::{
     AlarmResponse, AlarmType, CompactionResponse, InternalRaftRequest, LeaseGrantResponse, LeaseRevokeResponse,
@@ -58,7 +58,7 @@ pub enum Command {
         conf_state: ConfState,
     },
     /// A membership change that [`Store::check_conf_change`](crate::Store::check_conf_change) refused with this error.
-    /// It changes only the applied index, and the error is the answer.
+    /// It changes only the applied index, and the error is the response.
     RefusedConfChange(Error),
     /// A raise to this revision without its compaction, for a tool that replays a log to read the whole history.
     SkipTo(Revision),
@@ -76,7 +76,7 @@ pub enum ApplyProgress {
 /// The result of an applied entry.
 #[derive(Debug, PartialEq)]
 pub struct ApplyOutcome {
-    /// The answer for the client that proposed the entry. Its header contains only the revision.
+    /// The response for the client that proposed the entry. Its header contains only the revision.
     pub result: Result<Response, Error>,
     /// The entry was applied although it exceeds the quota. This member must now propose a NOSPACE alarm.
     pub over_quota: bool,
@@ -350,7 +350,7 @@ fn start_request(
         let downgrade = DowngradeInfo { target_version: ver, enabled };
         Arc::make_mut(&mut state.membership).set_downgrade(downgrade).map(|()| Response::Empty)
     } else if request.range.is_some() || request.downgrade_version_test.is_some() {
-        // Reads used to go through the log; now the member that receives a read answers it. A `downgrade_version_test`
+        // Reads used to go through the log; now the member that receives a read serves it. A `downgrade_version_test`
         // changes nothing.
         Ok(Response::Empty)
     } else if let Some(changed) = auth::apply(&mut state.auth, &mut request, state.applied_index.next()) {

@@ -4,7 +4,7 @@
 //! out of redb, which holds no lock while it reads, and the caller repeats the read on a worker.
 //!
 //! The kernel starts to fetch a missing page even then, and that waits if the disk's queue is full. So reactors do not
-//! try while the file is synced, nor after a miss until the disk has answered a worker. Entries about v2 keys
+//! try while the file is synced, nor after a miss until the disk has responded to a worker. Entries about v2 keys
 //! always try: nearly each of them reads, and they would wait for the worker one by one.
 
 use std::cell::Cell;

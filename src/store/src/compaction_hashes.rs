@@ -1,5 +1,5 @@
-//! The hashes that are computed at each compaction. A `HashKV` request for the revision of a compaction is answered
-//! with such a hash.
+//! The hashes that are computed at each compaction. A `HashKV` request for the revision of a compaction gets
+//! such a hash.
 //!
 //! etcd finishes each compaction before it starts the next one. While it deletes rows, it hashes everything that was
 //! written since the compaction before. Here rows are deleted later. By then more compactions may have been applied,
@@ -11,8 +11,8 @@
 //! compaction gets its hash. Neither program stores a hash for a compaction that a restart has interrupted. The hashes
 //! and the recorded compactions are in the memory of this member only, as in etcd.
 //!
-//! A hash reads all rows. So a large database computes none until somebody has wanted one, and answers meanwhile like an
-//! etcd that has just restarted.
+//! A hash reads all rows. So a large database computes none until somebody has wanted one, and responds meanwhile like
+//! an etcd that has just restarted.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

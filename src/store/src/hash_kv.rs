@@ -14,8 +14,8 @@
 //!
 //! etcd also computes this hash at each compaction: R is then the revision of that compaction, and C the revision of
 //! the compaction before. In that case, a tombstone written exactly at R counts as a live key when etcd checks whether
-//! any key is live. etcd remembers the ten newest of these hashes, and answers a later request for such a revision from
-//! memory, with the old C. So members can be compared although some have compacted since. See `compaction_hashes`.
+//! any key is live. etcd remembers the ten newest of these hashes, and responds to a later request for such a revision
+//! from memory, with the old C. So members can be compared although some have compacted since. See `compaction_hashes`.
 
 use quorate_types::Revision;
 
@@ -27,7 +27,7 @@ use crate::row_scan::RowScan;
 use crate::rows::Rows;
 use crate::snapshot::SnapshotRowKey;
 
-/// The answer to a `HashKV` request.
+/// The response to a `HashKV` request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
     /// The CRC-32C.
@@ -71,7 +71,7 @@ pub(crate) struct HashComputation {
     scan: Option<HashScan>,
 }
 
-/// Hashes the rows of one view, a slice at a time. It never answers from the memory of compactions.
+/// Hashes the rows of one view, a slice at a time. It never responds from the memory of compactions.
 pub struct RowHasher(pub(crate) HashComputation);
 
 impl RowHasher {

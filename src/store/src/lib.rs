@@ -3,7 +3,7 @@
 //! **How a log entry becomes state.** The apply loop owns the [`Store`]. It passes each committed entry to
 //! [`Store::start`] as a [`Command`]. Entries change the state in `apply` and nowhere else, and they change it in
 //! memory only: the key index, the pending rows, leases, alarms and members. After each batch of entries the apply loop
-//! calls [`Store::publish`], and then answers the clients whose requests were in the batch. Readers take the newest
+//! calls [`Store::publish`], and then serves the clients whose requests were in the batch. Readers take the newest
 //! [`View`] from a [`StoreReader`], on any thread. If there has been no reader for some time, no view is ready, and the
 //! next reader waits until the current entry is applied.
 //!

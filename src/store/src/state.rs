@@ -47,7 +47,7 @@ pub(crate) struct StoreState {
     /// The operations that entries have done since the last call of `Store::take_operations`. Local to this member, and
     /// not replicated.
     pub(crate) operations: Operations,
-    /// What the answer to the present entry lacks so far.
+    /// What the response to the present entry lacks so far.
     pub(crate) unread: UnreadResponse,
 }
 

@@ -61,7 +61,7 @@ pub struct Store {
     opened_at: LogIndex,
     /// The entry that is applied in part, with its index and term.
     under_way: Option<(LogIndex, Term, Box<SlicedEntry>)>,
-    /// See [`Store::leave_answers_unread`].
+    /// See [`Store::leave_responses_unread`].
     leaves_unread: bool,
     unread: Option<Box<UnreadResponse>>,
     pub(crate) database: Arc<OpenDatabase>,
@@ -400,19 +400,19 @@ impl Store {
         Ok(ApplyProgress::Done(outcome))
     }
 
-    /// From now on an answer lacks the rows that are not in memory, and the caller must call [`Store::take_unread`]
+    /// From now on a response lacks the rows that are not in memory, and the caller must call [`Store::take_unread`]
     /// after each entry.
     pub fn leave_responses_unread(&mut self) {
         self.leaves_unread = true;
     }
 
-    /// What the answer to the last entry lacks.
+    /// What the response to the last entry lacks.
     pub fn take_unread(&mut self) -> Option<Box<UnreadResponse>> {
         self.unread.take()
     }
 
     /// Publishes the state after the last entry for readers. The apply loop calls it once a batch of entries is
-    /// applied, and before it answers the clients that proposed them.
+    /// applied, and before it serves the clients that proposed them.
     pub fn publish(&mut self) {
         assert!(self.under_way.is_none(), "only complete entries are published");
         if !self.poisoned {

@@ -6,7 +6,7 @@
 //! a new one after each batch of entries if there are readers (see `publish`), and after each flush, before the flushed
 //! rows are dropped from memory.
 //!
-//! A reader answers a request from one view, and should drop the view soon: an old view keeps old rows in memory and
+//! A reader serves a request from one view, and should drop the view soon: an old view keeps old rows in memory and
 //! old pages in the database file.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -153,18 +153,18 @@ impl View {
         self.index.count(&KeyRange::all())
     }
 
-    /// Answers a range request. The header contains only the revision, and the key-values are encoded.
+    /// Responds to a range request. The header contains only the revision, and the key-values are encoded.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, ReadError> {
         range::range(&self.keys(), request)
     }
 
-    /// Answers a range request. Returns `None` if its rows exceed `room_bytes`, or if it needs the disk or has many keys.
-    /// So a reactor may call it.
+    /// Responds to a range request. Returns `None` if its rows exceed `room_bytes`, or if it needs the disk or has many
+    /// keys. So a reactor may call it.
     pub fn range_at_once(&self, request: &RangeRequest, room_bytes: usize) -> Result<Option<RangeResponse>, ReadError> {
         self.keys().within(ReadLimits::for_client(room_bytes), |keys| range::range(keys, request))
     }
 
-    /// Answers a read-only transaction, which needs no log entry; see [`is_read_only`](crate::is_read_only).
+    /// Serves a read-only transaction, which needs no log entry; see [`is_read_only`](crate::is_read_only).
     ///
     /// # Panics
     /// If the transaction is not read-only.
@@ -172,13 +172,13 @@ impl View {
         txn::read(&self.keys(), request)
     }
 
-    /// Answers a read-only transaction. Returns `None` if its rows exceed `room_bytes`, or if it needs the disk or has
+    /// Serves a read-only transaction. Returns `None` if its rows exceed `room_bytes`, or if it needs the disk or has
     /// many keys. So a reactor may call it.
     pub fn read_txn_at_once(&self, request: &TxnRequest, room_bytes: usize) -> Result<Option<TxnResponse>, ReadError> {
         self.keys().within(ReadLimits::for_client(room_bytes), |keys| txn::read(keys, request))
     }
 
-    /// Answers a range request, except for the rows in the returned list. Blocks on the disk.
+    /// Responds to a range request, except for the rows in the returned list. Blocks on the disk.
     pub fn list_range(&self, request: &RangeRequest) -> Result<(RangeResponse, RowList), ReadError> {
         let mut list = RowList::new(self.rows.clone());
         Ok((range::list(&self.keys(), request, 0, &mut list)?, list))
@@ -199,7 +199,7 @@ impl View {
         range::key_bytes(&self.keys(), request)
     }
 
-    /// Answers a read-only transaction, except for the rows in the returned list. Blocks on the disk.
+    /// Serves a read-only transaction, except for the rows in the returned list. Blocks on the disk.
     pub fn list_txn(&self, request: &TxnRequest) -> Result<(TxnResponse, RowList), ReadError> {
         let (keys, mut list) = (self.keys(), RowList::new(self.rows.clone()));
         Ok((txn::read_with(&keys, request, |number, range| range::list(&keys, range, number, &mut list))?, list))
@@ -500,7 +500,7 @@ impl StoreReader {
     /// The newest rows without the key index. Unlike a view, the result does not force the writer to copy the parts of
     /// the index that it changes next.
     ///
-    /// They are never newer than a later view: a sole voter answers linearizable reads from its view at once, and the client
+    /// They are never newer than a later view: a sole voter serves linearizable reads from its view at once, and the client
     /// may have had an event before.
     pub(crate) fn recent(&self) -> RecentRows {
         let state = self.published.lock();

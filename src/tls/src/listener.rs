@@ -4,7 +4,7 @@
 //! reactor, and a slow client delays no others.
 //!
 //! The first byte tells whether the client speaks TLS. Some listeners also accept clients without it. On the others, a
-//! client that sends plain HTTP gets an answer that says that the port needs TLS.
+//! client that sends plain HTTP gets a response that says that the port needs TLS.
 //!
 //! Each listener that uses TLS is wrapped in it (`listeners` in `quorate-server`). `server` makes the handshake.
 
@@ -27,7 +27,7 @@ const HANDSHAKE_RECORD: u8 = 0x16;
 const HEAD_BYTES: usize = 2048;
 /// The number of bytes needed to recognise a method of HTTP/1.
 const METHOD_BYTES: usize = 5;
-/// The answer of Go's HTTP server to a plain request on a TLS connection.
+/// The response of Go's HTTP server to a plain request on a TLS connection.
 const PLAIN_HTTP_REFUSED: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
 /// A listener whose connections use TLS.

@@ -44,7 +44,7 @@ impl Files {
     }
 }
 
-/// A server that answers each connection with the first bytes it got.
+/// A server that responds to each connection with the first bytes it got.
 struct Echo {
     address: SocketAddr,
     /// What the server has learned about each client that it has read from.
@@ -86,7 +86,7 @@ impl Echo {
         rt.connect(Address::Tcp(self.address)).await.unwrap()
     }
 
-    /// Connects with TLS, and returns the answer to `ping`.
+    /// Connects with TLS, and returns the response to `ping`.
     async fn call(&self, rt: &Rt, settings: &TlsSettings, host: &str) -> Result<String, String> {
         let dialer = TlsDialer::load(rt, &rt.worker("files"), &Arc::new(settings.clone()))?;
         let stream = dialer.secure(self.dial(rt).await, host.to_owned()).await;
@@ -258,7 +258,7 @@ fn a_revoked_certificate_is_refused_and_loses_its_connections() {
         assert_eq!(echo.call(&rt, &client, "127.0.0.1").await, Ok("ping".into()));
         let dialer = TlsDialer::load(&rt, &rt.worker("files"), &Arc::new(client.clone())).unwrap();
         let mut open = dialer.secure(echo.dial(&rt).await, "127.0.0.1".to_owned()).await.unwrap();
-        // The server has checked `open` when it answers a later connection.
+        // The server has checked `open` when it responds to a later connection.
         assert_eq!(echo.call(&rt, &client, "127.0.0.1").await, Ok("ping".into()));
         files.write("crl", authority.revoke(&[&lost]).1);
         assert_refused(&echo.call(&rt, &client, "127.0.0.1").await, "closed connection");

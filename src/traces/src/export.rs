@@ -62,7 +62,7 @@ impl Queue {
     pub async fn flush(&self) {
         let (done, is_done) = oneshot::channel();
         if self.flushes.send(done).await.is_ok() {
-            // The task answers by dropping `done`.
+            // The task responds by dropping `done`.
             let _ = is_done.await;
         }
     }

@@ -1,7 +1,7 @@
 //! etcd's errors, each with the gRPC code and the text that clients compare. The store and the member return them, and
 //! the API (`errors` in `src/api`) turns them into gRPC statuses.
 //!
-//! Source: etcd `api/v3rpc/rpctypes/error.go`, and the answers of a real server. Two errors, `MemberNotEnoughStarted`
+//! Source: etcd `api/v3rpc/rpctypes/error.go`, and the responses of a real server. Two errors, `MemberNotEnoughStarted`
 //! and `TooManyRequests`, lose their code in etcd's server, and arrive as `Unknown`.
 
 use std::fmt;

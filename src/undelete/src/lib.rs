@@ -8,8 +8,8 @@
 //! Unlike a [`Plan`], they hold only some pages of keys at a time.
 //!
 //! Each write is guarded by the revision that the plan has seen. So a write never replaces a value that the plan has not
-//! shown, and may be repeated when its answer is lost. Exception: a value that is too large for a transaction is checked just
-//! before and after its write.
+//! shown, and may be repeated when its response is lost. Exception: a value that is too large for a transaction is checked
+//! just before and after its write.
 
 mod deletion;
 mod export;

@@ -17,10 +17,10 @@ use crate::past::{Change, KeyRange, Past, Span, UndeleteError, decoded};
 
 /// After this silence a watch is asked whether it has sent everything.
 const QUIET: Duration = Duration::from_millis(300);
-/// An etcd before 3.5.13 answers that question with yes, also while it still searches its history. It serves all watches
-/// that are behind in passes, and cancels a watch from a compacted revision at the beginning of the next pass. So once it
-/// has cancelled two such *probes* in turn, a whole pass is over. If that pass had no event, the yes is true. Other servers
-/// refuse a probe at once.
+/// An etcd before 3.5.13 responds to that question with yes, also while it still searches its history. It serves all
+/// watches that are behind in passes, and cancels a watch from a compacted revision at the beginning of the next pass. So
+/// once it has cancelled two such *probes* in turn, a whole pass is over. If that pass had no event, the yes is true. Other
+/// servers refuse a probe at once.
 const PROBES: u32 = 2;
 /// This revision counts as compacted even if there never was a compaction, which etcd notes as -1.
 const PROBE_REVISION: i64 = -2;
@@ -30,7 +30,7 @@ const QUIET_TIMES: u32 = 100;
 const WATCH_ATTEMPTS: u32 = 5;
 /// The pause after a refusal for too many requests. A prefix saves up the puts of a second, so none of its rate is lost.
 const RATE_PAUSE: Duration = Duration::from_millis(250);
-/// A larger answer to a page is not read, and an eighth of its keys is asked for.
+/// A larger response to a page is not read, and an eighth of its keys is asked for.
 const PAGE_BYTES_MAX: usize = 8 << 20;
 
 /// The way to a cluster.
@@ -75,7 +75,7 @@ impl<S: Server> Live<S> {
         }
     }
 
-    /// The lease with this id, unless it has ended. With `keys`, the answer has the keys of the lease.
+    /// The lease with this id, unless it has ended. With `keys`, the response has the keys of the lease.
     pub(crate) async fn lease(&self, id: i64, keys: bool) -> Result<Option<LeaseTimeToLiveResponse>, UndeleteError> {
         let request = LeaseTimeToLiveRequest { id, keys };
         match self.call(async |connection| leases(connection).lease_time_to_live(request).await).await {

@@ -17,7 +17,7 @@ const PAGE_BYTES: usize = 1 << 20;
 /// Why keys could not be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum UndeleteError {
-    /// The cluster has refused a call, or has not answered.
+    /// The cluster has refused a call, or has not responded.
     #[error("{}", .0.message())]
     Call(Box<Status>),
     /// The revision is not in the history any more.
@@ -48,7 +48,7 @@ impl From<Status> for UndeleteError {
 }
 
 impl UndeleteError {
-    /// True if the cluster has answered with `error`.
+    /// True if the cluster has responded with `error`.
     pub fn is(&self, error: Error) -> bool {
         matches!(self, Self::Call(status) if status.message().ends_with(error.message()))
     }
@@ -113,7 +113,7 @@ pub trait Past {
     /// The revisions that can be read. A user needs only the right to read `keys`.
     async fn span(&self, keys: &KeyRange) -> Result<Span, UndeleteError>;
 
-    /// Answers a range request. With a limit, it may return fewer keys and say that there are more.
+    /// Responds to a range request. With a limit, it may return fewer keys and say that there are more.
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse, UndeleteError>;
 
     /// Calls `visit` for each change of `keys` from the oldest revision of `span` to the newest, in order.
@@ -210,7 +210,7 @@ pub(crate) fn successor(key: &[u8]) -> Bytes {
     [key, &[0]].concat().into()
 }
 
-/// Decodes a key of an answer into memory of its own, so that it does not keep the whole answer there.
+/// Decodes a key of a response into memory of its own, so that it does not keep the whole response there.
 pub(crate) fn decoded(pair: &[u8]) -> Result<KeyValue, UndeleteError> {
     KeyValue::decode(pair).map_err(invalid_key)
 }

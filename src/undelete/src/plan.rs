@@ -315,7 +315,7 @@ impl<S: Server> Live<S> {
         self.call(async |connection| kv(connection).txn(request.clone()).await).await
     }
 
-    /// True if `id` is 0, or a lease that has not ended. `known` keeps the answers.
+    /// True if `id` is 0, or a lease that has not ended. `known` keeps the responses.
     pub(crate) async fn has_lease(&self, id: i64, known: &mut BTreeMap<i64, bool>) -> Result<bool, UndeleteError> {
         if id != 0 && !known.contains_key(&id) {
             known.insert(id, self.lease(id, false).await?.is_some());

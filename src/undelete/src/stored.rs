@@ -17,7 +17,7 @@ pub trait StoredPast {
     /// The revisions that can be read.
     fn revisions(&self) -> Span;
 
-    /// Answers a range request.
+    /// Responds to a range request.
     fn read(&self, request: &RangeRequest) -> Result<RangeResponse, UndeleteError>;
 
     /// Calls `visit` for each change of `keys` in `span`, in order.

@@ -131,7 +131,7 @@ async fn in_one_line(work: impl AsyncFnOnce(Say<'_>) -> Result<(), String>) -> R
 }
 
 /// Writes the files of `member` from a backup, and returns the report in one line. A restore blocks its reactor, so it gets one
-/// of its own, and the caller can go on answering probes.
+/// of its own, and the caller can go on responding to probes.
 pub fn restore(rt: &Rt, member: MemberConfig, from: Restore) -> BoxFuture<'static, Result<String, String>> {
     let cluster =
         member.initial_cluster.iter().flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")));

@@ -13,7 +13,7 @@ pub enum Format {
     Json,
     Fields,
     Table,
-    /// etcdutl accepts this word, and then fails because no answer has that form.
+    /// etcdutl accepts this word, and then fails because no output has that form.
     Protobuf,
 }
 
@@ -31,7 +31,7 @@ impl Format {
     }
 }
 
-/// An answer with a fixed set of values.
+/// An output with a fixed set of values.
 pub trait CommandOutput: Serialize {
     /// The column headings, in lower case, and their values.
     fn columns(&self) -> Vec<(&'static str, String)>;
@@ -40,10 +40,10 @@ pub trait CommandOutput: Serialize {
     fn fields(&self) -> Vec<(&'static str, String)>;
 }
 
-/// Where a command's answer goes: [`write_out`], unless a caller of this crate wants the text.
+/// Where a command's output goes: [`write_out`], unless a caller of this crate wants the text.
 pub type Out<'a> = &'a dyn Fn(&str) -> Outcome;
 
-/// Prints an answer with etcdutl's layout.
+/// Prints an output with etcdutl's layout.
 pub fn print(output: &impl CommandOutput, format: Format, out: Out<'_>) -> Outcome {
     let text = match format {
         Format::Simple => {

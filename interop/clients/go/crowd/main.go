@@ -109,7 +109,7 @@ func watch(ctx context.Context, client *clientv3.Client, created func()) (revisi
 	return revisions
 }
 
-// write puts a new key, and returns its revision. A put whose answer was lost may have been executed, so it is repeated
+// write puts a new key, and returns its revision. A put whose response was lost may have been executed, so it is repeated
 // only if the key does not exist.
 func write(ctx context.Context, client *clientv3.Client, value string) int64 {
 	key := prefix + strconv.FormatInt(time.Now().UnixNano(), 10)

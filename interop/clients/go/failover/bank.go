@@ -138,7 +138,7 @@ func startAuditor(ctx context.Context, client *clientv3.Client, from int64) *aud
 	return a
 }
 
-// enter processes events. The events of a revision always come in one answer.
+// enter processes events. The events of a revision always come in one response.
 func (a *auditor) enter(events []*clientv3.Event) {
 	for place, event := range events {
 		key, value, revision := string(event.Kv.Key), string(event.Kv.Value), event.Kv.ModRevision

@@ -63,14 +63,14 @@ func runV2(ctx context.Context, endpoints []string) {
 	fmt.Println("end")
 }
 
-// isUnreachable is true if the call may succeed later or at another server. While there is no leader, servers answer with
-// the codes 300 and 301.
+// isUnreachable is true if the call may succeed later or at another server. While there is no leader, servers respond
+// with the codes 300 and 301.
 func isUnreachable(err error) bool {
 	var refused client.Error
 	return !errors.As(err, &refused) || refused.Code == 300 || refused.Code == client.ErrorCodeLeaderElect
 }
 
-// persist repeats a call while no server answers it.
+// persist repeats a call while no server responds to it.
 func persist(ctx context.Context, call func() (*client.Response, error)) *client.Response {
 	for {
 		answer, err := call()

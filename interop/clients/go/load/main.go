@@ -1,5 +1,5 @@
 // Command load is the fast part of durability.py. It fills a server, writes until the server dies, waits until the
-// server answers again, and checks that all acknowledged writes are there.
+// server responds again, and checks that all acknowledged writes are there.
 //
 //	load fill   -endpoint URL -prefix P -keys N
 //	load write  -endpoint URL -prefix P -writers N -acks FILE   until the server fails every writer

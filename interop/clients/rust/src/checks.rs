@@ -37,7 +37,7 @@ pub async fn wait_until(name: &str, condition: impl Fn() -> bool) {
     check(name, condition(), true);
 }
 
-/// Repeats `call` until a member answers, so it must be idempotent. An unexpected error ends the run, because what
+/// Repeats `call` until a member responds, so it must be idempotent. An unexpected error ends the run, because what
 /// follows would only repeat it.
 pub async fn persist<T>(call: impl AsyncFn() -> Result<T, Error>) -> T {
     let deadline = Instant::now() + PATIENCE;

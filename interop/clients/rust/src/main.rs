@@ -182,7 +182,7 @@ async fn try_campaign(client: &Client, lease: i64) -> bool {
 }
 
 /// Whether what others want, too, could be had soon. The client tells of a connection that failed long ago when it is
-/// asked next: that is no answer.
+/// asked next: that is no response.
 async fn soon<T>(call: impl AsyncFn() -> Result<T, Error>) -> bool {
     timeout(IN_VAIN, persist(call)).await.is_ok()
 }

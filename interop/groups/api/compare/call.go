@@ -17,14 +17,14 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 )
 
-// patience is the time limit for an answer. A server without a quorum gives up after seven seconds.
+// patience is the time limit for a response. A server without a quorum gives up after seven seconds.
 const patience = 15 * time.Second
 
-// Answer is the result of a request.
+// Response is the result of a request.
 type Answer struct {
 	Code codes.Code
 	Text string
-	// Lines are the messages of the answer, in the form in which they are compared.
+	// Lines are the messages of the response, in the form in which they are compared.
 	Lines []string
 	// Reasons are error texts inside messages, for example why a watch was cancelled.
 	Reasons []string
@@ -56,7 +56,7 @@ func (a *Answer) fail(err error) {
 	a.Code, a.Text = status.Code(err), status.Convert(err).Message()
 }
 
-// add adds a message to the answer.
+// add adds a message to the response.
 func (a *Answer) add(t *Target, message proto.Message) {
 	a.Last = t.common(message)
 	a.Lines, a.Messages = append(a.Lines, show(a.Last)), append(a.Messages, a.Last)
@@ -72,7 +72,7 @@ func describe(method string) protoreflect.MethodDescriptor {
 	return found.(protoreflect.MethodDescriptor)
 }
 
-// answerOf creates an empty answer for a method.
+// responseOf creates an empty response for a method.
 func answerOf(described protoreflect.MethodDescriptor) proto.Message {
 	kind, err := protoregistry.GlobalTypes.FindMessageByName(described.Output().FullName())
 	if err != nil {
@@ -163,7 +163,7 @@ func talkFirst(t *Target, r *Request) Answer {
 	return t.collect(ctx, r, 1)
 }
 
-// talkKeepAlive sends all ids, and reads the answers until the server ends the stream.
+// talkKeepAlive sends all ids, and reads the responses until the server ends the stream.
 func talkKeepAlive(t *Target, r *Request) Answer {
 	ctx, cancel := t.context(r)
 	defer cancel()

@@ -9,7 +9,7 @@ import (
 // difference is a known difference: a bug in etcd, or a decision of this project.
 type difference struct {
 	id, why string
-	// is returns true if a request with these two answers shows this difference.
+	// is returns true if a request with these two responses shows this difference.
 	is func(r *Request, theirs, ours *Answer) bool
 }
 
@@ -78,7 +78,7 @@ var differences = []difference{
 	},
 }
 
-// onlyLostRights is true if our watches have the same answers as etcd's, but some of them were cancelled for lack of
+// onlyLostRights is true if our watches have the same responses as etcd's, but some of them were cancelled for lack of
 // rights.
 func onlyLostRights(r *Request, theirs, ours *Answer) bool {
 	if r.Method != watchMethod || r.OthersAs == "" || theirs.Code != codes.OK || ours.Code != codes.OK {
@@ -110,7 +110,7 @@ func onlyLostRights(r *Request, theirs, ours *Answer) bool {
 	return lost > 0 && len(expected) == len(found)
 }
 
-// known returns the id of the known difference that these answers show.
+// known returns the id of the known difference that these responses show.
 func known(r *Request, theirs, ours *Answer) (string, bool) {
 	for _, each := range differences {
 		if each.is(r, theirs, ours) {
@@ -120,7 +120,7 @@ func known(r *Request, theirs, ours *Answer) (string, bool) {
 	return "", false
 }
 
-// agreeOnPairs is true if our answer has no key twice, and if the pairs that both answers have are equal.
+// agreeOnPairs is true if our response has no key twice, and if the pairs that both responses have are equal.
 func agreeOnPairs(theirs, ours *Answer) bool {
 	pairs := map[string]proto.Message{}
 	for _, pair := range merged(ours).(*etcdserverpb.RangeResponse).Kvs {

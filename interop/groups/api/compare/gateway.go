@@ -31,7 +31,7 @@ func (t *Target) gatewayAt(member int) gateway {
 }
 
 // throughGateway sends the request as JSON, with the token in the header `Authorization`. Of a stream, only the first
-// answer is read.
+// response is read.
 func (r Request) throughGateway() Request {
 	r.Talk, r.Title = talkGateway, "through the gateway "+r.Title
 	return r
@@ -117,7 +117,7 @@ func talkGateway(t *Target, r *Request) Answer {
 	return answer
 }
 
-// readAnswer reads the first line of a stream, or everything.
+// readResponse reads the first line of a stream, or everything.
 func readAnswer(body io.Reader, stream bool) ([]byte, error) {
 	if stream {
 		return bufio.NewReader(body).ReadBytes('\n')

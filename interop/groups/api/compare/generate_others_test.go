@@ -83,7 +83,7 @@ var lockDraws = []draw{
 	{4, func(g *generator) Request { return ask(&v3electionpb.ResignRequest{Leader: g.leader()}) }},
 	{4, func(g *generator) Request { return ask(leader(pick(g, "post1", "post2", "nobody"))) }},
 	{2, func(g *generator) Request {
-		// An observer gets an answer only when the election has a leader.
+		// An observer gets a response only when the election has a leader.
 		lease := int64(31)
 		g.queue = append(g.queue, ask(campaign("seen", lease, g.value())), observe("seen"), ask(revoke(lease)))
 		return ask(grant(lease, 5000))
@@ -112,7 +112,7 @@ func (g *generator) leader() *v3electionpb.LeaderKey {
 	return leaderKey(name, fmt.Sprintf("%s/%x", name, lease), pick(g, 0, g.revision, max(0, g.revision-g.dice.Int63n(5))), lease)
 }
 
-// proclaimed campaigns, proclaims a value and resigns. The leader key comes from the first answer.
+// proclaimed campaigns, proclaims a value and resigns. The leader key comes from the first response.
 func proclaimed(g *generator) Request {
 	return Request{Method: "/v3electionpb.Election/Campaign", Title: "told: campaign, proclaim, observe, resign", Messages: []proto.Message{
 		campaign("told", 33, g.value())}, Talk: func(t *Target, r *Request) Answer {

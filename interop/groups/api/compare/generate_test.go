@@ -9,8 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// generator draws requests from a seed. It reads etcd's answers to choose relevant revisions. So the same seed yields
-// the same requests as long as etcd gives the same answers.
+// generator draws requests from a seed. It reads etcd's responses to choose relevant revisions. So the same seed yields
+// the same requests as long as etcd gives the same responses.
 type generator struct {
 	dice *rand.Rand
 	// revision is the store's revision, and compacted the compact revision.
@@ -57,7 +57,7 @@ func (g *generator) next(draws []draw) Request {
 	panic("weights do not add up")
 }
 
-// observe updates the generator from etcd's answer.
+// observe updates the generator from etcd's response.
 func (g *generator) observe(r *Request, answer *Answer) {
 	if answer.Last != nil {
 		g.revision = max(g.revision, revisionOf(answer.Last))
@@ -269,8 +269,8 @@ var kvDraws = []draw{
 	{2, func(g *generator) Request { return compacted(g.compactMessage()) }},
 }
 
-// compacted waits after a compaction, because the answer comes before the rows are removed. Only then does the hash of
-// its revision exist.
+// compacted waits after a compaction, because the response comes before the rows are removed. Only then does the hash
+// of its revision exist.
 func compacted(message *etcdserverpb.CompactionRequest) Request {
 	r := ask(message)
 	if !message.Physical {

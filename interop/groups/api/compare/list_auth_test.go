@@ -415,7 +415,7 @@ func listTokens() []Request {
 	return list
 }
 
-// hastyTimeout is the time limit of a call that is not answered.
+// hastyTimeout is the time limit of a call that is not served.
 const hastyTimeout = 300 * time.Millisecond
 
 func hasty(r Request) Request {

@@ -48,7 +48,7 @@ var moments = []moment{
 	{"foundation", founded, askForVersion, map[string][]string{"an operator": {"ErrGRPCClusterVersionUnavailable"}}},
 }
 
-// beat is longer than a request that needs an answer of a peer, which comes within about a heartbeat.
+// beat is longer than a request that needs a response of a peer, which comes within about a heartbeat.
 const beat = 100 * time.Millisecond
 
 func within(limit time.Duration) (context.Context, context.CancelFunc) {
@@ -129,7 +129,7 @@ func breakConnection(s *stage) {
 	s.network.Mend()
 }
 
-// removeWhileAsked removes a member that waits for answers to its proposals. It receives all messages, but its own ones
+// removeWhileAsked removes a member that waits for responses to its proposals. It receives all messages, but its own ones
 // are lost. The test uses membership changes, because etcd's server gives those up before it ends. For a put, the
 // client only sees its connection close, because the process ends together with the server.
 func removeWhileAsked(s *stage) {
@@ -282,7 +282,7 @@ func pileUp(s *stage) {
 	s.ask("a writer", momentCalls, write(0))
 }
 
-// founded starts two of three founding members. For the third one, the test accepts connections but never answers. The
+// founded starts two of three founding members. For the third one, the test accepts connections but never responds. The
 // leader waits for its version before it decides the cluster's version.
 func founded(t *testing.T, name string, kind cluster.Kind) *stage {
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
@@ -300,7 +300,7 @@ func founded(t *testing.T, name string, kind cluster.Kind) *stage {
 	return s
 }
 
-// askForVersion makes requests that need the cluster's version, as soon as a member answers.
+// askForVersion makes requests that need the cluster's version, as soon as a member responds.
 func askForVersion(s *stage) {
 	s.AwaitReady()
 	s.ask("an operator", momentCalls, func(number int) Request {

@@ -36,7 +36,7 @@ func badVersion(message proto.Message) Request {
 	return r
 }
 
-// resetByServer is the answer to a call whose stream was reset by the server.
+// resetByServer is the response to a call whose stream was reset by the server.
 const resetByServer = `Canceled: "the server has reset the stream"`
 
 // askRaw makes a call with the given headers, and returns only its status.

@@ -1,6 +1,6 @@
 // Package compare sends the same requests to etcd 3.7 and to quorate, one after the other. They cover all services. The
 // first ones come from a hand-written list, and the others are generated from a seed. Status code, message and every
-// field of each answer are compared.
+// field of each response are compared.
 //
 //	QUORATE_SERVER         quorate's binary
 //	QUORATE_ETCD37         etcd 3.7's binary
@@ -10,7 +10,7 @@
 //
 // Both servers have the same name and advertise the same URLs, so their ids are equal. Some values must differ: the
 // URLs of members in a cluster, and ids that a server chooses. For each of them both servers have the same alias.
-// Requests contain the alias, and it replaces the actual value in answers.
+// Requests contain the alias, and it replaces the actual value in responses.
 package compare
 
 import (
@@ -42,7 +42,7 @@ type Request struct {
 	OthersAs string
 	// At is the number of the member that gets the request.
 	At int
-	// Learn stores values of a successful answer for later requests.
+	// Learn stores values of a successful response for later requests.
 	Learn func(t *Target, answer proto.Message)
 	// Talk replaces the normal way to make the call.
 	Talk func(t *Target, r *Request) Answer

@@ -327,7 +327,7 @@ func writes(txn *etcdserverpb.TxnRequest) bool {
 	return slices.ContainsFunc(slices.Concat(txn.Success, txn.Failure), func(op *etcdserverpb.RequestOp) bool { return op.GetRequestRange() == nil })
 }
 
-// visible is the verdict for the content of an answer: the caller needs the right to read each key in it.
+// visible is the verdict for the content of a response: the caller needs the right to read each key in it.
 func (m *rights) visible(login string, answer proto.Message) verdict {
 	if !m.enabled {
 		return allowed

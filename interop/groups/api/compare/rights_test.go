@@ -27,7 +27,7 @@ type petitioner struct {
 }
 
 // TestGeneratedRights sends requests of random users to both servers. A model (rights.go) judges each request and each
-// answer.
+// response.
 func TestGeneratedRights(t *testing.T) {
 	t.Parallel()
 	seed := number(t, "QUORATE_COMPARE_SEED", 1)
@@ -259,7 +259,7 @@ var earlier = []string{
 	"RangeStream does not support custom sort orders", "RangeStream does not support revision filters",
 }
 
-// check compares an answer with the verdict of the model. It returns what is wrong.
+// check compares a response with the verdict of the model. It returns what is wrong.
 func (m *rights) check(r *Request, expected verdict, answer *Answer) string {
 	got := answer.Text
 	if len(answer.Reasons) > 0 {

@@ -121,7 +121,7 @@ func newTally() *Tally {
 	return &Tally{Methods: map[string]int{}, Rows: map[string]int{}, Others: map[string]int{}, Known: map[string]int{}}
 }
 
-// count adds an answer that both servers gave.
+// count adds a response that both servers gave.
 func (t *Tally) count(r *Request, answer *Answer) {
 	if len(answer.Asked) == 0 {
 		t.Requests += r.weight()

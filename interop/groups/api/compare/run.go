@@ -20,14 +20,14 @@ func methodOf(message proto.Message) (string, bool) {
 	return method, ok
 }
 
-// Verdict is the comparison of two answers.
+// Verdict is the comparison of two responses.
 type Verdict struct {
 	Theirs, Ours Answer
 	// Differs is true for an unknown difference.
 	Differs bool
 }
 
-// askBoth sends a request to both servers at the same time, and counts the answers.
+// askBoth sends a request to both servers at the same time, and counts the responses.
 func askBoth(pair Pair, r *Request, tally *Tally) Verdict {
 	if len(r.Batch) > 0 {
 		return askBatch(pair, r.Batch, tally)
@@ -94,7 +94,7 @@ func compareList(t *testing.T, pair Pair, list []Request, tally *Tally) {
 	}
 }
 
-// silent is true if a server gave no answer at all. After that, further requests would be useless.
+// silent is true if a server gave no response at all. After that, further requests would be useless.
 func silent(answer *Answer) bool {
 	return answer.Took >= patience || (answer.Code == codes.Unavailable && strings.Contains(answer.Text, "connection error"))
 }

@@ -93,7 +93,7 @@ func neutral(message proto.Message) {
 		answer.Version = fmt.Sprintf("set %t", answer.Version != "")
 		answer.DbSize = sign(answer.DbSize)
 		answer.DbSizeInUse = sign(answer.DbSizeInUse)
-		// etcd answers a request before it publishes the applied index.
+		// etcd responds to a request before it publishes the applied index.
 		if answer.RaftAppliedIndex+statusLagMax >= answer.RaftIndex {
 			answer.RaftAppliedIndex = answer.RaftIndex
 		}

@@ -13,10 +13,10 @@ import (
 )
 
 // momentCalls is the number of requests in a moment, even in the short form: together they take no longer than one. At
-// least reachedMin of them must get the expected answer.
+// least reachedMin of them must get the expected response.
 const momentCalls = 120
 
-// answered counts successful calls among the names of errors.
+// served counts successful calls among the names of errors.
 const answered = "answered"
 
 // moment is a temporary state of a cluster: its leader has died and has no successor yet, or a connection has just
@@ -26,9 +26,9 @@ type moment struct {
 	start func(t *testing.T, name string, kind cluster.Kind) *stage
 	// provoke creates the state and makes the requests.
 	provoke func(s *stage)
-	// expected has the possible answers for each group of callers, as names of rows. Most callers must get the first one.
-	// In etcd, some callers also get the others, because they came slightly too early or too late. Their number is random
-	// on both servers, so it is not compared. quorate may give no other answer, unless etcd has given it in the same run.
+	// expected has the possible responses for each group of callers, as names of rows. Most callers must get the first
+	// one. In etcd, some callers also get the others, because they came slightly too early or too late. Their number is
+	// random on both servers, so it is not compared. quorate may give no other, unless etcd has given it in the same run.
 	expected map[string][]string
 }
 
@@ -40,7 +40,7 @@ type stage struct {
 
 	calls sync.WaitGroup
 	mutex sync.Mutex
-	// outcomes counts the answers of each group of callers, and asked their requests by method.
+	// outcomes counts the responses of each group of callers, and asked their requests by method.
 	outcomes map[string]map[string]int
 	asked    map[string]int
 }
@@ -53,7 +53,7 @@ func newStage(c *cluster.Cluster, name string) *stage {
 func led(flags ...string) func(*testing.T, string, cluster.Kind) *stage {
 	return func(t *testing.T, name string, kind cluster.Kind) *stage {
 		all := append([]string{"--unsafe-no-fsync"}, flags...)
-		// The fast failover answers the calls for which these moments compare the errors.
+		// The fast failover responds to the calls for which these moments compare the errors.
 		if kind == cluster.Quorate {
 			all = append(all, "--fast-failover=false")
 		}
@@ -67,7 +67,7 @@ func led(flags ...string) func(*testing.T, string, cluster.Kind) *stage {
 	}
 }
 
-// ask makes `count` requests at the same time, and does not wait for the answers.
+// ask makes `count` requests at the same time, and does not wait for the responses.
 func (s *stage) ask(group string, count int, request func(number int) Request) {
 	for number := range count {
 		r := request(number)
@@ -85,7 +85,7 @@ func (s *stage) note(group, method string, answer Answer) {
 	s.asked[method]++
 }
 
-// nameOf returns the name of the row that matches an answer's error.
+// nameOf returns the name of the row that matches a response's error.
 func nameOf(answer Answer) string {
 	if answer.Code == codes.OK {
 		return answered
@@ -116,7 +116,7 @@ func (m moment) run(t *testing.T, tally *Tally) {
 	}
 }
 
-// attempt creates the moment once and checks the answers. If too few requests have met the moment, it returns the
+// attempt creates the moment once and checks the responses. If too few requests have met the moment, it returns the
 // reason and counts nothing.
 func (m moment) attempt(t *testing.T, tally *Tally) (missed string) {
 	stages := [2]*stage{m.start(t, "etcd", cluster.Etcd37), m.start(t, "quorate", cluster.Quorate)}

@@ -49,7 +49,7 @@ func (t *Target) askAll(requests ...Request) Answer {
 	return t.continued(Answer{}, requests...)
 }
 
-// continued adds the answers of further requests to an answer.
+// continued adds the responses of further requests to a response.
 func (t *Target) continued(answer Answer, requests ...Request) Answer {
 	for number := range requests {
 		one := t.Ask(&requests[number])

@@ -98,7 +98,7 @@ func (t *Target) own(message proto.Message) proto.Message {
 	return message
 }
 
-// common returns an answer with aliases instead of the actual values.
+// common returns a response with aliases instead of the actual values.
 func (t *Target) common(message proto.Message) proto.Message {
 	message = proto.Clone(message)
 	t.replace(message.ProtoReflect(), func(id uint64) uint64 {

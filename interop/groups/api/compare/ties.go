@@ -10,7 +10,7 @@ import (
 // Go's sort keeps the order of equal elements up to this length.
 const stableSortMax = 12
 
-// onlyTies is true if two answers differ only in the order of rows that are equal in the field by which a range was
+// onlyTies is true if two responses differ only in the order of rows that are equal in the field by which a range was
 // sorted.
 func onlyTies(r *Request, theirs, ours *Answer) bool {
 	if theirs.Code != codes.OK || ours.Code != codes.OK || len(r.Messages) != 1 {

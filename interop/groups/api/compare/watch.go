@@ -19,7 +19,7 @@ import (
 const (
 	// watchSilence is how long the test waits for a watch that is behind. etcd serves such watches every 100 ms.
 	watchSilence = 400 * time.Millisecond
-	// watchPatience is how long the test waits for an answer that must come. A busy machine delays it.
+	// watchPatience is how long the test waits for a response that must come. A busy machine delays it.
 	watchPatience = 5 * time.Second
 	// progressInterval is the pause between two requests for progress.
 	progressInterval = 15 * time.Millisecond
@@ -65,9 +65,9 @@ type talk struct {
 	// alive has the ids of open watches. The other map has the events of each watch since the conversation last settled.
 	alive map[int64]bool
 	came  map[int64][]string
-	// revision is the highest revision of any answer.
+	// revision is the highest revision of any response.
 	revision int64
-	// start is the highest revision that a watch was asked to start at, and reached the highest of an answer on the stream.
+	// start is the highest revision that a watch was asked to start at, and reached the highest in the stream's responses.
 	start, reached int64
 	compacted      bool
 	behind         bool
@@ -155,7 +155,7 @@ func (c *talk) say(ctx context.Context, r *Request, message proto.Message) {
 	}
 }
 
-// await reads answers until one of this kind arrives, or none comes for some time.
+// await reads responses until one of this kind arrives, or none comes for some time.
 func (c *talk) await(wanted func(reply *etcdserverpb.WatchResponse) bool) {
 	for !c.over {
 		select {
@@ -173,10 +173,10 @@ func (c *talk) await(wanted func(reply *etcdserverpb.WatchResponse) bool) {
 	}
 }
 
-// take processes an answer of the stream.
+// take processes a response of the stream.
 func (c *talk) take(reply *etcdserverpb.WatchResponse) {
 	if reply.WatchId == -1 && !reply.Canceled {
-		// This is the answer to a request for progress. Their number depends on timing, so they are not recorded.
+		// This is the response to a request for progress. Their number depends on timing, so they are not recorded.
 		return
 	}
 	c.reached = max(c.reached, reply.Header.GetRevision())
@@ -195,8 +195,8 @@ func (c *talk) take(reply *etcdserverpb.WatchResponse) {
 }
 
 // settle waits until all watches of the stream have caught up, and records their events. The server confirms that in
-// its answer to a progress request. The order of events counts within a watch, but not between watches. etcd does not
-// answer if a watch starts at a future revision, or was cancelled by a compaction. Then the test waits until no more
+// its response to a progress request. The order of events counts within a watch, but not between watches. etcd does not
+// respond if a watch starts at a future revision, or was cancelled by a compaction. Then the test waits until no more
 // events come.
 func (c *talk) settle() {
 	caughtUp := false
@@ -239,7 +239,7 @@ func (c *talk) settle() {
 	c.came, c.behind = map[int64][]string{}, false
 }
 
-// patience returns how long a silent server is given to answer a request for progress.
+// patience returns how long a silent server is given to respond to a request for progress.
 func (c *talk) patience() time.Duration {
 	if c.compacted || c.start > max(c.revision, c.reached) {
 		return watchSilence
@@ -247,7 +247,7 @@ func (c *talk) patience() time.Duration {
 	return watchPatience
 }
 
-// send sends a message. If the stream has ended, the reason becomes the last answer.
+// send sends a message. If the stream has ended, the reason becomes the last response.
 func (c *talk) send(message proto.Message) {
 	if err := c.stream.SendMsg(c.target.own(message)); err != nil && !errors.Is(err, io.EOF) {
 		c.end(err)
@@ -259,7 +259,7 @@ func (c *talk) end(err error) {
 	c.answer.Code, c.answer.Text = status.Code(err), status.Convert(err).Message()
 }
 
-// revisionOf returns the revision in the header of an answer.
+// revisionOf returns the revision in the header of a response.
 func revisionOf(message proto.Message) int64 {
 	field := message.ProtoReflect().Descriptor().Fields().ByName("header")
 	if field == nil || field.Kind() != protoreflect.MessageKind {

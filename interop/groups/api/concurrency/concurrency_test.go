@@ -1,5 +1,5 @@
 // Package concurrency sends the same requests for locks and elections to etcd 3.7 and to quorate. It compares every
-// field of every answer, and the order of the answers.
+// field of every response, and the order of the responses.
 //
 //	QUORATE_SERVER   quorate's binary
 //	QUORATE_ETCD37   etcd 3.7's binary
@@ -25,7 +25,7 @@ const (
 	// Ids of the tests' leases. A lease's id is part of its keys, in hexadecimal.
 	one, two, three, four = 0x101, 0x102, 0x103, 0x104
 	ttlSecs               = 600
-	// patience is the time limit for an answer that must come.
+	// patience is the time limit for a response that must come.
 	patience = 10 * time.Second
 	// aWhile is how long the tests wait to see that a call is still waiting.
 	aWhile = 300 * time.Millisecond
@@ -40,7 +40,7 @@ type server struct {
 	maintenance etcdserverpb.MaintenanceClient
 	lock        v3lockpb.LockClient
 	election    v3electionpb.ElectionClient
-	// transcript has the answers, line by line.
+	// transcript has the responses, line by line.
 	transcript []string
 	// leaders has the leader key of each candidate, by its lease.
 	leaders map[int64]*v3electionpb.LeaderKey
@@ -86,7 +86,7 @@ func within(limit time.Duration) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), limit)
 }
 
-// call is a call in progress. It delivers the answer as text.
+// call is a call in progress. It delivers the response as text.
 type call struct {
 	what   string
 	answer chan string
@@ -100,7 +100,7 @@ func (s *server) begin(what string, run func(ctx context.Context) string) *call 
 	return c
 }
 
-// expect waits for the answer and records it.
+// expect waits for the response and records it.
 func (s *server) expect(c *call) {
 	s.t.Helper()
 	select {
@@ -111,7 +111,7 @@ func (s *server) expect(c *call) {
 	}
 }
 
-// expectWaiting checks that there is no answer yet.
+// expectWaiting checks that there is no response yet.
 func (s *server) expectWaiting(c *call) {
 	s.t.Helper()
 	select {

@@ -1,5 +1,5 @@
 // Package http sends the same plain HTTP requests, mainly to the JSON gateway, to etcd 3.7 and to quorate. It compares
-// status, headers and body of every answer.
+// status, headers and body of every response.
 //
 //	QUORATE_SERVER   quorate's binary
 //	QUORATE_ETCD37   etcd 3.7's binary
@@ -49,7 +49,7 @@ type server struct {
 	name string
 	// urls has the URL of each kind of listener.
 	urls map[string]string
-	// transcript has the answers in order.
+	// transcript has the responses in order.
 	transcript []string
 	// member is the id of the only member.
 	member string
@@ -131,7 +131,7 @@ func (s *server) send(r request) *http.Response {
 	return answer
 }
 
-// ask makes a request, and records status, headers and body of the answer.
+// ask makes a request, and records status, headers and body of the response.
 func (s *server) ask(r request) {
 	s.t.Helper()
 	asked := r.body
@@ -141,7 +141,7 @@ func (s *server) ask(r request) {
 	s.note("%s %s %s -> %s", r.method, r.path, asked, s.read(s.send(r), r.anyText))
 }
 
-// read formats status, headers and body of an answer.
+// read formats status, headers and body of a response.
 func (s *server) read(answer *http.Response, anyText bool) string {
 	s.t.Helper()
 	defer answer.Body.Close()
@@ -332,7 +332,7 @@ func TestWhatIsRefused(t *testing.T) {
 	})
 }
 
-// lines reads this number of lines from a streamed answer.
+// lines reads this number of lines from a streamed response.
 func (s *server) lines(answer *http.Response, count int) {
 	s.t.Helper()
 	reader := bufio.NewReaderSize(answer.Body, 1<<20)
@@ -420,7 +420,7 @@ func TestWhoMayAsk(t *testing.T) {
 			s.note("%s: %d %s", host, answer.StatusCode, show(answer.Header))
 		}
 	})
-	// A known difference: etcd carries out the request of another page, and only keeps the answer from that page.
+	// A known difference: etcd carries out the request of another page, and only keeps the response from that page.
 	for _, origin := range []string{"http://fine", "http://evil", "*"} {
 		for i, status := range []int{http.StatusOK, http.StatusForbidden} {
 			answer := servers[i].send(request{method: "POST", path: "/v3/kv/range", body: `{"key":"AA=="}`, header: map[string]string{"Origin": origin}})

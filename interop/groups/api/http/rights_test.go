@@ -97,7 +97,7 @@ func TestLongRequestsOfPeers(t *testing.T) {
 				answer := s.send(request{method: "POST", path: path, listener: "peer", body: strings.Repeat("\xff", length)})
 				s.note("%s, %d bytes: %s", path, length, s.read(answer, false))
 			}
-			// The server ends the connection before it has read everything. So the client may miss the answer.
+			// The server ends the connection before it has read everything. So the client may miss the response.
 			answer, err := http.Post(s.urls["peer"]+path, "application/protobuf", strings.NewReader(strings.Repeat("\xff", 4<<20)))
 			if err == nil {
 				answer.Body.Close()

@@ -53,7 +53,7 @@ func (w socket) next(count int) {
 	}
 }
 
-// close closes the connection like a client, and records the server's answer.
+// close closes the connection like a client, and records the server's response.
 func (w socket) close(code int) {
 	w.s.t.Helper()
 	if err := w.conn.WriteMessage(websocket.CloseMessage, websocket.FormatCloseMessage(code, "")); err != nil {
@@ -139,7 +139,7 @@ func TestWebSocketsThatAreNone(t *testing.T) {
 }
 
 // For a unary call, etcd's gateway waits for the end of the body. With a WebSocket that end comes only when the client
-// closes the connection, so etcd never answers.
+// closes the connection, so etcd never responds.
 func TestWebSocketsOfOneMessage(t *testing.T) {
 	servers := both(t, nil)
 	for _, s := range servers {

@@ -1,5 +1,5 @@
-// Package lease sends the same lease requests to etcd 3.7 and to quorate, and compares every field of every answer. It
-// also tests what clients build on leases: sessions, locks and elections.
+// Package lease sends the same lease requests to etcd 3.7 and to quorate, and compares every field of every response.
+// It also tests what clients build on leases: sessions, locks and elections.
 //
 //	QUORATE_SERVER   quorate's binary
 //	QUORATE_ETCD37   etcd 3.7's binary
@@ -40,7 +40,7 @@ func of(s daemon.Server) *server {
 	return &server{s.Name, etcdserverpb.NewKVClient(s.Conn), etcdserverpb.NewLeaseClient(s.Conn)}
 }
 
-// A step sends a request, and returns the answer as text. Values that always differ are masked: ids of cluster and
+// A step sends a request, and returns the response as text. Values that always differ are masked: ids of cluster and
 // member, the term, and ids that the server chose.
 type step struct {
 	name string

@@ -1,5 +1,5 @@
 // Package maintenance sends the same maintenance requests to etcd 3.7 and to quorate, and compares every field of every
-// answer.
+// response.
 //
 //	QUORATE_SERVER   quorate's binary
 //	QUORATE_ETCD37   etcd 3.7's binary
@@ -54,7 +54,7 @@ func (s *server) status(t *testing.T) *etcdserverpb.StatusResponse {
 	return answer
 }
 
-// A step sends a request, and returns the answer as text. Values that always differ are masked: ids of cluster and
+// A step sends a request, and returns the response as text. Values that always differ are masked: ids of cluster and
 // member, and the term.
 type step struct {
 	name string

@@ -12,7 +12,7 @@ const differencesMax = 7
 // difference is a known difference with its reason.
 type difference struct {
 	reason string
-	// is recognizes the difference by the request, and by the answers of etcd and of quorate.
+	// is recognizes the difference by the request, and by the responses of etcd and of quorate.
 	is func(r request, etcd, quorate string) bool
 }
 
@@ -62,7 +62,7 @@ var differences = []difference{
 	},
 }
 
-// known returns the reason why the answers may differ. It is empty if there is none.
+// known returns the reason why the responses may differ. It is empty if there is none.
 func known(r request, answers [2]string) string {
 	for _, difference := range differences {
 		if difference.is(r, answers[0], answers[1]) {

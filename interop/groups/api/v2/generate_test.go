@@ -63,7 +63,7 @@ func number(t *testing.T, variable string, otherwise int) int {
 	return number
 }
 
-// play deletes all keys, and sends the requests. It returns the number of the first one whose answers differ, or -1.
+// play deletes all keys, and sends the requests. It returns the number of the first one whose responses differ, or -1.
 func (p pair) play(t *testing.T, requests []request, reached, reasons map[string]int) int {
 	t.Helper()
 	for _, key := range names {
@@ -88,7 +88,7 @@ func (p pair) play(t *testing.T, requests []request, reached, reasons map[string
 
 var kinds = regexp.MustCompile(`^(\d+).*?(?:errorCode\\":(\d+)|action\\":\\"(\w+))`)
 
-// kindOf returns the status of an answer, with its action or error.
+// kindOf returns the status of a response, with its action or error.
 func kindOf(answer string) string {
 	if found := kinds.FindStringSubmatch(answer); found != nil {
 		return found[1] + " " + found[2] + found[3]

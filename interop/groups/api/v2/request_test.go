@@ -16,7 +16,7 @@ import (
 
 const (
 	form = "application/x-www-form-urlencoded"
-	// patience is the time limit for an answer.
+	// patience is the time limit for a response.
 	patience = 20 * time.Second
 	// waitTime is the time after which a request that waits for a change is given up.
 	waitTime = 300 * time.Millisecond
@@ -30,7 +30,7 @@ type request struct {
 	kind string
 	// login is a name and a password, with a colon between them.
 	login string
-	// waits is true if there may be no event to answer with.
+	// waits is true if there may be no event to respond with.
 	waits bool
 }
 
@@ -57,7 +57,7 @@ type answer struct {
 	isOpen bool
 }
 
-// send makes a request, and reads the whole answer.
+// send makes a request, and reads the whole response.
 func (s *server) send(r request) (*answer, error) {
 	limit := patience
 	if r.waits {
@@ -95,7 +95,7 @@ func (s *server) send(r request) (*answer, error) {
 	return &answer{got.StatusCode, got.Header, body, err != nil}, nil
 }
 
-// ask makes a request, and returns the answer as a text without the values that always differ.
+// ask makes a request, and returns the response as a text without the values that always differ.
 func (s *server) ask(r request) string {
 	got, err := s.send(r)
 	if err != nil {

@@ -1,5 +1,5 @@
 // Package v2 sends the same requests of the v2 API to etcd 3.4 and to quorate, and compares status, headers and body of
-// every answer.
+// every response.
 //
 //	QUORATE_SERVER     quorate's binary
 //	QUORATE_ETCD34     etcd 3.4's binary
@@ -158,7 +158,7 @@ func (p pair) level(t *testing.T) uint64 {
 	}
 }
 
-// ask sends a request to both servers, and returns what they answer.
+// ask sends a request to both servers, and returns their responses.
 func (p pair) ask(r request) [2]string {
 	var answers [2]string
 	done := make(chan struct{})

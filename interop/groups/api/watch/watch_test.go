@@ -1,6 +1,6 @@
 // Package watch sends the same requests on watch streams to etcd 3.7 and to quorate, step by step, and compares every
-// field of every answer. Only the term and the ids of cluster and member are masked. etcd serves the watches of a
-// stream in any order. So the answers of a step are sorted by watch id, while those of each watch keep their order.
+// field of every response. Only the term and the ids of cluster and member are masked. etcd serves the watches of a
+// stream in any order. So the responses of a step are sorted by watch id, while those of each watch keep their order.
 //
 //	QUORATE_SERVER   quorate's binary
 //	QUORATE_ETCD37   etcd 3.7's binary
@@ -28,10 +28,10 @@ import (
 	"quorate/interop/harness/daemon"
 )
 
-// quiet is the time without answers after which a step is complete. etcd serves watches that are behind every 100 ms.
+// quiet is the time without responses after which a step is complete. etcd serves watches that are behind every 100 ms.
 const quiet = 180 * time.Millisecond
 
-// patience is how long a step goes on while the answers differ. On a busy machine one server may just be late.
+// patience is how long a step goes on while the responses differ. On a busy machine one server may just be late.
 const patience = 10 * time.Second
 
 // server is one of the two servers, with its watch streams.
@@ -47,7 +47,7 @@ type stream struct {
 	cancel  context.CancelFunc
 	answers chan string
 	ids     chan int64
-	heard   []line // The answers of the current step.
+	heard   []line // The responses of the current step.
 }
 
 type line struct {
@@ -114,7 +114,7 @@ func (s *server) stream(t *testing.T, name string) *stream {
 	return opened
 }
 
-// listen adds the answers on the stream to `heard`, until no more come.
+// listen adds the responses on the stream to `heard`, until no more come.
 func (s *stream) listen() {
 	for {
 		select {
@@ -126,7 +126,7 @@ func (s *stream) listen() {
 	}
 }
 
-// said returns the answers of this step so far, sorted by stream and watch.
+// said returns the responses of this step so far, sorted by stream and watch.
 func (s *server) said() []string {
 	var all []string
 	for _, name := range slices.Sorted(maps.Keys(s.streams)) {
@@ -173,7 +173,7 @@ func showKV(kv *mvccpb.KeyValue) string {
 	return fmt.Sprintf("%q=%q create=%d mod=%d version=%d lease=%d", kv.Key, value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease)
 }
 
-// step is a request to both servers, and the names of the streams that may have answers.
+// step is a request to both servers, and the names of the streams that may have responses.
 type step struct {
 	name string
 	do   func(t *testing.T, s *server)
@@ -265,7 +265,7 @@ func with(request *etcdserverpb.WatchCreateRequest, filters ...etcdserverpb.Watc
 	return request
 }
 
-// compare runs the steps on both servers, compares the answers, and returns their number.
+// compare runs the steps on both servers, compares the responses, and returns their number.
 func compare(t *testing.T, servers [2]*server, steps []step) int {
 	answers, repeated := 0, -1
 	for number := 0; number < len(steps); number++ {

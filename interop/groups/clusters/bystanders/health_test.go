@@ -230,7 +230,7 @@ func TestIDIsGrantedAgainInAHandOver(t *testing.T) {
 			return err
 		}
 		c.Must(grant(3))
-		// No member answers while it is busy, so each call follows the last one after a pause.
+		// No member responds while it is busy, so each call follows the last one after a pause.
 		var running sync.WaitGroup
 		for _, call := range []func(){
 			func() { keepBusy(t.Context()) },

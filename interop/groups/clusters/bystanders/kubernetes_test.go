@@ -34,7 +34,7 @@ func storePods(t *testing.T, c *cluster.Cluster, api *cluster.APIServer) {
 	})
 }
 
-// awaitPods waits until the server's cache has all pods. For the version 0 it answers only from there.
+// awaitPods waits until the server's cache has all pods. For the version 0 it responds only from there.
 func awaitPods(t *testing.T, api *cluster.APIServer) {
 	last := fmt.Sprintf("pods?resourceVersion=0&fieldSelector=metadata.name=pod-%05d", pods-1)
 	for deadline := time.Now().Add(3 * time.Minute); ; time.Sleep(500 * time.Millisecond) {

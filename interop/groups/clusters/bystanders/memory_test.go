@@ -245,7 +245,7 @@ func together(count int, client func() error) (succeeded int, failure error) {
 	return succeeded, failure
 }
 
-// drain makes a gRPC call on a connection of its own, and reads `wanted` bytes of its answers without keeping them. Go's
+// drain makes a gRPC call on a connection of its own, and reads `wanted` bytes of its responses without keeping them. Go's
 // gRPC client would need more memory and CPU time than the server. A `rate` of 0 is as fast as possible.
 func drain(m *cluster.Member, method string, request proto.Message, limit time.Duration, wanted, rate int) error {
 	return drainStating(true, m, method, request, limit, wanted, rate)

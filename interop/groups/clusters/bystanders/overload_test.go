@@ -44,7 +44,7 @@ func slowWrite(m *cluster.Member, door string) func(context.Context) error {
 	}
 }
 
-// retrying lets clients call until the time is over. They give up after `timeout`. It returns the answers in a second.
+// retrying lets clients call until the time is over. They give up after `timeout`. It returns the responses per second.
 func retrying(t *testing.T, clients int, timeout, over time.Duration, call func(context.Context) error) float64 {
 	ctx, end := context.WithTimeout(t.Context(), over)
 	defer end()

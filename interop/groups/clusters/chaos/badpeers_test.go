@@ -63,7 +63,7 @@ func newStranger(t *testing.T, c *cluster.Cluster, target *cluster.Member) *stra
 }
 
 // send makes a request with the headers of a member, after `change` has modified them. It returns the status and the
-// first line of the answer.
+// first line of the response.
 func (s *stranger) send(method, path string, body io.Reader, change func(http.Header)) (int, string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), exchangeTimeout)
 	defer cancel()
@@ -182,7 +182,7 @@ func (s *stranger) garbage(dice *rand.Rand) {
 	}
 	connection.Write(append([]byte(openings[dice.IntN(len(openings))]), noise...))
 	if dice.IntN(2) == 0 {
-		// Some senders wait for an answer until their time limit, the others disconnect at once.
+		// Some senders wait for a response until their time limit, the others disconnect at once.
 		connection.(*net.TCPConn).CloseWrite()
 		io.Copy(io.Discard, connection)
 	}
@@ -295,8 +295,8 @@ func smallEnough(t *testing.T, m *cluster.Member) {
 	}
 }
 
-// One of three founding members answers every request with garbage, for example with an endless stream of frames. The
-// other two are a majority, and must serve.
+// One of three founding members responds to every request with garbage, for example with an endless stream of frames.
+// The other two are a majority, and must serve.
 func TestMemberThatAnswersGarbage(t *testing.T) {
 	dice := drawSeed(t)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -326,7 +326,7 @@ func TestMemberThatAnswersGarbage(t *testing.T) {
 	}
 }
 
-// babble answers each connection with another kind of invalid data.
+// babble responds to each connection with another kind of invalid data.
 func babble(listener net.Listener, dice *rand.Rand, served *atomic.Int64) {
 	for {
 		connection, err := listener.Accept()

@@ -185,7 +185,7 @@ func (one *client) read() {
 	one.call(m, request)
 }
 
-// call returns false if there was no answer.
+// call returns false if there was no response.
 func (one *client) call(m *cluster.Member, request message) (message, bool) {
 	answer, err := one.history.call(one.number, m, callTimeout, request)
 	if err != nil && refusalOf(err) == nil {
@@ -195,7 +195,7 @@ func (one *client) call(m *cluster.Member, request message) (message, bool) {
 }
 
 // finish ends the test after all faults are over. It checks that every client is served, reads the revisions that no
-// answered write claims, records the content of every member, and then has the history judged.
+// served write claims, records the content of every member, and then has the history judged.
 func (all *clients) finish() {
 	all.t.Helper()
 	all.history.healed(servedLimit, all.numbers)
@@ -242,7 +242,7 @@ func (all *clients) farewell(one *client) {
 	}
 }
 
-// explain reads the changes of all revisions that no answered write claims, before they are compacted.
+// explain reads the changes of all revisions that no served write claims, before they are compacted.
 func (all *clients) explain(auditor *client) {
 	all.t.Helper()
 	for _, revision := range all.history.unexplained(all.history.newestRevision()) {

@@ -43,7 +43,7 @@ func TestFailover(t *testing.T) {
 	c.EqualHashes()
 }
 
-// failover kills the leader while clients write through all members. It returns the time until a put was answered that
+// failover kills the leader while clients write through all members. It returns the time until a put was served that
 // began after the kill.
 func failover(t *testing.T, c *cluster.Cluster, victim *cluster.Member, round int) time.Duration {
 	t.Helper()

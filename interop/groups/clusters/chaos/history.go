@@ -1,5 +1,5 @@
 // Package chaos injects faults into clusters of real processes: members are killed, paused, disconnected and replaced,
-// and receive invalid messages. Afterwards it checks that the answers to clients were linearizable.
+// and receive invalid messages. Afterwards it checks that the responses to clients were linearizable.
 //
 //	QUORATE_SIM           path of quorate-sim, whose checkers judge the recorded histories
 //	QUORATE_INTEROP_FULL  if not empty: the full number of rounds
@@ -26,7 +26,7 @@ import (
 	"quorate/interop/harness/cluster"
 )
 
-// history records requests and answers in the format of `quorate-sim check-history` (sim/src/recorded.rs).
+// history records requests and responses in the format of `quorate-sim check-history` (sim/src/recorded.rs).
 type history struct {
 	path  string
 	began time.Time
@@ -34,7 +34,7 @@ type history struct {
 	mutex sync.Mutex
 	file  *os.File
 	out   *bufio.Writer
-	// explained has the revisions that answered writes claim, and those whose changes were read.
+	// explained has the revisions that served writes claim, and those whose changes were read.
 	explained map[int64]bool
 	newest    int64
 	counts    counts
@@ -170,7 +170,7 @@ func encode(message proto.Message) string {
 	return hex.EncodeToString(encoded)
 }
 
-// effect returns the revision of an answer, and whether the call has made that revision.
+// effect returns the revision of a response, and whether the call has made that revision.
 func effect(answer proto.Message) (int64, bool) {
 	switch answer := answer.(type) {
 	case *etcdserverpb.RangeResponse:
@@ -199,7 +199,7 @@ func txnWrote(answer *etcdserverpb.TxnResponse) bool {
 	return false
 }
 
-// newestRevision returns the highest revision of all answers.
+// newestRevision returns the highest revision of all responses.
 func (h *history) newestRevision() int64 {
 	h.mutex.Lock()
 	defer h.mutex.Unlock()
@@ -240,7 +240,7 @@ func (h *history) healed(limit time.Duration, clients []int) {
 	h.write(map[string]any{"type": "healed", "at_ns": h.nowNs(), "limit_ns": limit.Nanoseconds(), "clients": clients})
 }
 
-// unexplained returns the revisions up to `to` that no answered write claims, and whose changes were not read yet.
+// unexplained returns the revisions up to `to` that no served write claims, and whose changes were not read yet.
 func (h *history) unexplained(to int64) []int64 {
 	h.mutex.Lock()
 	defer h.mutex.Unlock()
@@ -283,5 +283,5 @@ func (h *history) flush() error {
 	return h.out.Flush()
 }
 
-// message is a request or an answer.
+// message is a request or a response.
 type message = proto.Message

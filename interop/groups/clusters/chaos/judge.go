@@ -53,7 +53,7 @@ func check(t *testing.T, path string) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// forgeHistory writes a copy of the history with an additional operation, which `forge` makes from the answered
+// forgeHistory writes a copy of the history with an additional operation, which `forge` makes from the served
 // operations.
 func forgeHistory(t *testing.T, h *history, forge func([]operation) operation) string {
 	t.Helper()
@@ -93,7 +93,7 @@ func (h *history) lostWrite(answered []operation) operation {
 	return forged
 }
 
-// staleRead returns the last linearizable read of a key, with the answer of an early one.
+// staleRead returns the last linearizable read of a key, with the response of an early one.
 func staleRead(answered []operation) operation {
 	var early, late *operation
 	for index := range answered {

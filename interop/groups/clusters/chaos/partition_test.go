@@ -18,7 +18,7 @@ const (
 	goesOnWithin                       = 5 * time.Second
 	// refusedWithin is slightly longer than etcd's time limit for a request (5 s plus two election timeouts).
 	refusedWithin = 9 * time.Second
-	// unansweredFor is how long the short form waits to see that there is no answer.
+	// silentFor is how long the short form waits to see that there is no response.
 	unansweredFor = 2 * time.Second
 )
 
@@ -55,8 +55,8 @@ var partitions = []partition{
 }
 
 // The network between the members fails in one direction or in both. A member without a majority must refuse writes and
-// linearizable reads, but answer serializable ones. The others must serve. After the repair all members recover without
-// help. All answers to clients must be linearizable.
+// linearizable reads, but serve serializable ones. The others must serve. After the repair all members recover without
+// help. All responses to clients must be linearizable.
 func TestPartitions(t *testing.T) {
 	seed := drawSeed(t)
 	chosen := partitions
@@ -152,7 +152,7 @@ func goesOn(c *cluster.Cluster, members []*cluster.Member, began time.Time) {
 	}
 }
 
-// refuses checks that a member without a majority acknowledges no write and no linearizable read, and still answers a
+// refuses checks that a member without a majority acknowledges no write and no linearizable read, and still serves a
 // serializable read. The full form also waits until the member returns an error.
 func refuses(t *testing.T, c *cluster.Cluster, partition string, m *cluster.Member) {
 	t.Helper()

@@ -73,8 +73,8 @@ var faults = []fault{
 }
 
 // Members are killed, paused and restarted, one at a time or all at once, while 32 clients write and 8 clients read. No
-// acknowledged write may be lost, all members must have the same content in the end, and all answers to clients must be
-// linearizable.
+// acknowledged write may be lost, all members must have the same content in the end, and all responses to clients must
+// be linearizable.
 func TestRoundsOfFaults(t *testing.T) {
 	seed := drawSeed(t)
 	dice := rand.New(rand.NewPCG(seed, 0))

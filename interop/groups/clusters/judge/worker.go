@@ -16,13 +16,13 @@ import (
 )
 
 // worker is a process that makes calls with a library of another language. It serves all plays of a case, so that it
-// starts only once. It works on any number of orders at a time. An order and an answer are a line each:
+// starts only once. It works on any number of orders at a time. An order and a response are a line each:
 //
 //	ID CLIENT connect URL,URL TIMEOUT_MS [USER PASSWORD]
 //	ID CLIENT put KEY BYTES | get KEY | list PREFIX | lock NAME | renew LEASE | watch KEY
 //	ID ok | ID error TEXT | ID event NUMBER
 //
-// A watch has `prev_kv`. It answers with the number at the start of each value, and with an error if it ends.
+// A watch has `prev_kv`. It responds with the number at the start of each value, and with an error if it ends.
 type worker struct {
 	mutex   sync.Mutex
 	orders  io.Writer

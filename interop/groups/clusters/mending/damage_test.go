@@ -28,7 +28,7 @@ func content(c *cluster.Cluster, m *cluster.Member) []byte {
 	return found
 }
 
-// v2 returns the body of any answer but a failure of the server.
+// v2 returns the body of any response but a failure of the server.
 func v2(m *cluster.Member, method, path string) (string, error) {
 	request, err := http.NewRequest(method, m.ClientURL+"/v2/keys/"+path, nil)
 	if err != nil {
@@ -53,7 +53,7 @@ func putV2(c *cluster.Cluster, value string) {
 	}
 }
 
-// answers reads all data of the member. It fails the test at the first answer that differs from `wanted`.
+// responses reads all data of the member. It fails the test at the first response that differs from `wanted`.
 func answers(t *testing.T, c *cluster.Cluster, m *cluster.Member, wanted []string) (all []string) {
 	ask := func(question func(context.Context) (string, error)) {
 		var answer string

@@ -129,7 +129,7 @@ func (c *trial) addUsers() {
 
 // promoteLearners replaces two members by ones that join as learners, as those of kubeadm do.
 func (c *trial) promoteLearners() {
-	// etcd 3.5.16 does not answer a promotion that it has passed on to the leader, if it needs a login.
+	// etcd 3.5.16 does not respond to a promotion that it has passed on to the leader, if it needs a login.
 	for range 2 {
 		c.lead(c.Members[0])
 		c.Join(c.release.kind)

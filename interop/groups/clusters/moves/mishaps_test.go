@@ -103,7 +103,7 @@ func TestEtcdAfterTheV2API(t *testing.T) {
 				}
 				c.same(c.convertOne(c.Members[1], c.release.kind, false), works)
 				c.ids = ""
-				// Whatever the answers are, the members of etcd must get no entry of them.
+				// Whatever the responses are, the members of etcd must get no entry of them.
 				for _, each := range requests {
 					c.request(c.Members[0], each[0], each[1])
 				}

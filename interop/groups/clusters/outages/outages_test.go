@@ -40,7 +40,7 @@ func side(t *testing.T, clusters map[string][]cluster.Kind, measure func(*testin
 }
 
 // write puts one key again and again at a member until `during` returns. It gives each put `patience`, and returns the
-// sorted times between two answers. No put may take effect twice.
+// sorted times between two responses. No put may take effect twice.
 func write(t *testing.T, at *cluster.Member, patience time.Duration, during func()) []time.Duration {
 	key := strconv.FormatInt(time.Now().UnixNano(), 10)
 	over, end := context.WithCancel(context.Background())

@@ -189,7 +189,7 @@ func checkWellFormed(t *testing.T, found contents) {
 	}
 }
 
-// checkBegin checks that the metadata has the ids from the server's answers, and that the log of a new cluster begins
+// checkBegin checks that the metadata has the ids from the server's responses, and that the log of a new cluster begins
 // like etcd's.
 func checkBegin(t *testing.T, found contents, header *etcdserverpb.ResponseHeader) {
 	t.Helper()

@@ -1,5 +1,5 @@
 //! Slows the syncs of a real process, and kills it inside a disk call. The kernel reports these calls to us and holds
-//! them until we answer (seccomp_unotify(2), Linux 5.5). That needs no privileges, and also works for Go programs,
+//! them until we respond (seccomp_unotify(2), Linux 5.5). That needs no privileges, and also works for Go programs,
 //! which do not call the C library.
 #![expect(unsafe_code, reason = "neither the standard library nor rustix has seccomp")]
 
@@ -103,7 +103,7 @@ impl DiskFaults {
 }
 
 impl DiskCalls {
-    /// Answers the calls of the process `pid` for as long as it `runs`.
+    /// Responds to the calls of the process `pid` for as long as it `runs`.
     pub fn serve(self, pid: Pid, runs: impl Fn() -> bool) {
         while runs() {
             let Some(call) = self.next() else { continue };

@@ -79,8 +79,8 @@ impl Machine {
         }
     }
 
-    /// Waits until the process answers its peers or has ended, but not for ever. A simulated start takes next to no time,
-    /// so the times of a timeline leave none for a real one.
+    /// Waits until the process responds to its peers or has ended, but not for ever. A simulated start takes next to no
+    /// time, so the times of a timeline leave none for a real one.
     pub async fn has_started(&self) {
         let Some(process) = self.process() else { return };
         let responses = async {

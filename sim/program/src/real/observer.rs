@@ -23,7 +23,7 @@ use tokio::time::timeout;
 
 use super::links::Ports;
 
-/// How long a member may take for an answer. An etcd answers nothing until its cluster has had a leader.
+/// How long a member may take to respond. An etcd does not respond until its cluster has had a leader.
 const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Asks the member of one machine.
@@ -46,7 +46,7 @@ impl Observer {
         self.ask(question!(MaintenanceClient.hash_kv(pb::HashKvRequest { revision }))).await
     }
 
-    /// True if the member answers a linearizable read.
+    /// True if the member serves a linearizable read.
     pub async fn serves(&self) -> bool {
         self.ask(question!(KvClient.range(pb::RangeRequest { key: "x".into(), ..Default::default() }))).await.is_ok()
     }

@@ -37,7 +37,7 @@ fn request(pieces: &[ListOp]) -> KvRequest {
     KvRequest::Txn(pb::TxnRequest { success, ..Default::default() })
 }
 
-/// A transaction between two times, with its answer. All of them have revision 1, because the checker ignores
+/// A transaction between two times, with its response. All of them have revision 1, because the checker ignores
 /// revisions.
 fn txn(start_ms: u64, end_ms: u64, pieces: &[ListOp]) -> Operation {
     let response = |piece: &ListOp| match *piece {
@@ -158,8 +158,8 @@ fn an_append_without_a_response_happened_completely_or_not_at_all() {
     operations[1].outcome = Outcome::Unknown;
     assert_eq!(verdict(operations.clone()), Ok(()));
     operations.push(txn(150, 160, &[Read("l001", ""), Read("l002", "")]));
-    // An unanswered transaction may take effect at any time after its start. But one of its appends was read earlier,
-    // so the other one had happened, too.
+    // A transaction without a response may take effect at any time after its start. But one of its appends was read
+    // earlier, so the other one had happened, too.
     must_say(operations, "real time is violated");
 }
 

@@ -16,13 +16,13 @@ pub(super) struct LeaseLife<'a> {
     pub(super) lease: i64,
     /// Grants that may have happened.
     pub(super) grants: Vec<&'a LeaseCall>,
-    /// Keep-alives whose answers say that they renewed the lease.
+    /// Keep-alives whose responses say that they renewed the lease.
     pub(super) renewals: Vec<&'a LeaseCall>,
-    /// Unanswered keep-alives, which may have renewed the lease.
+    /// Keep-alives without a response, which may have renewed the lease.
     pub(super) lost_renewals: Vec<&'a LeaseCall>,
     /// Revokes that may have happened.
     pub(super) revokes: Vec<&'a LeaseCall>,
-    /// Each answered TimeToLive with the remaining time.
+    /// Each served TimeToLive with the remaining time.
     pub(super) times_to_live: Vec<(&'a LeaseCall, i64)>,
     /// The revision that deleted the lease's keys. Set only if nothing but the end of the lease can have made that
     /// revision.
@@ -42,7 +42,7 @@ impl<'a> LeaseLife<'a> {
         }
     }
 
-    /// The granted time in seconds. Unknown if no answer tells it, or if there were several grants.
+    /// The granted time in seconds. Unknown if no response tells it, or if there were several grants.
     pub(super) fn granted_ttl(&self) -> Option<i64> {
         match self.only_grant()?.response() {
             Some(LeaseResponse::Grant(response)) => Some(response.ttl),

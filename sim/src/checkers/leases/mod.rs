@@ -2,7 +2,7 @@
 //! are compared with the replayed history (see [`Replay`]).
 //!
 //! - *Not too early.* Unless a client asked to revoke the lease, it ends no earlier than its TTL after the start of its
-//!   grant, and of each keep-alive that was answered. The TTL is shortened by what members' clocks have gained
+//!   grant, and of each keep-alive that was served. The TTL is shortened by what members' clocks have gained
 //!   in that time.
 //! - *Not too late.* When all faults are over, a lease that is not renewed ends within its TTL and the recovery limit.
 //!   This time starts no earlier than the moment by which there must be a leader, because a new leader restarts the
@@ -11,7 +11,7 @@
 //!   a lease.
 //! - *For good.* A call that begins after the end cannot renew the lease, revoke it, or attach a key to it. A call that
 //!   ends before the earliest possible end of the lease is never told that the lease does not exist.
-//! - An answer names the lease that was asked for, its granted TTL, and only keys that were attached to it.
+//! - A response names the lease that was asked for, its granted TTL, and only keys that were attached to it.
 //!
 //! If an id was granted twice, its times are not judged, because the two leases cannot be told apart. TimeToLive and
 //! Leases may show an old state, because no quorum confirms them.
@@ -59,7 +59,7 @@ impl Checker for LeasesChecker {
     }
 }
 
-/// For each revision, the last linearizable call whose answer names it as the newest revision.
+/// For each revision, the last linearizable call whose response names it as the newest revision.
 fn latest_reads(evidence: &Evidence) -> BTreeMap<i64, &Operation> {
     let mut latest = BTreeMap::new();
     for operation in evidence.operations.iter().filter(|operation| !operation.request.is_serializable()) {
@@ -156,7 +156,7 @@ impl LeaseJudge<'_> {
                     let life = self.lives.get(id);
                     life.is_some_and(|life| life.grants.iter().any(|grant| grant.start <= call.end))
                 };
-                // If the server chose the id and the answer was lost, the client does not know the id.
+                // If the server chose the id and the response was lost, the client does not know the id.
                 let is_nameless =
                     |grant: &&LeaseCall| grant.may_have_granted() && grant.lease().is_none() && grant.start <= call.end;
                 let nameless = self.evidence.leases.iter().filter(is_nameless).count();

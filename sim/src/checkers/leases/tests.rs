@@ -282,7 +282,7 @@ fn a_lease_that_outlives_its_ttl_on_a_healed_cluster_is_reported() {
         range.serializable = true;
     }
     assert_eq!(verdict(&old), Ok(()));
-    // An unanswered keep-alive may have renewed the lease.
+    // A keep-alive without a response may have renewed the lease.
     let mut lost = judged(21_500);
     let renewal = LeaseCall { start: ms(9000), end: ms(10_000), outcome: Outcome::Unknown, ..lost.leases[1].clone() };
     lost.leases.push(renewal);

@@ -1,4 +1,4 @@
-//! Bounds the time at which each revision was made, for checks against real time. No answer may contain a revision
+//! Bounds the time at which each revision was made, for checks against real time. No response may contain a revision
 //! before its maker (the write that made it) had begun, or an old revision when a newer revision already existed. The
 //! checkers get these times from `Case::truth`.
 
@@ -15,7 +15,7 @@ pub struct RevisionTimes {
     numbers: Vec<i64>,
     /// For each revision, the time at which the makers of this revision and of all lower ones had begun.
     begun: Vec<SimTime>,
-    /// For each revision, the time at which it or a higher one was first in an answer or an event.
+    /// For each revision, the time at which it or a higher one was first in a response or an event.
     existed: Vec<SimTime>,
 }
 

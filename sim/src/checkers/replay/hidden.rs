@@ -1,4 +1,4 @@
-//! Derives the changes of a hidden revision: no answered write claims it, and an automatic compaction removed it before
+//! Derives the changes of a hidden revision: no served write claims it, and an automatic compaction removed it before
 //! the harness could read it.
 //!
 //! Members report the request that made a revision when they apply it ([`Evidence::committed`]). The model says what
@@ -17,7 +17,7 @@ pub(super) fn diff(model: &Model, revision: i64, evidence: &Evidence) -> Result<
     let unread = || format!("no answer claims revision {revision}, and it was not read before it was compacted");
     // To read the changes of a revision, the harness also needs the state before it. So a compaction at the revision
     // itself hides them, too.
-    // An answer from before the declaration of a loss stops counting, perhaps after a client has decided to compact.
+    // A response from before the declaration of a loss stops counting, perhaps after a client has decided to compact.
     // That can only be the client's first compaction since the declaration.
     let compactions = || evidence.operations.iter().filter(|call| matches!(call.request, KvRequest::Compact(_)));
     let hides = |call: &Operation| matches!(&call.request, KvRequest::Compact(asked) if asked.revision >= revision);

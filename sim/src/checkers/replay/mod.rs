@@ -1,13 +1,13 @@
-//! The order of all writes, and what each revision changed. Answers contain revisions, so the history is replayed
+//! The order of all writes, and what each revision changed. Responses contain revisions, so the history is replayed
 //! instead of searched. Most checkers compare with this replay, which they get from `Case::truth`.
 //!
-//! 1. An answered write names its revision, which is its place in the order.
-//! 2. If no answered write claims a revision, it was made by a write with an unknown outcome. Its changes were read
+//! 1. A served write names its revision, which is its place in the order.
+//! 2. If no served write claims a revision, it was made by a write with an unknown outcome. Its changes were read
 //!    from the store ([`Evidence::taps`]). If it was compacted too early for that, they are derived from the committed
-//!    request (`hidden`). An unanswered write with exactly this effect becomes its *maker*: the write that made it.
-//!    Values are unique, but deletions are not, so a bipartite matching gives each such revision a different maker. All
-//!    other unanswered writes never happened.
-//! 3. The model executes the writes in this order. It must give the same answers, byte for byte.
+//!    request (`hidden`). A write that got no response and has exactly this effect becomes its *maker*: the write that
+//!    made it. Values are unique, but deletions are not, so a bipartite matching gives each such revision a different
+//!    maker. All other such writes never happened.
+//! 3. The model executes the writes in this order. It must give the same responses, byte for byte.
 //!
 //! Some revisions have no KV request. The end of a lease deletes all its keys and nothing else, once for each time that
 //! the lease was granted. The lock service and the election service write for their callers: a Lock puts a key, and
@@ -40,7 +40,7 @@ pub(super) const FIRST_WRITE: i64 = 2;
 
 /// All writes in their order.
 pub(super) struct Replay<'a> {
-    /// The model after the last write. It can answer at any revision.
+    /// The model after the last write. It can respond at any revision.
     pub(super) model: Model,
     /// The revisions from [`FIRST_WRITE`] on.
     pub(super) made: Vec<MadeRevision<'a>>,
@@ -65,7 +65,7 @@ pub(super) struct MadeRevision<'a> {
 /// What made a revision.
 #[derive(Clone, Copy)]
 pub(super) enum RevisionMaker<'a> {
-    /// A write whose answer claims the revision.
+    /// A write whose response claims the revision.
     Served(&'a Operation),
     /// A write with an unknown outcome. Another write with the same effect may be the true maker.
     Unknown(&'a Operation),
@@ -108,7 +108,7 @@ impl ServiceCall<'_> {
 }
 
 impl MadeRevision<'_> {
-    /// The time by which the revision certainly existed: when its maker was answered, or else `SimTime::NEVER`.
+    /// The time by which the revision certainly existed: when its maker was served, or else `SimTime::NEVER`.
     pub(super) fn effective_end(&self) -> SimTime {
         match self.by {
             RevisionMaker::Served(operation) => operation.end,
@@ -229,7 +229,7 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// The answer without the parts that depend on the member.
+/// The response without the parts that depend on the member.
 pub(super) fn bare(response: &KvResponse) -> KvResponse {
     let mut response = response.clone();
     if let Some(header) = response.header_mut() {
@@ -238,7 +238,7 @@ pub(super) fn bare(response: &KvResponse) -> KvResponse {
     response
 }
 
-/// Executes an answered write on the model. Fails unless the model gives the same revision and the same answer.
+/// Executes a served write on the model. Fails unless the model gives the same revision and the same response.
 fn replay_claimed(model: &mut Model, revision: i64, write: &Operation) -> Result<KeyChanges, String> {
     let (expected, changes) = model.execute_and_tell(&write.request);
     if model.revision() != revision {
@@ -253,7 +253,7 @@ fn replay_claimed(model: &mut Model, revision: i64, write: &Operation) -> Result
     }
 }
 
-/// The revisions that no answered write claims, and their possible makers.
+/// The revisions that no served write claims, and their possible makers.
 struct UnclaimedRevisions<'a> {
     unknown: Vec<&'a Operation>,
     /// The writes that services may have made for their callers. Each happened at most once.
@@ -458,7 +458,7 @@ pub(super) fn show(diff: &RevisionDiff) -> String {
     format!("[{}]", rows.collect::<Vec<_>>().join(", "))
 }
 
-/// The error text for an operation whose answer differs from the model's answer `expected`.
+/// The error text for an operation whose response differs from the model's response `expected`.
 pub(super) fn wrong_response(operation: &Operation, expected: &KvResponse) -> String {
     format!("a wrong answer: {}\n  the model answers {expected:?}", operation.describe())
 }

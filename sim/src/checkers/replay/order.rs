@@ -1,5 +1,5 @@
-//! The order in which an unanswered write made its changes. `Replay::new` chooses it, because the checker `watch` needs
-//! it.
+//! The order in which a write without a response made its changes. `Replay::new` chooses it, because the checker
+//! `watch` needs it.
 //!
 //! A transaction can change a key twice, because etcd's check for duplicate keys misses some cases in nested
 //! transactions. Both changes have the same revision, and a watch gets both, but the store shows only the last one. So

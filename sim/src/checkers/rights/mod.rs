@@ -1,7 +1,7 @@
 //! The checker `rights`: while authentication is on, each user can do exactly what its roles allow. The calls of the
 //! Auth service tell which user had which rights at which time (see [`facts`]).
 //!
-//! - A call is answered only if its user had the right to it at some moment of the call. A call has no rights if it has
+//! - A call is served only if its user had the right to it at some moment of the call. A call has no rights if it has
 //!   no token, or if an earlier change of users has invalidated its token.
 //! - No call is refused with "permission denied" if its user had the right to it during the whole call.
 //! - A watch gets no event of a key that its user could not read at any moment since the event's revision. It is
@@ -11,8 +11,8 @@
 //! - The Auth service tells the truth about users, roles and permissions, accepts no wrong password, and raises the
 //!   auth revision once for each change.
 //!
-//! Some calls are answered from the member's own state, however far behind that is. They are judged by the revision in
-//! their answer: the member knew all changes that were made before that revision. Without a revision, they are judged
+//! Some calls are served from the member's own state, however far behind that is. They are judged by the revision in
+//! their response: the member knew all changes that were made before that revision. Without a revision, they are judged
 //! by the token: a member accepts it only once it knows of the login, and so of all changes before that.
 
 mod facts;
@@ -117,10 +117,10 @@ impl RightsJudge<'_> {
         }
     }
 
-    /// The member that answered knew all changes of users from before the returned time. `None` if the answer implies
-    /// no such time.
+    /// The member that responded knew all changes of users from before the returned time. `None` if the response
+    /// implies no such time.
     fn decided_after(&self, access: &Access, revision: i64) -> Option<SimTime> {
-        // The history has only the second revision of that number, which began after the answer.
+        // The history has only the second revision of that number, which began after the response.
         let is_discarded = || self.evidence.losses.iter().any(|loss| loss.may_have_lost(access.start, revision));
         match self.truth {
             _ if !access.is_local && !self.may_revoke_nothing(access) => Some(access.start),
@@ -468,7 +468,7 @@ fn may_count(call: &AuthCall) -> bool {
     changes && !matches!(call.outcome, Outcome::Refused { .. })
 }
 
-/// True if a call of this kind always raises the auth revision when it is answered.
+/// True if a call of this kind always raises the auth revision when it is served.
 fn counts(call: &AuthCall) -> bool {
     matches!(
         call.request,

@@ -1,12 +1,12 @@
-//! The checker `v2`: the answers about v2 keys agree with the order in which members have applied the requests.
+//! The checker `v2`: the responses about v2 keys agree with the order in which members have applied the requests.
 //!
 //! Members report each request that they apply, with the index of the store before it. A slow model (`model::v2`)
 //! replays these requests. Then:
 //!
-//! - *Each answer is true.* It matches the model's state at the index in the answer. That also holds for errors, and
-//!   for reads of a member's own state.
-//! - *Writes and quorum reads are linearizable.* Their index is at least that of every answer that arrived before they
-//!   began. A write's index is strictly higher.
+//! - *Each response is true.* It matches the model's state at the index in the response. That also holds for errors,
+//!   and for reads of a member's own state.
+//! - *Writes and quorum reads are linearizable.* Their index is at least that of every response that arrived before
+//!   they began. A write's index is strictly higher.
 //! - *A member's own state never goes back*, as long as its process lives.
 //! - *Watches* (`watches`) get every event of their keys once and in order, or end. A watch is refused only if it
 //!   starts before the oldest index of the history.
@@ -31,7 +31,7 @@ use crate::history::v2::{V2Call, V2Request, V2Response, V2Told};
 use crate::model::v2::{Change, ModelNode, V2Model};
 use crate::world::clock::SimTime;
 
-/// Checks the answers about v2 keys.
+/// Checks the responses about v2 keys.
 pub struct V2Checker;
 
 impl Checker for V2Checker {
@@ -52,7 +52,7 @@ impl Checker for V2Checker {
     }
 }
 
-/// The calls with an answer, and the index that it names. Watches are left out, because `watches` judges them.
+/// The calls with a response, and the index that it names. Watches are left out, because `watches` judges them.
 fn told(evidence: &Evidence) -> impl Iterator<Item = (&V2Call, &V2Response, u64)> {
     evidence.v2.iter().filter_map(|call| {
         let response = call.response().filter(|_| !matches!(call.request, V2Request::Watch { .. }))?;
@@ -70,7 +70,7 @@ fn told(evidence: &Evidence) -> impl Iterator<Item = (&V2Call, &V2Response, u64)
 /// All changes by their indexes.
 type Changes = BTreeMap<u64, Change>;
 
-/// Replays all requests, and compares each answer with the state at its index.
+/// Replays all requests, and compares each response with the state at its index.
 fn replay(evidence: &Evidence) -> Result<Changes, String> {
     let mut responses: BTreeMap<u64, Vec<(&V2Call, &V2Response)>> = BTreeMap::new();
     for (call, response, index) in told(evidence) {
@@ -223,7 +223,7 @@ impl Sightings {
     }
 }
 
-/// Compares the indexes of all answers with real time.
+/// Compares the indexes of all responses with real time.
 fn check_order(evidence: &Evidence, sightings: &Sightings) -> Result<(), String> {
     let mut of_process: BTreeMap<_, Vec<(SimTime, u64)>> = BTreeMap::new();
     for (call, response, index) in told(evidence) {

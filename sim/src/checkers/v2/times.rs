@@ -22,7 +22,7 @@ const ELECTS_WITHIN: Duration = Duration::from_secs(2);
 /// For this long after the start of a process, its time may deviate more.
 const SETTLES_WITHIN: Duration = Duration::from_secs(15);
 
-/// A cluster serves steadily while it answers writes at least this often.
+/// A cluster serves steadily while it serves writes at least this often.
 const STEADY_GAP: Duration = Duration::from_secs(1);
 
 /// Checks that keys do not expire too early, and in quiet runs or steady times also not too late.
@@ -81,7 +81,7 @@ pub(super) fn check(evidence: &Evidence, changes: &Changes, sightings: &Sighting
     Ok(())
 }
 
-/// An answered write with a time to live, by its index.
+/// A served write with a time to live, by its index.
 fn written(call: &V2Call) -> Option<(u64, (&V2Call, Duration))> {
     let V2Request::Do { ttl_secs: Some(ttl_secs), .. } = &call.request else { return None };
     let V2Told::Event(event) = &call.response()?.told else { return None };
@@ -97,7 +97,7 @@ fn has_just_started(evidence: &Evidence, call: &V2Call) -> bool {
     starts.any(|start| start.at <= call.end && call.start <= start.at.plus(settles))
 }
 
-/// The time from which, until `call`, the cluster has kept answering writes, and no process was new or has ended.
+/// The time from which, until `call`, the cluster has kept serving writes, and no process was new or has ended.
 fn steady_since(evidence: &Evidence, call: &V2Call) -> SimTime {
     let changes = evidence.installed.iter().map(|start| start.at).chain(evidence.crashes.iter().copied());
     let writes = told(evidence)

@@ -431,7 +431,7 @@ fn the_order_that_a_watch_was_told_decides_between_two_possible_ones() {
     let alone = pb::DeleteRangeRequest { key: "b".into(), ..Default::default() };
     let success = put_and_deleted("b", "t/0");
     // Two requests could have deleted `b`, one of them through an inner transaction. One of them did, and neither was
-    // answered.
+    // served.
     history.call(KvRequest::Txn(pb::TxnRequest { success, ..Default::default() })).forget_last();
     let by_txn = history.evidence();
     let mut asked = by_txn.clone();
@@ -531,7 +531,7 @@ fn the_events_of_a_watch_decide_between_two_possible_makers_of_a_revision() {
     let evidence = history.evidence();
     let of_n = pb::WatchCreateRequest { key: "n".into(), start_revision: 1, ..Default::default() };
     let watch = told(&evidence, of_n);
-    // Another unanswered request would have had the same effect on the store, but more events.
+    // Another request without a response would have had the same effect on the store, but more events.
     let success = [put_and_deleted("n", "t/0"), vec![delete_op("a")]].concat();
     let mut both = evidence;
     let deletion = both.operations.iter().position(|operation| operation.outcome == Outcome::Unknown).unwrap();

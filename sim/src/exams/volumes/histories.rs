@@ -18,7 +18,7 @@ pub struct Histories {
     pub may_differ: bool,
     /// The ids that the cluster nearby may use. Their reports do not count.
     nearby: Vec<u64>,
-    /// The writes of the last answer, each with its revision.
+    /// The writes of the last response, each with its revision.
     served: Vec<(u64, i64)>,
     found: Vec<Violation>,
 }
@@ -51,7 +51,7 @@ impl Histories {
         }
     }
 
-    /// Notes an answer, which lists all writes of its history in their order.
+    /// Notes a response, which lists all writes of its history in their order.
     pub fn on_response(&mut self, is_nearby: bool, writes: Vec<(u64, i64)>) {
         judges!("raft_safety: writes of volumes runs", !self.may_differ && !is_nearby);
         self.served = writes;
@@ -60,7 +60,7 @@ impl Histories {
         }
     }
 
-    /// The revision of the last answer.
+    /// The revision of the last response.
     pub(crate) fn last_revision(&self) -> i64 {
         self.served.last().map_or(1, |(_, revision)| *revision)
     }

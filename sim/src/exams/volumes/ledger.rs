@@ -1,6 +1,6 @@
 //! The simulator's own record of who holds which acknowledged write. It asks the product nothing about histories.
 //!
-//! Each write creates a key of its own, and its answer lists all keys in the order of their creation.
+//! Each write creates a key of its own, and its response lists all keys in the order of their creation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +25,7 @@ pub fn writes_in(bytes: &[u8]) -> impl Iterator<Item = u64> {
 
 #[derive(Default)]
 pub struct Ledger {
-    /// For each write that an answer has shown, the one before it.
+    /// For each write that a response has shown, the one before it.
     previous: BTreeMap<u64, Option<u64>>,
     /// For each host, the writes that a member has served from its present volume.
     pub held: [Writes; 4],
@@ -35,7 +35,7 @@ pub struct Ledger {
 }
 
 impl Ledger {
-    /// Judges the answer of the member on `host`.
+    /// Judges the response of the member on `host`.
     pub fn on_response(&mut self, host: usize, is_foreign: bool, writes: &[u64]) -> Verdict {
         for (write, before) in writes.iter().zip([None].into_iter().chain(writes.iter().copied().map(Some))) {
             let known = *self.previous.entry(*write).or_insert(before);
@@ -57,7 +57,7 @@ impl Ledger {
         let lost = Writes::from_iter(
             self.held.iter().flatten().copied().filter(|write| found.iter().all(|of| !of.contains(write))),
         );
-        // A volume that was emptied for a successor answers for nothing.
+        // A volume that was emptied for a successor vouches for nothing.
         self.held.iter_mut().zip(&found).for_each(|(held, found)| held.retain(|write| found.contains(write)));
         demand(lost.is_empty(), &format!("the last copy of the writes {lost:?} was removed"))
     }

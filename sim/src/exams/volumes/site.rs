@@ -43,7 +43,7 @@ pub struct Site {
     pub bench: Bench,
     pub bucket: Option<Arc<SimBucket>>,
     pub has_faults: bool,
-    /// A write that each answer of the cluster must have.
+    /// A write that each response of the cluster must have.
     pub root: Option<u64>,
     pub ledger: Ledger,
     pub histories: Histories,
@@ -260,7 +260,7 @@ impl Site {
         Ok(())
     }
 
-    /// Supervises, and writes at each member that is ready. Returns the hosts that have answered.
+    /// Supervises, and writes at each member that is ready. Returns the hosts that have responded.
     async fn round(&mut self) -> Verdict<Vec<usize>> {
         let (mut asked, is_supervised) = (Vec::new(), self.is_supervised);
         for host in (0..=NEARBY).filter(|host| is_supervised[*host]) {

@@ -1,4 +1,4 @@
-//! One call of the v3 API, by any of the ways that a member offers. All ways must give the same answers.
+//! One call of the v3 API, by any of the ways that a member offers. All ways must give the same responses.
 
 use std::io::{Read as _, Write as _};
 
@@ -122,7 +122,7 @@ impl Call {
         }
     }
 
-    /// The next answer. `None` if the call has ended without an error.
+    /// The next response. `None` if the call has ended without an error.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Refusal> {
         let method = self.method;
         match &mut self.wire {
@@ -136,17 +136,17 @@ impl Call {
         }
     }
 
-    /// The next answer, which must come.
+    /// The next response, which must come.
     pub async fn more(&mut self) -> CallResult {
         Ok(self.next().await?.ok_or(format!("{} ended without an answer", self.method.name()))?)
     }
 
-    /// The next answer, decoded.
+    /// The next response, decoded.
     pub async fn read<A: Message + Default>(&mut self) -> Result<A, Refusal> {
         decoded(self.more().await?)
     }
 
-    /// The only answer.
+    /// The only response.
     pub async fn only(mut self) -> CallResult {
         let response = self.more().await?;
         demand(self.next().await?.is_none(), "a call has two answers")?;
@@ -271,7 +271,7 @@ async fn next_line(method: Method, http: &mut Http, has_head: &mut bool) -> Resu
     next
 }
 
-/// Reads an answer or an error of the gateway.
+/// Reads a response or an error of the gateway.
 fn of_json(method: Method, text: &[u8]) -> CallResult {
     let value: Value = serde_json::from_slice(text).map_err(|error| format!("{error} in {}", text.escape_ascii()))?;
     let is_stream = json::described(method).is_server_streaming();

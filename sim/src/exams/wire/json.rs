@@ -63,7 +63,7 @@ pub fn request(method: Method, request: Bytes) -> Verdict<Vec<u8>> {
     Ok(to_json(described(method).input(), request, has_proto_names)?.to_string().into())
 }
 
-/// Encodes an answer of the gateway. Fails unless etcd would write it the same way.
+/// Encodes a response of the gateway. Fails unless etcd would write it the same way.
 pub fn response(method: Method, response: &Value) -> Verdict<Bytes> {
     let kind = described(method).output();
     let message =

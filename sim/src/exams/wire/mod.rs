@@ -1,4 +1,4 @@
-//! The client of the exams. It reads only when it is told to, so that it can stop in the middle of an answer.
+//! The client of the exams. It reads only when it is told to, so that it can stop in the middle of a response.
 
 mod call;
 mod http;
@@ -26,7 +26,7 @@ use crate::preset;
 use crate::world::World;
 use crate::world::cluster::{CLIENT_PORT, client_machine};
 
-/// The encoded answer to a call, or its status.
+/// The encoded response to a call, or its status.
 pub type CallResult = Result<Bytes, Refusal>;
 
 /// A client of one member. Clones share the connection for gRPC.
@@ -36,7 +36,7 @@ pub struct Examiner {
     rt: Rt,
     address: SocketAddr,
     connection: Rc<RefCell<Option<SendRequest<Bytes>>>>,
-    /// How many bytes of a gRPC answer may come before the client reads them.
+    /// How many bytes of a gRPC response may come before the client reads them.
     window_bytes: u32,
     /// The way that calls take.
     pub door: Door,
@@ -71,7 +71,7 @@ impl Examiner {
         Self { address: SocketAddr::new(self.address.ip(), port), connection: Rc::default(), ..self.clone() }
     }
 
-    /// A client with a connection of its own, on which only `window_bytes` of an answer come before it reads them.
+    /// A client with a connection of its own, on which only `window_bytes` of a response come before it reads them.
     pub fn with_window(&self, window_bytes: u32) -> Self {
         Self { window_bytes, connection: Rc::default(), ..self.clone() }
     }
@@ -117,12 +117,12 @@ impl Examiner {
         Ok(http)
     }
 
-    /// The answer to a request of plain HTTP.
+    /// The response to a request of plain HTTP.
     pub async fn page(&self, ask: &Ask) -> Verdict<Page> {
         self.send(ask).await?.page().await
     }
 
-    /// The answer to a GET of `target`.
+    /// The response to a GET of `target`.
     pub async fn get(&self, target: &str) -> Verdict<Page> {
         self.page(&Ask::new(&format!("GET {target}"))).await
     }
@@ -149,12 +149,12 @@ impl Examiner {
         Ok(call)
     }
 
-    /// Makes a call that has one answer.
+    /// Makes a call that has one response.
     pub async fn response(&self, method: Method, request: Bytes) -> CallResult {
         self.begin_with(method, request).await?.only().await
     }
 
-    /// Makes a call that has one answer, and decodes it.
+    /// Makes a call that has one response, and decodes it.
     pub async fn call<A: Message + Default>(&self, method: Method, request: &serde_json::Value) -> Result<A, Refusal> {
         decoded(self.response(method, message(method, request)).await?)
     }
@@ -177,7 +177,7 @@ pub fn encoded(message: &impl Message) -> Bytes {
     message.encode_to_vec().into()
 }
 
-/// Decodes an answer.
+/// Decodes a response.
 pub fn decoded<A: Message + Default>(response: Bytes) -> Result<A, Refusal> {
     Ok(A::decode(response).map_err(|error| format!("an answer does not decode: {error}"))?)
 }

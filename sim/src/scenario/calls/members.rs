@@ -18,7 +18,7 @@ impl TimelineCaller {
         at: Option<MachineId>,
     ) -> Result<(), String> {
         let mut members = self.list(at).await?;
-        // An earlier attempt may have added the member, if its answer was lost.
+        // An earlier attempt may have added the member, if its response was lost.
         let is_there = members.iter().any(|member| member.peer_ur_ls.contains(&machine.peer_url));
         if !is_there {
             let request = pb::MemberAddRequest { peer_ur_ls: vec![machine.peer_url.clone()], is_learner };
@@ -30,7 +30,7 @@ impl TimelineCaller {
     }
 
     pub(super) async fn remove(&mut self, machine: &Arc<MemberMachine>, at: Option<MachineId>) -> Result<(), String> {
-        // If the member is gone, an earlier attempt has removed it and its answer was lost.
+        // If the member is gone, an earlier attempt has removed it and its response was lost.
         if let Some(id) = self.find(machine, at).await? {
             let mut cluster = self.cluster(at).await?;
             checked(cluster.member_remove(pb::MemberRemoveRequest { id }).await)?;

@@ -101,8 +101,8 @@ impl OpenWatch {
         }
     }
 
-    /// Asks for the progress, which a member tells only when the watch has caught up. Reads until that answer or the end
-    /// of the watch, and returns true then. Returns false if nothing comes for a while.
+    /// Asks for the progress, which a member tells only when the watch has caught up. Reads until that response or the
+    /// end of the watch, and returns true then. Returns false if nothing comes for a while.
     async fn read(&mut self) -> bool {
         self.stream.request_progress();
         while self.told.is_ok() {

@@ -202,7 +202,7 @@ impl SimClient {
     }
 
     /// Asks a member for a token for the client's user, and records the call. False if the login failed: the password
-    /// is wrong, or no answer came.
+    /// is wrong, or no response came.
     pub(crate) async fn log_in(&mut self) -> bool {
         let link = self.reach().await;
         self.log_in_over(link).await
@@ -330,8 +330,8 @@ impl SimClient {
     /// Compacts at `revision`. The caller must first record the changes of the revisions that this hides; see
     /// [`super::tap`].
     pub async fn compact(&mut self, revision: i64, physical: bool) -> Outcome {
-        // This is noted before the call, because the compaction may happen although no answer comes. A compaction at a
-        // future revision is refused, so it is not noted.
+        // This is noted before the call, because the compaction may happen although no response comes. A compaction at
+        // a future revision is refused, so it is not noted.
         if revision <= self.newest_revision() {
             let mut knowledge = lock(&self.knowledge);
             knowledge.compacted = knowledge.compacted.max(revision);
@@ -379,7 +379,7 @@ impl SimClient {
         };
         let outcome = self.finish(ticket, result);
         self.end_access(access, &outcome, |response| match response {
-            // The member checked the rights before it reached the revision in this answer, so that revision is not
+            // The member checked the rights before it reached the revision in this response, so that revision is not
             // recorded.
             KvResponse::Compact(_) => 0,
             response => response.revision(),
@@ -387,7 +387,7 @@ impl SimClient {
         outcome
     }
 
-    /// Reads a range with RangeStream. The pieces of the answer are joined and recorded as the answer of a normal
+    /// Reads a range with RangeStream. The pieces of the response are joined and recorded as the response of a normal
     /// range.
     pub async fn stream(&mut self, range: pb::RangeRequest) -> Outcome {
         let mut link = self.connect().await;
@@ -513,7 +513,7 @@ impl SimClient {
         self.begin_access(if is_judged { needs } else { Vec::new() }, true)
     }
 
-    /// Records the call with its user. `revision` reads the store's revision in an answer, or returns 0.
+    /// Records the call with its user. `revision` reads the store's revision in a response, or returns 0.
     fn end_access<A>(&self, access: Access, outcome: &Outcome<A>, revision: impl FnOnce(&A) -> i64) {
         let verdict = match outcome {
             Outcome::Served(response) => Verdict::Admitted(revision(response)),
@@ -536,7 +536,7 @@ impl SimClient {
         3 * self.stage.cluster.machines[0].request_timeout()
     }
 
-    /// The connection to the client's member. `None` if the member does not answer in time.
+    /// The connection to the client's member. `None` if the member does not respond in time.
     pub(super) async fn connection(&mut self) -> Option<Connection> {
         let link = self.connect().await;
         let connection = within(self.options.timeout, link.connection(&self.rt)).await.flatten();

@@ -1,4 +1,4 @@
-//! Tells from a call's answer or error whether the call has had an effect, and records that.
+//! Tells from a call's response or error whether the call has had an effect, and records that.
 
 use quorate_types::Error;
 use tonic::Code;
@@ -11,7 +11,7 @@ use crate::history::{KvResponse, Outcome, Service, Ticket};
 const TOO_MUCH: &str = "excessive load";
 
 /// The errors which promise that nothing was changed, and which the checkers can judge. `NoSpace` is not among them,
-/// because it may answer a write that was applied.
+/// because it may respond to a write that was applied.
 const REFUSALS: &[Error] = &[
     Error::EmptyKey,
     Error::KeyNotFound,
@@ -27,7 +27,7 @@ const REFUSALS: &[Error] = &[
 ];
 
 impl SimClient {
-    /// Records the outcome of a call that began with [`SimClient::begin`]. A `result` of `None` means that no answer
+    /// Records the outcome of a call that began with [`SimClient::begin`]. A `result` of `None` means that no response
     /// came.
     pub(in crate::workloads) fn finish(
         &mut self,
@@ -57,7 +57,7 @@ impl SimClient {
             }
         };
         if outcome == Outcome::Unknown {
-            // The connection may be half-open. A new one shows whether the member still answers.
+            // The connection may be half-open. A new one shows whether the member still responds.
             self.link = None;
         }
         self.recorder.end(ticket, outcome.clone());

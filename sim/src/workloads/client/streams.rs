@@ -13,7 +13,7 @@ use crate::workloads::fields;
 use crate::workloads::watch::OpenStream;
 
 impl SimClient {
-    /// Opens a watch stream to a member. `None` if the member does not answer in time.
+    /// Opens a watch stream to a member. `None` if the member does not respond in time.
     pub(crate) async fn watch_stream(&mut self, require_leader: bool) -> Option<WatchStream> {
         let link = self.connect().await;
         let to = Arc::clone(self.stage.cluster.machine(self.linked_to));
@@ -69,7 +69,7 @@ impl SimClient {
         response.created && !response.canceled
     }
 
-    /// Opens a keep-alive stream to a member. `None` if the member does not answer in time.
+    /// Opens a keep-alive stream to a member. `None` if the member does not respond in time.
     pub(crate) async fn keep_alive_stream(&mut self) -> Option<KeepAliveStream> {
         let link = self.connect().await;
         let opening = async {
@@ -92,9 +92,9 @@ impl SimClient {
         ticket
     }
 
-    /// Waits for the next answer on the stream, and records it as the outcome of `ticket`. Answers come in the order of
-    /// the renewals, so `ticket` must be the earliest renewal without an answer. With `is_broken` no answer will come,
-    /// and the outcome is unknown.
+    /// Waits for the next response on the stream, and records it as the outcome of `ticket`. Responses come in the
+    /// order of the renewals, so `ticket` must be the earliest renewal without a response. With `is_broken` no response
+    /// will come, and the outcome is unknown.
     pub(crate) async fn end_keep_alive(
         &mut self,
         stream: &mut KeepAliveStream,

@@ -33,7 +33,7 @@ impl MemberMachine {
         lock(&self.state).process.as_ref().and_then(|process| process.member.clone())
     }
 
-    /// Records that the member is ready to answer requests.
+    /// Records that the member is ready to serve requests.
     pub(super) fn on_ready(&self, member: &Member) {
         let (mut state, view) = (lock(&self.state), member.view());
         if state.forced == ForcedStart::Asked {
@@ -110,7 +110,7 @@ impl MemberMachine {
         failed || self.disk.is_fuse_blown()
     }
 
-    /// True if the last answers of an excused process may still be on their way.
+    /// True if the last responses of an excused process may still be on their way.
     pub(crate) fn has_excused_responses(&self) -> bool {
         lock(&self.state).excused_end.is_some_and(|end| clock::now().since(end) < self.request_timeout())
     }

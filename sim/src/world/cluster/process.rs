@@ -202,9 +202,9 @@ async fn refused(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>, number: u
     match failure {
         // The member was killed before it learned of its removal.
         StartFailure::Member(StartError::Removed { .. }) => cluster.removed(machine, number, &how).await,
-        // A joining member needs a running member that tells it the members and their versions. If none answers, the
+        // A joining member needs a running member that tells it the members and their versions. If none responds, the
         // supervisor tries again, as with etcd. The new member's list of members may also be outdated, because another
-        // member was removed meanwhile and the answer to that removal was lost; the next start gets the new list. In
+        // member was removed meanwhile and the response to that removal was lost; the next start gets the new list. In
         // the end the member must join, because the operator waits until every added member serves.
         StartFailure::Member(
             StartError::NoClusterInfo(_) | StartError::Incompatible | StartError::MembersDiffer { .. },

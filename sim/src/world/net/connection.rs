@@ -59,9 +59,9 @@ pub struct TcpConnection {
 enum EndState {
     /// A process holds the stream.
     Open,
-    /// The stream was dropped, or its process died while the machine had power. Segments are answered with a reset.
+    /// The stream was dropped, or its process died while the machine had power. Segments get a reset.
     Closed,
-    /// The machine lost power. Segments are not answered.
+    /// The machine lost power. Segments get no response.
     Silent,
 }
 
@@ -379,7 +379,7 @@ impl AsyncWrite for SimStream {
         let link = (connection.machine_of(self.end), connection.machine_of(towards));
         let arrives = if take > PACKET_BYTES && state.narrow.contains(&link) { SimTime::NEVER } else { arrives };
         if connection.ends[towards as usize] == EndState::Closed {
-            // No process reads there. The answer is a reset, which arrives one latency after the segment.
+            // No process reads there. The response is a reset, which arrives one latency after the segment.
             if arrives < SimTime::NEVER {
                 let returns = arrives.plus_nanos(state.knobs.latency.base_ns);
                 connection.reset_end(self.end, returns);

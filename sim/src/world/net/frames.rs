@@ -107,8 +107,8 @@ impl NetState {
         self.arrive(link, at, parcel);
     }
 
-    /// Answers a frame with a refusal, if the office of its sender is still open. A later process on that machine,
-    /// perhaps another member, has not sent the frame and must not get the answer.
+    /// Responds to a frame with a refusal, if the office of its sender is still open. A later process on that machine,
+    /// perhaps another member, has not sent the frame and must not get the response.
     fn refuse(&mut self, from: MachineId, (to, office): (MachineId, u64), refusal: Parcel) {
         if self.frames.offices.get(&to).is_some_and(|open| open.number == office) {
             self.send(from, to, refusal);
@@ -117,7 +117,7 @@ impl NetState {
 
     fn arrive(&mut self, (from, to): (MachineId, MachineId), earliest: SimTime, parcel: Parcel) {
         let Some(office) = self.frames.offices.get_mut(&to) else {
-            // A machine with power answers that no process listens. A machine without power does not answer.
+            // A machine with power responds that no process listens. A machine without power does not respond.
             if self.machines[&to].powered {
                 self.tell_lost(from, parcel);
             }
@@ -267,7 +267,7 @@ impl Carrier for FrameNet {
         if let Some(office) = state.frames.offices.get_mut(&self.machine) {
             office.member = Some(frame.from);
         }
-        // An unknown host does not answer.
+        // An unknown host does not respond.
         let Some(to) = state.machine_at(url.host()) else { return };
         state.send(self.machine, to, Parcel::Frame { sender: self.machine, office: self.office, frame });
     }

@@ -10,8 +10,8 @@
 //!
 //! Lost segments are sent again, or the connection is reset. Bytes are never missing. If a process dies, its machine
 //! closes its connections, and the other end sees an end of the stream or a reset after the latency. If a machine loses
-//! power, it sends nothing, and its connections stay half-open at the other end. When the machine is back, it answers
-//! the next segment, or the next keepalive of TCP, with a reset.
+//! power, it sends nothing, and its connections stay half-open at the other end. When the machine is back, it responds
+//! to the next segment, or the next keepalive of TCP, with a reset.
 //!
 //! Reads and writes may take fewer bytes than offered.
 
@@ -341,7 +341,7 @@ impl SimNet {
         state.drop_finished();
     }
 
-    /// Gives `machine` its power back. From now on it answers segments of connections that it does not know with a
+    /// Gives `machine` its power back. From now on it responds to segments of connections that it does not know with a
     /// reset.
     pub(crate) fn power_returned(&self, machine: MachineId) {
         let mut state = self.state();

@@ -14,7 +14,7 @@ use crate::state::{Api, ClientAddress};
 
 /// A request that is recorded when this is dropped. Unless it is told otherwise, the client has left.
 pub struct AuditedPage {
-    /// The request must be answered with these handlers, which learn its user.
+    /// The request must be served by these handlers, which learn its user.
     pub api: Arc<Api>,
     remote: ClientAddress,
     method: Method,

@@ -26,9 +26,9 @@ pub const CLIENT_API_VERSION: HeaderName = HeaderName::from_static("client-api-v
 /// How often a call that waits for a fast failover looks for the new leader. Calls wait so only for one election timeout.
 const LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// Succeeds if this member may answer `call` now. Otherwise counts it as failed and returns the error for the client.
+/// Succeeds if this member may serve `call` now. Otherwise counts it as failed and returns the error for the client.
 ///
-/// `headers` are those of the call. `learner_may` says whether a learner may answer it.
+/// `headers` are those of the call. `learner_may` says whether a learner may serve it.
 pub async fn admit(api: &Api, call: &mut MeteredCall, headers: &HeaderMap, learner_may: bool) -> Result<(), Status> {
     loop {
         match check(api, headers, learner_may) {
@@ -72,9 +72,9 @@ pub fn wants_leader(headers: &HeaderMap) -> bool {
 }
 
 impl Api {
-    /// Returns an error if this member must not answer a call now. For callers that use the handlers without HTTP.
+    /// Returns an error if this member must not serve a call now. For callers that use the handlers without HTTP.
     ///
-    /// `learner_may` says whether a learner may answer the call.
+    /// `learner_may` says whether a learner may serve the call.
     pub fn admit_call(&self, learner_may: bool) -> Result<(), Status> {
         check(self, &HeaderMap::new(), learner_may).map_err(grpc::status)
     }

@@ -112,7 +112,7 @@ impl Reply {
     }
 }
 
-/// Runs a call with one request and one response. `learner_may` says whether a learner may answer the request.
+/// Runs a call with one request and one response. `learner_may` says whether a learner may serve the request.
 pub fn unary<Q, A, M, F>(
     call: GrpcCall,
     learner_may: fn(&Q) -> bool,
@@ -220,7 +220,7 @@ async fn encode_in_parts(
     begun.map(|(content, size_bytes, _)| (size_bytes, large_response::in_parts(&api.responses, content, reservation)))
 }
 
-/// Runs a call with one request and many responses. `learner_may` says whether a learner may answer the request.
+/// Runs a call with one request and many responses. `learner_may` says whether a learner may serve the request.
 pub fn server_stream<Q>(
     call: GrpcCall,
     learner_may: fn(&Q) -> bool,

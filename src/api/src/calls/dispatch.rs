@@ -1,7 +1,7 @@
 //! Finds the handler of a gRPC call.
 //!
-//! A call comes from a listener's `service` ([`answer`]) or from the JSON gateway ([`dispatch`]). `answer_method` has a
-//! line for each [`Method`], with its handler and whether a learner may answer it. `call` then runs the handler.
+//! A call comes from a listener's `service` ([`handle`]) or from the JSON gateway ([`dispatch`]). `handle_method` has a
+//! line for each [`Method`], with its handler and whether a learner may serve it. `call` then runs the handler.
 
 use std::sync::Arc;
 
@@ -26,7 +26,7 @@ use crate::state::{Api, ClientAddress};
 /// With this header a defragmentation also erases the log. The response repeats it, because etcd ignores it.
 const ERASE: HeaderName = HeaderName::from_static("quorate-erase");
 
-/// Answers a gRPC call from a listener.
+/// Responds to a gRPC call from a listener.
 pub fn handle(api: Arc<Api>, remote: ClientAddress, request: Request<RequestBody>) -> ResponseFuture {
     if request.method() != http::Method::POST {
         return now(respond::refuse_method(request.method()));
@@ -55,7 +55,7 @@ pub fn handle(api: Arc<Api>, remote: ClientAddress, request: Request<RequestBody
     Box::pin(async move { Ok(response.await?.map(|body| BodyInPieces::of(&streams, body))) })
 }
 
-/// Answers a call from the JSON gateway.
+/// Serves a call from the JSON gateway.
 pub async fn dispatch(call: GrpcCall) -> Response<ApiBody> {
     match handle_traced(call).await {
         Ok(response) => response,
@@ -103,7 +103,7 @@ fn snapshot(call: GrpcCall) -> ResponseFuture {
 
 /// Runs the handler of the method that is called.
 fn handle_method(mut call: GrpcCall) -> ResponseFuture {
-    // A standby answers what `etcdctl endpoint health` asks.
+    // A standby serves what `etcdctl endpoint health` asks.
     let is_standby = call.api.member.config().is_standby;
     match call.method {
         Method::Range => {
@@ -172,7 +172,7 @@ fn handle_method(mut call: GrpcCall) -> ResponseFuture {
     }
 }
 
-/// The `learner_may` argument for methods that a learner must never answer.
+/// The `learner_may` argument for methods that a learner must never serve.
 fn never<Q>(_: &Q) -> bool {
     false
 }

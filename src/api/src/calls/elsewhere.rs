@@ -1,7 +1,7 @@
 //! Sends clients to another member while this one is cut off or far behind.
 //!
-//! etcd's Go client uses its members in turn, and keeps using one that answers pings. But it repeats any call, also a write,
-//! at the next member if it gets [`NOT_SENT`]. Other clients have no such rule, so their calls wait as in etcd.
+//! etcd's Go client uses its members in turn, and keeps using one that responds to pings. But it repeats any call, also a
+//! write, at the next member if it gets [`NOT_SENT`]. Other clients have no such rule, so their calls wait as in etcd.
 //!
 //! A call that waits for commits has no timeout, and its client takes silence for "nothing has changed". But many clients
 //! never repeat such a call. So it ends, or is refused, only while a peer proves that the cluster goes on without this

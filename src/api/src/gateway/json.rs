@@ -23,7 +23,7 @@ use crate::limits::elements::wire_fields;
 /// A response of up to this size is converted in one step.
 const WHOLE_BYTES_MAX: usize = 16 << 10;
 
-/// [`WHOLE_BYTES_MAX`] for the answer to a transaction. A level takes two bytes or more, and `prost_reflect` decodes 100 levels.
+/// [`WHOLE_BYTES_MAX`] for a transaction's response. A level takes two bytes or more, and `prost_reflect` decodes 100 levels.
 const WHOLE_TXN_BYTES_MAX: usize = 190;
 
 /// The types of a method's messages.

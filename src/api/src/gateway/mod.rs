@@ -1,8 +1,8 @@
 //! etcd's JSON gateway: clients without gRPC call its methods with a POST of JSON.
 //!
 //! [`routes`] finds the method for a path, and [`json`] converts the request to the method's message. [`dispatch`] then
-//! answers it like any gRPC call, and the response is converted to JSON. So the gateway needs no code for individual
-//! methods, and behaves like gRPC.
+//! responds to it like any gRPC call, and the response is converted to JSON. So the gateway needs no code for
+//! individual methods, and behaves like gRPC.
 //!
 //! If a call has many responses, each is a line `{"result": …}`, and an error is a line `{"error": …}` ([`streams`]).
 //! If a call has many requests, the body holds one JSON object after the other. Calls also work over a WebSocket
@@ -87,7 +87,7 @@ pub fn is_or_was_its_path(path: &str) -> bool {
     is_its_path(path) || path.starts_with(OLD_PREFIX)
 }
 
-/// Answers a request whose path [is the gateway's](is_its_path).
+/// Responds to a request whose path [is the gateway's](is_its_path).
 pub async fn handle(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: RequestBody) -> Response<ApiBody> {
     let Some(method) = routes::find(parts.uri.path()) else {
         return refuse(&Status::not_found("Not Found"));

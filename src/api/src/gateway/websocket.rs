@@ -237,7 +237,7 @@ async fn next(incoming: &mut SplitStream<Socket>) -> Result<Bytes, Option<CloseC
         match incoming.next().await {
             Some(Ok(Message::Text(text))) => return Ok(text.into()),
             Some(Ok(Message::Binary(data))) => return Ok(data),
-            // The codec answers pings. It also answers the client's close, and then the stream ends.
+            // The codec responds to pings. It also responds to the client's close, and then the stream ends.
             Some(Ok(_)) => {}
             Some(Err(error)) => return Err(code_for(&error)),
             None => return Err(None),

@@ -162,7 +162,7 @@ struct Encoder<'a> {
 }
 
 impl Encoder<'_> {
-    /// Takes the rows out of `answer`. Fields are written in the order of their numbers.
+    /// Takes the rows out of `response`. Fields are written in the order of their numbers.
     fn encode(&mut self, keyed: ResponseMut<'_>) -> Parts {
         let mut parts = Parts::default();
         match keyed {

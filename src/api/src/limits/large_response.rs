@@ -184,7 +184,7 @@ impl LargeResponse {
         poll_fn(|context| self.poll_next(context)).await
     }
 
-    /// Polls [`LargeAnswer::next`].
+    /// Polls [`LargeResponse::next`].
     pub(crate) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Option<Result<Bytes, Status>>> {
         if self.left_bytes == 0 {
             return Poll::Ready(None);

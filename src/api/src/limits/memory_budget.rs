@@ -4,9 +4,9 @@
 //! [`MemoryBudget`], which is a fair [`Queue`] whose places are KiB. There is one for requests, one for responses and one
 //! for streams. Small messages never wait.
 //!
-//! - *A request* reserves memory as its bytes come (`arrival`), and keeps it until the call is answered.
+//! - *A request* reserves memory as its bytes come (`arrival`), and keeps it until the call gets a response.
 //! - *A response* reserves what it needs at one time, and holds nothing while it waits (`listing`). It gives the memory
-//!   back as the connection takes its bytes (`large_answer`).
+//!   back as the connection takes its bytes (`large_response`).
 //! - *The events of a stream* cannot wait. If too little is free, they exceed the budget, and count as a call that waits.
 //!
 //! A client that sends or reads too slowly (`pace`) loses its message, but only while another call waits for memory.

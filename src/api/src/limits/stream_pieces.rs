@@ -1,8 +1,8 @@
 //! Limits the memory that streams hold for clients that do not read.
 //!
 //! A stream has no deadline, and there is no limit on the number of streams. So what a stream has ready to send counts
-//! in a memory budget if it is large, and leaves in pieces (`large_answer`). [`Pieces`] does that for the messages that
-//! a handler has ready. [`BodyInPieces`] does it for a body that makes them large again by compression or as JSON.
+//! in a memory budget if it is large, and leaves in pieces (`large_response`). [`Pieces`] does that for the messages
+//! that a handler has ready. [`BodyInPieces`] does it for a body that makes them large again by compression or as JSON.
 
 use std::collections::VecDeque;
 use std::pin::Pin;

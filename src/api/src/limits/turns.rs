@@ -1,8 +1,8 @@
-//! Lets only a few very large answers be made at a time.
+//! Lets only a few very large responses be made at a time.
 //!
 //! Their memory would allow hundreds, because they are read as they are sent. But then all would be slow together, and
 //! all their clients would give up. So they take turns, in a [`Queue`]. A client that is slower than the member loses
-//! only its turn: its answer goes on beside the others.
+//! only its turn: its response goes on beside the others.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use quorate_runtime::net::Address;
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, mark, tunable};
 
-/// An answer takes a place for each time that it has this size. A smaller answer needs no turn.
+/// A response takes a place for each time that it has this size. A smaller response needs no turn.
 const PLACE_BYTES: usize = 2 << 20;
-/// The most places of one answer.
+/// The most places of one response.
 const PLACES_EACH_MAX: usize = 16;
-/// Four of the largest answers fit, and some smaller ones beside them.
+/// Four of the largest responses fit, and some smaller ones beside them.
 const PLACES: usize = 4 * PLACES_EACH_MAX + 8;
 
-/// An answer loses its turn once it has waited this long for its client: at one time, or in all.
+/// A response loses its turn once it has waited this long for its client: at one time, or in all.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 const PAUSES_MAX: Duration = Duration::from_secs(2);
 
@@ -43,11 +43,11 @@ impl Asker {
     }
 }
 
-/// The queue of all very large answers.
+/// The queue of all very large responses.
 #[derive(Clone)]
 pub struct Turns(Queue);
 
-/// The places that an answer of `bytes` takes.
+/// The places that a response of `bytes` takes.
 pub fn places(bytes: usize) -> usize {
     (bytes / tunable!("turn-bytes", PLACE_BYTES, 100..=64 << 10)).min(PLACES_EACH_MAX)
 }
@@ -57,7 +57,7 @@ impl Turns {
         Self(Queue::new(PLACES))
     }
 
-    /// Waits for the turn of an answer that has at most `bytes_max`.
+    /// Waits for the turn of a response that has at most `bytes_max`.
     pub async fn take(&self, ticket: Ticket, bytes_max: usize) -> Place {
         mark!("answer_takes_a_turn");
         self.0.enter(ticket, places(bytes_max)).await
@@ -72,7 +72,7 @@ enum Phase {
     Finished,
 }
 
-/// The turn of an answer that is being sent. It ends when this is dropped, or when the client is slow.
+/// The turn of a response that is being sent. It ends when this is dropped, or when the client is slow.
 pub struct Turn(watch::Sender<Phase>);
 
 impl Turn {
@@ -83,12 +83,12 @@ impl Turn {
         Self(phase)
     }
 
-    /// Notes whether the answer waits for its client now.
+    /// Notes whether the response waits for its client now.
     pub fn waits_for_client(&self, waits: bool) {
         self.0.send_replace(if waits { Phase::Client } else { Phase::Member });
     }
 
-    /// Ends the turn of an answer that was read to its end.
+    /// Ends the turn of a response that was read to its end.
     pub fn finish(self) {
         self.0.send_replace(Phase::Finished);
     }

@@ -1,4 +1,4 @@
-//! The rest of a response whose rows are still in the store. `large_answer` has it read piece by piece.
+//! The rest of a response whose rows are still in the store. `large_response` has it read piece by piece.
 
 use std::collections::VecDeque;
 

@@ -1,5 +1,5 @@
 //! Pages about the data of this member that etcd does not have. Both need root, and both read all rows. A learner
-//! answers them too.
+//! serves them too.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -21,7 +21,7 @@ pub const USAGE: &str = "/debug/usage";
 /// The hash that members compare, which a learner refuses over gRPC. Parameter: `revision`.
 pub const HASH: &str = "/debug/hashkv";
 
-/// Answers a request for one of these pages.
+/// Responds to a request for one of these pages.
 pub async fn handle(api: &Api, certificate: &ClientCertificate, parts: &Parts) -> Response<ApiBody> {
     if parts.method != Method::GET {
         return response::refuse_method("GET");

@@ -40,7 +40,7 @@ pub async fn refuse_all_but_root(
         .then(|| response::error(StatusCode::UNAUTHORIZED, "Insufficient credentials: this page needs the role root"))
 }
 
-/// Answers `/debug/vars`.
+/// Responds to `/debug/vars`.
 pub fn variables(api: &Api) -> Response<ApiBody> {
     let mut variables = api.process.variables.as_ref().map(|tell| tell()).unwrap_or_default();
     variables.insert("raft.status".to_owned(), raft_status(api));

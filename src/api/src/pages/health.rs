@@ -13,7 +13,7 @@ use crate::body::ApiBody;
 use crate::calls::elsewhere::{self, STALE};
 use crate::state::Api;
 
-/// Answers `/health`. `exclude=NOSPACE` or `exclude=CORRUPT` ignores that alarm. With `serializable=true` only this
+/// Responds to `/health`. `exclude=NOSPACE` or `exclude=CORRUPT` ignores that alarm. With `serializable=true` only this
 /// member is checked, not the cluster.
 pub async fn handle(api: &Api, uri: &Uri) -> Response<ApiBody> {
     let excluded: BTreeSet<String> = query::values(uri, "exclude").collect();

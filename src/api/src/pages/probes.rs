@@ -85,7 +85,7 @@ const PROBES: [Probe; 2] = [
     },
 ];
 
-/// Answers a request for a probe or one of its checks. `None` if `uri` is neither.
+/// Responds to a request for a probe or one of its checks. `None` if `uri` is neither.
 pub async fn handle(api: &Api, method: &Method, uri: &Uri) -> Option<Response<ApiBody>> {
     let mut parts = uri.path().strip_prefix('/')?.split('/');
     let (name, check, None) = (parts.next()?, parts.next(), parts.next()) else { return None };

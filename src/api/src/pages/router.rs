@@ -1,12 +1,12 @@
 //! Finds the page for a path of plain HTTP.
 //!
-//! After the checks of `access` and `clean_path`, the first of these handlers that knows the path answers:
+//! After the checks of `access` and `clean_path`, the first of these handlers that knows the path responds:
 //!
 //! 1. the v2 API,
 //! 2. the JSON gateway,
-//! 3. pages that read a request body, or that exist only if they are configured ([`answer`]),
-//! 4. pages that read no request body ([`answer_page`]),
-//! 5. the health checks, which a listener for metrics has too ([`answer_health`]).
+//! 3. pages that read a request body, or that exist only if they are configured ([`handle`]),
+//! 4. pages that read no request body ([`handle_page`]),
+//! 5. the health checks, which a listener for metrics has too ([`handle_health`]).
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use crate::{gateway, top, v2};
 const OPENAPI: &str = "/openapi.json";
 const VARIABLES: &str = "/debug/vars";
 
-/// Answers a request that is not gRPC. `certificate` tells whether it came over TLS, and from whom.
+/// Responds to a request that is not gRPC. `certificate` tells whether it came over TLS, and from whom.
 ///
 /// This future is as large as its largest branch, and it is copied for each request. So the futures of the large
 /// branches are boxed.
@@ -70,7 +70,7 @@ pub async fn handle(
     let audited = audited.map(|path| Box::new(AuditedPage::begin(&api, &remote, &certificate, &parts, path)));
     let api = audited.as_ref().map_or(api, |audited| Arc::clone(&audited.api));
     let mut response = if parts.method == Method::OPTIONS {
-        // A browser sends OPTIONS to ask whether a page of another origin may use a path. The answer is the same for
+        // A browser sends OPTIONS to ask whether a page of another origin may use a path. The response is the same for
         // all paths.
         Response::new(ApiBody::Empty)
     } else if let Some(path) = v2_path {
@@ -122,13 +122,13 @@ pub fn is_for_operators(path: &str) -> bool {
     is_probe || matches!(path, "/health" | "/metrics" | VARIABLES | contents::USAGE | top::page::PATH)
 }
 
-/// The prefixes of the paths that the gateway and `pprof` answer.
+/// The prefixes of the paths that the gateway and `pprof` serve.
 fn folders(api: &Api) -> Vec<&'static str> {
     let gateway = api.has_gateway.then_some(gateway::PREFIX);
     gateway.into_iter().chain(api.process.profiler.as_ref().map(|_| pprof::PREFIX)).collect()
 }
 
-/// Answers a request that has no body.
+/// Responds to a request that has no body.
 pub async fn handle_page(api: &Api, method: &Method, uri: &Uri, headers: &HeaderMap) -> Response<ApiBody> {
     match uri.path() {
         "/version" | OPENAPI | VARIABLES if method != Method::GET => refuse_method("GET"),
@@ -144,7 +144,7 @@ pub async fn handle_page(api: &Api, method: &Method, uri: &Uri, headers: &Header
     }
 }
 
-/// Answers a request to a listener for metrics.
+/// Responds to a request to a listener for metrics.
 pub async fn handle_metrics_listener(api: &Api, parts: &Parts) -> Response<ApiBody> {
     match clean_path::redirect(&parts.method, &parts.uri, &[]) {
         Some(elsewhere) => elsewhere,
@@ -154,7 +154,7 @@ pub async fn handle_metrics_listener(api: &Api, parts: &Parts) -> Response<ApiBo
     }
 }
 
-/// Answers requests for health, and refuses unknown paths.
+/// Serves requests for health, and refuses unknown paths.
 async fn handle_health(api: &Api, method: &Method, uri: &Uri) -> Response<ApiBody> {
     match uri.path() {
         "/health" if method != Method::GET => refuse_method("GET"),

@@ -36,7 +36,7 @@ pub enum Names {
     Hidden,
 }
 
-/// Answers `/metrics` at the client port, where only root sees names.
+/// Responds to `/metrics` at the client port, where only root sees names.
 pub async fn handle_client(
     api: &Api,
     remote: &ClientAddress,
@@ -59,7 +59,7 @@ pub async fn handle_client(
     handle(api, &parts.headers, if is_root { Names::Shown } else { Names::Hidden })
 }
 
-/// Answers `/metrics`.
+/// Responds to `/metrics`.
 pub fn handle(api: &Api, headers: &HeaderMap, names: Names) -> Response<ApiBody> {
     let text = api.metrics.scrapes.count(|| {
         let mut families: Vec<_> = api.registries.iter().flat_map(prometheus::Registry::gather).collect();

@@ -9,8 +9,8 @@ use crate::body::ApiBody;
 use crate::gateway;
 use crate::v2::{self, V2Path};
 
-/// The refusal of a request for `uri`. For the gateway, that is grpc-gateway's answer to a call that it cannot begin: also a
-/// stream or a WebSocket gets the code 14 at the top level, by which clients know to ask another member.
+/// The refusal of a request for `uri`. For the gateway, that is grpc-gateway's response to a call that it cannot begin: also
+/// a stream or a WebSocket gets the code 14 at the top level, by which clients know to ask another member.
 pub fn refusal(uri: &Uri, why: &str) -> Response<ApiBody> {
     if gateway::is_or_was_its_path(uri.path()) {
         gateway::refuse(&Status::unavailable(why))

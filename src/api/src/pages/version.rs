@@ -12,7 +12,7 @@ pub fn version_json(server: &str, cluster: Option<&str>) -> String {
 /// The version of the stored data. It follows the cluster version.
 ///
 /// etcd stores it only since 3.6, and reports 3.5.0 for older cluster versions. This also applies while a new cluster
-/// has version 3.0 because not all members have answered yet.
+/// has version 3.0 because not all members have responded yet.
 pub fn storage_version(cluster: Option<&str>) -> Option<&str> {
     let is_noted = |version: &str| version.split('.').nth(1).and_then(|minor| minor.parse().ok()) >= Some(6_u64);
     cluster.map(|version| if is_noted(version) { version } else { "3.5.0" })

@@ -1,4 +1,4 @@
-//! Answers other members that ask the leader about leases: renews a lease (`/leases`), and tells its remaining time
+//! Responds to other members that ask the leader about leases: renews a lease (`/leases`), and tells its remaining time
 //! (`/leases/internal`).
 //!
 //! Source: etcd `server/lease/leasehttp/http.go`.
@@ -29,7 +29,7 @@ pub const WHAT_IS_LEFT: &str = "/leases/internal";
 
 const PROTOBUF: &str = "application/protobuf";
 
-/// Answers a request at `path`, which is [`RENEW`], [`WHAT_IS_LEFT`] or [`HAND_OVER_PATH`].
+/// Responds to a request at `path`, which is [`RENEW`], [`WHAT_IS_LEFT`] or [`HAND_OVER_PATH`].
 pub async fn handle<B>(member: &Member, path: &str, request: Request<B>) -> Response<ApiBody>
 where
     B: Body<Data = Bytes, Error: Display>,
@@ -77,7 +77,7 @@ async fn what_is_left(member: &Member, question: Bytes) -> Result<Vec<u8>, Respo
     Ok(LeaseInternalResponse { lease_time_to_live_response: Some(response) }.encode_to_vec())
 }
 
-/// The time that the quorum has to answer. Distant members have a longer election timeout.
+/// The time that the quorum has to respond. Distant members have a longer election timeout.
 fn limit(member: &Member) -> Duration {
     LeaseRefusal::LIMIT.max(member.config().election_timeout())
 }

@@ -1,4 +1,4 @@
-//! Answers the peers that mend themselves, and everybody while this member does.
+//! Responds to the peers that mend themselves, and everybody while this member does.
 
 use std::fmt::Display;
 use std::future::{Ready, ready};
@@ -24,7 +24,7 @@ use crate::pages::version::version_json;
 use crate::v2::V2Path;
 use crate::{ApiBody, gateway};
 
-/// Answers a request to join, or for a repair.
+/// Responds to a request to join, or for a repair.
 pub(super) async fn handle<B>(steward: &dyn SelfHealing, request: Request<B>) -> Response<ApiBody>
 where
     B: Body<Data = Bytes, Error: Display>,
@@ -43,7 +43,7 @@ where
 /// The service of all ports while a starting member is mended. The member is alive, and not ready.
 ///
 /// Serve it with HTTP/1 only. Then no gRPC client gets a connection, and each uses its other endpoints. Clients of the
-/// v2 API get no answer either, because many of them, like Patroni, stay at a member that sends any error.
+/// v2 API get no response either, because many of them, like Patroni, stay at a member that sends any error.
 #[derive(Clone)]
 pub struct LobbyPort {
     /// The clock for the times of calls.

@@ -24,7 +24,7 @@ use crate::services::Handled;
 use crate::services::proposal::mismatch;
 use crate::state::Api;
 
-/// A response about users and roles, made from its header and the store's answer. `None` if the answer belongs to
+/// A response about users and roles, made from its header and the store's response. `None` if the response belongs to
 /// another kind of request.
 trait AuthResponse: Sized {
     fn of(header: Option<ResponseHeader>, response: AuthOutcome) -> Option<Self>;

@@ -25,7 +25,7 @@ pub fn range(request: &RangeRequest) -> Result<(), Error> {
     Ok(())
 }
 
-/// Checks a RangeStream request. Only a range in key order and without revision filters can be answered in pieces.
+/// Checks a RangeStream request. Only a range in key order and without revision filters can be served in pieces.
 pub fn range_stream(request: &RangeRequest) -> Result<(), Status> {
     range(request).map_err(grpc::status)?;
     let natural = match request.sort_order() {

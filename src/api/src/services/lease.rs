@@ -3,9 +3,9 @@
 //! Grants and revocations are entries of the log. Only the leader knows the remaining time of a lease and can renew it,
 //! so other members ask the leader ([`quorate_member::Member::renew_lease`]).
 //!
-//! A keep-alive stream answers each request in order with the TTL of the lease, or with 0 if the lease does not exist.
-//! Requests that have arrived together are renewed together, so that a client with many leases waits for a quorum only
-//! once.
+//! A keep-alive stream responds to each request in order with the TTL of the lease, or with 0 if the lease does not
+//! exist. Requests that have arrived together are renewed together, so that a client with many leases waits for a
+//! quorum only once.
 
 use std::sync::Arc;
 
@@ -88,7 +88,7 @@ impl Api {
         })
     }
 
-    /// Refuses an answer if users or roles have changed since the auth revision `checked_at`, or if keys were attached
+    /// Refuses a response if users or roles have changed since the auth revision `checked_at`, or if keys were attached
     /// to the lease meanwhile that the caller may not read.
     async fn check_shown_keys(&self, checked_at: u64, keys: &[Bytes]) -> Result<(), Status> {
         if !self.member.auth().is_enabled() {

@@ -39,7 +39,7 @@ impl Api {
         !member.is_ready() && member.raft_status().leader.is_some() && !is_ill()
     }
 
-    /// Maintenance.Status. Every member answers for itself, even a learner and even without a leader.
+    /// Maintenance.Status. Every member responds for itself, even a learner and even without a leader.
     pub fn status(self: Arc<Self>, _: StatusRequest) -> Handled<StatusResponse> {
         Box::pin(async move {
             self.require_login().await?;

@@ -69,7 +69,7 @@ struct OpenSnapshot {
 }
 
 impl Api {
-    /// Maintenance.Snapshot. A learner answers it, too.
+    /// Maintenance.Snapshot. A learner serves it, too.
     pub fn snapshot(self: Arc<Self>, wanted: WantedState) -> Result<Messages, Status> {
         Ok(Box::pin(stream::try_unfold(SnapshotStream::All(self, wanted), |sending| async move {
             let part = match sending {

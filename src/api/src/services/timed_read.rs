@@ -40,7 +40,7 @@ impl<'a> TimedRead<'a> {
         Self { api, operation, trace: Trace::begin(name, now), last_at: now }
     }
 
-    /// Answers `request` for the caller, with as much memory as the response needs. Unless the read is serializable, the
+    /// Serves `request` for the caller, with as much memory as the response needs. Unless the read is serializable, the
     /// view contains every write that was acknowledged before.
     pub async fn read<Q: KeyRead>(
         &mut self,
@@ -97,7 +97,7 @@ pub trait KeyRead: Clone + Send + Sync + 'static {
     /// Reads on a reactor. `None` if that needs the disk, many keys, or more than `room_bytes`.
     fn at_once(&self, view: &View, room_bytes: usize) -> Read<Self::Response>;
 
-    /// Answers on a worker, except for the rows in the list.
+    /// Responds on a worker, except for the rows in the list.
     fn list(&self, view: &View) -> Result<(Self::Response, RowList), ReadError>;
 
     /// What [`KeyRead::list`] takes.

@@ -1,4 +1,4 @@
-//! The page `/debug/top`: counts for a while, and then answers with the counts as JSON. docs/top.md describes it.
+//! The page `/debug/top`: counts for a while, and then responds with the counts as JSON. docs/top.md describes it.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -55,7 +55,7 @@ struct PageRow {
     watchers: u64,
 }
 
-/// Answers a request for the page. Only root may see it, because it shows the keys and names of all users.
+/// Responds to a request for the page. Only root may see it, because it shows the keys and names of all users.
 pub async fn handle(api: &Api, certificate: &ClientCertificate, parts: &Parts) -> Response<ApiBody> {
     if parts.method != Method::GET {
         return response::refuse_method("GET");

@@ -1,4 +1,4 @@
-//! Answers requests for keys: `/v2/keys`.
+//! Serves requests for keys: `/v2/keys`.
 //!
 //! Writes go through the log, and so do reads with `quorum`. Other reads and watches use this member's state, which may
 //! be outdated.
@@ -35,18 +35,18 @@ use crate::top::viewers::Usage;
 const RAFT_INDEX: HeaderName = HeaderName::from_static("x-raft-index");
 const RAFT_TERM: HeaderName = HeaderName::from_static("x-raft-term");
 
-/// How old the answer to a read without `quorum` can be, in seconds. Missing if this member has not heard from a leader
-/// since it started.
+/// How old the response to a read without `quorum` can be, in seconds. Missing if this member has not heard from a
+/// leader since it started.
 const READ_AGE: HeaderName = HeaderName::from_static("x-quorate-read-age");
 
 /// The store keeps the whole path of each directory, so a long and deep key would take hundreds of times its size. This
 /// limits the paths of the directories that one write creates.
 const NEW_DIRECTORIES_BYTES_MAX: usize = 256 << 10;
 
-/// The methods that [`answer`] accepts.
+/// The methods that [`handle`] accepts.
 pub const METHODS: &[Method] = &[Method::HEAD, Method::GET, Method::PUT, Method::POST, Method::DELETE];
 
-/// Answers a request for `path`, which is the part after `/v2/keys`.
+/// Responds to a request for `path`, which is the part after `/v2/keys`.
 pub async fn handle(
     api: &Api,
     head: &RequestHead,
@@ -95,7 +95,7 @@ async fn try_handle(
     caller: &mut Caller,
 ) -> Result<Response<ApiBody>, KeyError> {
     let wrong = |why: String| invalid(ErrorCode::InvalidForm, why);
-    // The memory is reserved until the request is answered.
+    // The memory is reserved until the request gets a response.
     let (text, _reservation) = match form::has_form(&head.parts).map_err(wrong)? {
         true => arrival::whole(&api.requests, body, BODY_BYTES_MAX).await.map_err(|error| match error {
             ArrivalError::TooLarge => wrong("http: POST too large".to_owned()),

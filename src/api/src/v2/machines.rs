@@ -10,7 +10,7 @@ use super::request_head::{RequestHead, refuse_method};
 use crate::body::ApiBody;
 use crate::state::Api;
 
-/// Answers `/v2/machines`.
+/// Responds to `/v2/machines`.
 pub async fn handle(api: &Api, head: &RequestHead) -> Response<ApiBody> {
     if let Some(refused) = refuse_method(&head.parts.method, &[Method::GET, Method::HEAD]) {
         return refused;

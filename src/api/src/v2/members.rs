@@ -21,7 +21,7 @@ use crate::state::Api;
 /// The largest request with a member's URLs.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Answers a request for `path`, which is the part after `/v2/members`.
+/// Responds to a request for `path`, which is the part after `/v2/members`.
 pub async fn handle(api: &Api, head: &RequestHead, path: &str, body: RequestBody) -> Response<ApiBody> {
     let method = &head.parts.method;
     if let Some(refused) = refuse_method(method, &[Method::GET, Method::POST, Method::DELETE, Method::PUT]) {

@@ -2,9 +2,9 @@
 //!
 //! 1. `path` finds out whether a request is for this API, and redirects paths such as `/v2//keys`. `auth`
 //!    keeps clients without a login out while v3 authentication is on.
-//! 2. `keys` answers `/v2/keys`: `form` reads the parameters, `key_request` checks them, `auth` checks the client's
+//! 2. `keys` serves `/v2/keys`: `form` reads the parameters, `key_request` checks them, `auth` checks the client's
 //!    rights, and the member executes the request. `watch` sends changes to clients that wait for them.
-//! 3. `members`, `machines`, `stats` and `auth` answer the other pages.
+//! 3. `members`, `machines`, `stats` and `auth` serve the other pages.
 //!
 //! `request_head`, `json` and `error` write responses. Texts, headers and the
 //! order of checks are etcd's (`etcdserver/api/v2http`). docs/v2.md has the differences.
@@ -44,7 +44,7 @@ use crate::calls::request_body::RequestBody;
 use crate::state::{Api, ClientAddress};
 use crate::top::viewers;
 
-/// Answers a request for `path`. The futures of rare pages are boxed, so that the future of a read stays small.
+/// Responds to a request for `path`. The futures of rare pages are boxed, so that the future of a read stays small.
 pub async fn handle(
     api: &Api,
     remote: ClientAddress,

@@ -1,4 +1,4 @@
-//! Answers a read of a key from this member's state. A large directory is read piece by piece, as its client takes the text.
+//! Serves a read of a key from this member's state. A large directory is read piece by piece, as its client takes the text.
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};

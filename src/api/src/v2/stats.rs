@@ -17,7 +17,7 @@ use crate::state::Api;
 
 const NANOS_PER_MILLI: f64 = 1e6;
 
-/// Answers a request for a page below `/v2/stats`. `None` if there is no such page.
+/// Responds to a request for a page below `/v2/stats`. `None` if there is no such page.
 pub fn handle(api: &Api, method: &Method, page: &str) -> Option<Response<ApiBody>> {
     let text = match page {
         "/self" | "/leader" | "/store" if method != Method::GET => return refuse_method(method, &[Method::GET]),

@@ -25,7 +25,7 @@ impl HttpClient {
         Ok(Self(Client::new(rt, Box::new(tls), proxy, OBJECT_BYTES_MAX)))
     }
 
-    /// Sends a request that may be repeated, and reads the whole answer.
+    /// Sends a request that may be repeated, and reads the whole response.
     pub async fn send(
         &self,
         method: Method,

@@ -92,7 +92,7 @@ impl KeySource {
         let body = String::from_utf8_lossy(&body);
         let field = |tag: &str| Some(body.split_once(tag)?.1.split_once('<')?.0.trim().to_owned());
         let (Some(id), Some(secret)) = (field("<AccessKeyId>"), field("<SecretAccessKey>")) else {
-            // The rest of the answer may repeat the token.
+            // The rest of the response may repeat the token.
             let code =
                 field("<Code>").filter(|code| code.bytes().all(|byte| byte.is_ascii_alphabetic())).unwrap_or_default();
             let (kind, advice) = trouble(status, &code);
@@ -109,7 +109,7 @@ impl KeySource {
     }
 }
 
-/// What an answer of the token service without keys means: whether to try again, and the advice for the operator.
+/// What a response of the token service without keys means: whether to try again, and the advice for the operator.
 fn trouble(status: StatusCode, code: &str) -> (ErrorKind, &'static str) {
     match (status.as_u16(), code) {
         (408 | 429 | 500 | 502..=504, _) | (_, "Throttling" | "RequestLimitExceeded" | "IDPCommunicationError") => {

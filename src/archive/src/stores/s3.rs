@@ -168,7 +168,7 @@ fn page_of(body: &str, prefix: &str) -> Result<Page, &'static str> {
     Ok(Page { names, next: listing.next_continuation_token })
 }
 
-/// The error for an answer that is no success, with S3's code and reason. The rest of the body may repeat the signed request.
+/// The error for a failure's response, with S3's code and reason. The rest of the body may repeat the signed request.
 fn refusal(status: StatusCode, body: &str) -> io::Error {
     /// A longer word may be a token, a signature or a URL.
     const WORD_BYTES_MAX: usize = 32;

@@ -36,7 +36,7 @@ fn fill(trial: &Trial<'_>, values: &Values) -> anyhow::Result<u64> {
     Ok(trial.count(KEYS) * VALUE_BYTES as u64)
 }
 
-/// Makes a call whose answers must have at least `least_bytes`. A watch is ended after them.
+/// Makes a call whose responses must have at least `least_bytes`. A watch is ended after them.
 pub fn ask(trial: &Trial<'_>, method: Rpc, request: &impl Message, least_bytes: u64) -> anyhow::Result<()> {
     let bytes = calls::block_on(PATIENCE, async {
         let mut channel = Channel::connect(DialTarget { address: trial.address(), tls: None }).await?;

@@ -160,7 +160,7 @@ impl ApiServer {
             .uri(format!("https://{}{path}", self.address))
             .header(header::AUTHORIZATION, format!("Bearer {}", self.token))
             .header(header::CONTENT_TYPE, kind)
-            // The cheapest answer for kube-apiserver.
+            // The cheapest response for kube-apiserver.
             .header(header::ACCEPT, "application/vnd.kubernetes.protobuf")
             .body(())?;
         let (response, mut sending) = connection.clone().ready().await?.send_request(request, body.is_none())?;

@@ -120,7 +120,7 @@ pub fn carried(trial: &Trial<'_>) -> anyhow::Result<Outcome> {
                 outcome.notes.extend(is_limited.then(|| format!("at {nodes} nodes the generator is the limit")));
                 Some(step)
             }
-            // An overloaded server may cancel a watch, or not answer at all.
+            // An overloaded server may cancel a watch, or not respond at all.
             Err(error) if !steps.is_empty() && !error.is::<InterruptError>() => {
                 outcome.notes.push(format!("at {nodes} nodes: {error:#}"));
                 None

@@ -1,6 +1,6 @@
 //! Starts and stops the processes of a server under measurement.
 //!
-//! [`MeasuredServer::start`] returns when every member answers a linearizable get. Dropping a [`MeasuredServer`] kills
+//! [`MeasuredServer::start`] returns when every member serves a linearizable get. Dropping a [`MeasuredServer`] kills
 //! its processes, so that none is left after an error.
 
 use std::fs::{self, File};
@@ -131,8 +131,8 @@ impl MeasuredServer {
         Ok(server)
     }
 
-    /// Starts the members of a stopped server, and returns the time until their first answers. If `key` is given, every member
-    /// must have it.
+    /// Starts the members of a stopped server, and returns the time until their first responses. If `key` is given, every
+    /// member must have it.
     pub fn start_members(&mut self, setup: &ServerSetup, key: Option<&str>) -> anyhow::Result<Duration> {
         assert!(self.children.is_empty());
         let started = Instant::now();

@@ -32,14 +32,14 @@ const BUFFER_BYTES: usize = 16 << 10;
 /// Why a call failed.
 #[derive(Debug)]
 pub enum CallError {
-    /// The server answered with an error.
+    /// The server responded with an error.
     Refused {
         /// The gRPC status code.
         code: i32,
         /// The error's text.
         message: String,
     },
-    /// The connection broke, or the answer is not valid gRPC.
+    /// The connection broke, or the response is not valid gRPC.
     Broken(String),
 }
 
@@ -273,7 +273,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Makes a unary call, and returns the encoded message of the answer.
+    /// Makes a unary call, and returns the encoded message of the response.
     pub async fn call(&mut self, method: Rpc, message: &impl prost::Message) -> Result<Bytes, CallError> {
         let message = self.frame(message);
         std::future::poll_fn(|context| self.sender.poll_ready(context)).await?;
@@ -295,7 +295,7 @@ impl Channel {
             response = if response.is_empty() {
                 data
             } else {
-                // Takes the memory over, so that a large answer is not copied for each frame.
+                // Takes the memory over, so that a large response is not copied for each frame.
                 let mut longer = BytesMut::from(response);
                 longer.extend_from_slice(&data);
                 longer.freeze()
@@ -310,7 +310,7 @@ impl Channel {
         Ok(response)
     }
 
-    /// Begins a call whose answers are a stream, and sends `message` as its first request.
+    /// Begins a call whose responses are a stream, and sends `message` as its first request.
     pub async fn open(&mut self, method: Rpc, message: &impl prost::Message) -> Result<Responses, CallError> {
         let message = self.frame(message);
         std::future::poll_fn(|context| self.sender.poll_ready(context)).await?;
@@ -323,12 +323,12 @@ impl Channel {
         Ok(Responses { requests, body, received: Bytes::new() })
     }
 
-    /// Sends another request in the call of `answers`.
+    /// Sends another request in the call of `responses`.
     pub fn send_more(&mut self, responses: &mut Responses, message: &impl prost::Message) -> Result<(), CallError> {
         Ok(responses.requests.send_data(self.frame(message), false)?)
     }
 
-    /// Makes a call and drops its answers, until they end or `enough_bytes` have come. Returns their bytes.
+    /// Makes a call and drops its responses, until they end or `enough_bytes` have come. Returns their bytes.
     pub async fn drain(
         &mut self,
         method: Rpc,
@@ -360,7 +360,7 @@ impl Channel {
     }
 }
 
-/// The answers of a streaming call. Dropping it ends the call.
+/// The responses of a streaming call. Dropping it ends the call.
 pub struct Responses {
     requests: h2::SendStream<Bytes>,
     body: h2::RecvStream,
@@ -369,7 +369,7 @@ pub struct Responses {
 }
 
 impl Responses {
-    /// Waits for the next answer, and returns its encoded message.
+    /// Waits for the next response, and returns its encoded message.
     pub async fn next(&mut self) -> Result<Bytes, CallError> {
         loop {
             if let Some(mut length) = self.received.get(1..MESSAGE_PREFIX_BYTES) {

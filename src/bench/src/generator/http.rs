@@ -1,7 +1,7 @@
 //! A client for etcd's v2 API, its JSON gateway and its WebSockets. HTTP/1.1 carries one request at a time, so each client
 //! has a connection of its own.
 //!
-//! The client writes its requests itself, and keeps nothing of an answer but its status. It shares the cores with the
+//! The client writes its requests itself, and keeps nothing of a response but its status. It shares the cores with the
 //! server, and a general HTTP client would take nearly as much CPU time as the server that is measured.
 
 use std::fmt::Display;
@@ -20,7 +20,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use super::grpc::CallError;
 
-/// The highest number of headers in an answer.
+/// The highest number of headers in a response.
 const HEADERS_MAX: usize = 32;
 
 /// The buffer has at least this much room before each read.
@@ -31,11 +31,11 @@ pub struct HttpClient {
     stream: TcpStream,
     /// What follows the path in each request.
     host: String,
-    /// The request, and then its answer.
+    /// The request, and then its response.
     buffer: Vec<u8>,
 }
 
-/// The answers of a watch on a WebSocket.
+/// The responses of a watch on a WebSocket.
 pub struct Socket(WebSocketStream<TcpStream>);
 
 fn broken(error: impl Display) -> CallError {
@@ -90,7 +90,7 @@ impl HttpClient {
 }
 
 impl Socket {
-    /// Waits for the next answer, which must have a field with this name.
+    /// Waits for the next response, which must have a field with this name.
     pub async fn next_with(&mut self, field: &str) -> Result<(), CallError> {
         match self.0.next().await.ok_or_else(|| broken("the server has closed it"))?.map_err(broken)? {
             Message::Text(response) if response.contains(field) => Ok(()),
@@ -99,7 +99,7 @@ impl Socket {
     }
 }
 
-/// Sends the parts of a request with one write, and reads the whole answer.
+/// Sends the parts of a request with one write, and reads the whole response.
 async fn call(stream: &mut TcpStream, buffer: &mut Vec<u8>, request: &[&str]) -> Result<(), CallError> {
     buffer.clear();
     request.iter().for_each(|part| buffer.extend_from_slice(part.as_bytes()));
@@ -120,7 +120,7 @@ async fn call(stream: &mut TcpStream, buffer: &mut Vec<u8>, request: &[&str]) ->
     }
 }
 
-/// The status and the body of the answer in `received`. `None` while a part of it is missing.
+/// The status and the body of the response in `received`. `None` while a part of it is missing.
 fn whole_response(received: &[u8]) -> Result<Option<(u16, &[u8])>, CallError> {
     let (mut response, mut headers) = (httparse::Response::new(&mut []), [MaybeUninit::uninit(); HEADERS_MAX]);
     let parsed =
@@ -130,7 +130,7 @@ fn whole_response(received: &[u8]) -> Result<Option<(u16, &[u8])>, CallError> {
     let is_whole = match response.headers.iter().find(|header| header.name.eq_ignore_ascii_case("content-length")) {
         Some(length) => body.len() >= str::from_utf8(length.value).map_err(broken)?.parse().map_err(broken)?,
         None if response.code == Some(101) => true,
-        // Go's server sends long answers in chunks.
+        // Go's server sends long responses in chunks.
         None => has_last_chunk(body)?,
     };
     Ok(response.code.filter(|_| is_whole).map(|status| (status, body)))

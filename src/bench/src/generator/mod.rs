@@ -5,7 +5,7 @@
 //! 2. When all are connected, the clients start together. After the warm-up the measurement begins: the latency of each
 //!    operation that *ends* within it is recorded, in one histogram for each reactor. The calling thread is the
 //!    monitor: it switches the phases, measures the server process and draws the progress bar.
-//! 3. At the end each client finishes its current operation. A call that has no answer after [`STOP_GRACE`] is an
+//! 3. At the end each client finishes its current operation. A call that has no response after [`STOP_GRACE`] is an
 //!    error.
 //!
 //! If the server refuses an operation, the error is counted and the client goes on. A broken connection ends the run

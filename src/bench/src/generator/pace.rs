@@ -1,10 +1,10 @@
 //! The times at which operations start.
 //!
-//! *Closed loop:* a client starts its next operation when the last one is answered.
+//! *Closed loop:* a client starts its next operation when the last one is served.
 //!
 //! *Open loop:* operations are due at fixed times, a given number per second, whatever the server does. If all clients
-//! still wait for answers, an operation starts late, and its latency includes that delay. So a server that stalls for a
-//! second shows up in all operations that were due in that second, and not only in one per client ("coordinated
+//! still wait for responses, an operation starts late, and its latency includes that delay. So a server that stalls for
+//! a second shows up in all operations that were due in that second, and not only in one per client ("coordinated
 //! omission").
 
 use std::io;

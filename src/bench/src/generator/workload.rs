@@ -37,9 +37,9 @@ pub enum Workload {
     Put,
     /// Gets a random key, linearizable.
     Get,
-    /// Gets the first `limit` keys under the prefix. The answer also has the total count, as the API demands.
+    /// Gets the first `limit` keys under the prefix. The response also has the total count, as the API demands.
     Scan {
-        /// Highest number of keys in an answer.
+        /// Highest number of keys in a response.
         limit: i64,
     },
     /// Updates a random key as Kubernetes controllers do: gets it, and puts it in a transaction if its mod revision is

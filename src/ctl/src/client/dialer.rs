@@ -22,17 +22,17 @@ use crate::options::{ClientLimits, TlsOptions};
 /// Servers end connections that ping more often than this.
 const PING_AFTER_MIN: Duration = Duration::from_secs(10);
 
-/// The longest wait for a server's answer that may explain why it has closed a connection.
+/// The longest wait for a server's response that may explain why it has closed a connection.
 const EXPLANATION_LIMIT: Duration = Duration::from_secs(1);
 
 const AT_PEER_PORT: &str = "this port is for other members (--listen-peer-urls); clients use another one, usually 2379";
 
-/// The end of the reason if a server accepts a connection and answers nothing.
+/// The end of the reason if a server accepts a connection and does not respond.
 pub const NO_RESPONSE: &str = "no answer";
 
 /// The result of asking for a page.
 pub struct PageVisit {
-    /// The answer, or why there is none.
+    /// The response, or why there is none.
     pub page: Result<Page, String>,
     /// The server's certificate, even if the handshake has failed.
     pub certificate: Option<Validity>,
@@ -108,7 +108,7 @@ impl Dialer {
     }
 
     /// Connects to an endpoint, and returns its position. Several endpoints are tried at the same time, and the first
-    /// to answer wins. The endpoints at the positions `avoided` are tried only if there is no other.
+    /// to respond wins. The endpoints at the positions `avoided` are tried only if there is no other.
     ///
     /// # Errors
     /// All endpoints that were tried have failed. The text is the reason for the last one.
@@ -128,7 +128,7 @@ impl Dialer {
         select_ok(attempts).await.map(|(connected, _)| connected)
     }
 
-    /// Connects to one endpoint, and does not wait for its answer.
+    /// Connects to one endpoint, and does not wait for its response.
     pub async fn connect_to(&self, endpoint: &Endpoint) -> Result<Connection, String> {
         let named = |text: String| format!("{}: {text}", endpoint.text);
         let connecting = async {
@@ -169,11 +169,11 @@ impl Dialer {
         }
     }
 
-    /// Waits until a server has answered a small request. The kernel accepts connections even for a server that hangs.
+    /// Waits until a server responds to a small request. The kernel accepts connections even for a server that hangs.
     async fn await_response(&self, endpoint: &Endpoint, connection: &Connection) -> Result<(), String> {
         let mut client = HealthClient::with_origin(connection.clone(), connection.origin());
         let asked = timeout(&*self.rt, self.limit, client.check(HealthCheckRequest::default())).await;
-        // An error status also counts as an answer, unless the connection has failed.
+        // An error status also counts as a response, unless the connection has failed.
         match asked {
             Ok(_) if !connection.is_closed() => Ok(()),
             Ok(_) => Err(format!("{}: {}", endpoint.text, self.why_closed(endpoint).await.unwrap_or(NO_RESPONSE))),

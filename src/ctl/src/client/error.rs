@@ -21,7 +21,7 @@ impl From<Status> for CallError {
 }
 
 impl CallError {
-    /// True if the server has answered with `error`.
+    /// True if the server has responded with `error`.
     pub fn is(&self, error: Error) -> bool {
         matches!(self, CallError::Status(status) if status.message() == error.message())
     }

@@ -1,11 +1,11 @@
-//! A gRPC client for one cluster. It finds a server that answers, logs in, repeats calls where that is safe, and
+//! A gRPC client for one cluster. It finds a server that responds, logs in, repeats calls where that is safe, and
 //! enforces time limits.
 //!
 //! The rules are those of etcd's Go client:
 //!
 //! - While no server can be reached, a call waits until its time limit has passed.
 //! - A call that changes nothing is repeated at another server if the current server is unavailable. A call that
-//!   changes something is sent once, because it may have been executed although its answer was lost.
+//!   changes something is sent once, because it may have been executed although its response was lost.
 //! - A call that a learner has refused goes to another endpoint, whether it changes something or not.
 //! - If the server has forgotten the token of a user, the client logs in again.
 //!

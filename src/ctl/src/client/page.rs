@@ -30,7 +30,7 @@ impl<'a> PageRequest<'a> {
     }
 }
 
-/// A server's answer.
+/// A server's response.
 #[derive(Clone, Debug)]
 pub struct Page {
     status: StatusCode,
@@ -40,7 +40,7 @@ pub struct Page {
 }
 
 impl Page {
-    /// The page in an answer.
+    /// The page in a response.
     pub fn of(response: Response<Bytes>) -> Self {
         let (head, body) = response.into_parts();
         Self { status: head.status, headers: head.headers, body: String::from_utf8_lossy(&body).into_owned() }

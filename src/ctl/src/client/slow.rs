@@ -21,7 +21,7 @@ const BEHIND_ENTRIES: u64 = 1000;
 pub enum Slowness {
     /// Something is wrong with it.
     Cause(String),
-    /// It answers, and has a leader.
+    /// It responds, and has a leader.
     Well,
     /// It cannot be asked.
     Unknown,

@@ -141,7 +141,7 @@ fn health(invocation: &Invocation) -> Result<(), Failure> {
     if is_unhealthy { Err(Failure::error("unhealthy cluster")) } else { Ok(()) }
 }
 
-/// An endpoint is healthy if it answers a linearizable read, and no member has an alarm.
+/// An endpoint is healthy if it serves a linearizable read, and no member has an alarm.
 async fn health_of(rt: &Rt, options: &GlobalOptions, endpoint: String) -> EndpointHealth {
     let mut health = EndpointHealth {
         endpoint: shown_value("", &endpoint),
@@ -160,7 +160,7 @@ async fn health_of(rt: &Rt, options: &GlobalOptions, endpoint: String) -> Endpoi
     let request = RangeRequest { key: "health".into(), ..RangeRequest::default() };
     let read = client.read(async |link| link.kv().range(request.clone()).await).await;
     health.took = GoDuration::from(rt.mono_now().since(started)).to_string();
-    // `PermissionDenied` counts as an answer: such a read has also gone through the cluster.
+    // `PermissionDenied` counts as a response: such a read has also gone through the cluster.
     match read {
         Err(error) if !error.is(Error::PermissionDenied) => health.error = error.text(),
         _ => match alarms(&client).await {

@@ -82,7 +82,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     options.printer.print(&RangeOutput { response, values_only })
 }
 
-/// Joins the parts of a streamed answer.
+/// Joins the parts of a streamed response.
 async fn joined(
     mut parts: Streaming<quorate_proto::etcdserverpb::RangeStreamResponse>,
 ) -> Result<Response<RangeResponse>, Status> {

@@ -140,7 +140,7 @@ fn keep_alive(invocation: &Invocation) -> Result<(), Failure> {
             };
             return printer.print(&LeaseRenewalOutput(renewed));
         }
-        // Scripts take this command's end for the end of the lease. So it waits for no answer beyond the time to live.
+        // Scripts take this command's end for the end of the lease. So it waits for no response beyond the TTL.
         let failed = |error| match error {
             CallError::TimedOut(_) => bad_connection(error)
                 .map_text(|text| format!("lease {id:016x} was not renewed, and may have expired ({text})")),
@@ -166,7 +166,7 @@ fn pause_between_renewals(ttl: i64) -> Duration {
 }
 
 /// Renews a lease; `None` if it does not exist. A renewal is safe to repeat, so it is sent again if the connection
-/// breaks. Also returns when the answered attempt was sent, on the clock of [`now`].
+/// breaks. Also returns when the served attempt was sent, on the clock of [`now`].
 pub async fn renew(client: &GrpcClient, id: i64) -> Result<Option<(LeaseKeepAliveResponse, Duration)>, CallError> {
     let renewed = client
         .read(async |link| {

@@ -137,7 +137,7 @@ fn divide<'a>(members: &'a [Member], names: &[String]) -> Result<(Vec<&'a Member
     Ok((kept, others))
 }
 
-/// A member is healthy if it answers at its client URLs, has a leader and no alarm, and, as a voter, reaches a quorum.
+/// A member is healthy if it responds at its client URLs, has a leader and no alarm, and, as a voter, reaches a quorum.
 async fn check_health(rt: &Rt, options: &GlobalOptions, member: &Member) -> Result<(), Failure> {
     if member.client_ur_ls.is_empty() {
         return Err(Failure::error("it has no client URL"));

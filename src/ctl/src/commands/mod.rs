@@ -99,7 +99,7 @@ pub static ROOT: Command = Command {
 /// The heading in the help text of a group whose subcommands are not divided into sections.
 const AVAILABLE: &str = "Available Commands:";
 
-/// Reads the global options, runs `work` with a client, and prints the answer.
+/// Reads the global options, runs `work` with a client, and prints the response.
 fn execute<A: Printable>(
     invocation: &Invocation,
     work: impl AsyncFnOnce(GrpcClient) -> Result<A, Failure>,

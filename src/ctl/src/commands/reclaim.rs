@@ -78,7 +78,7 @@ impl UsersCalls<'_> {
         Ok(client)
     }
 
-    /// A client for a call that takes as long as the data need. The member has just answered.
+    /// A client for a call that takes as long as the data need. The member has just responded.
     async fn patient_client_of(&self, member: &Member) -> Result<GrpcClient, String> {
         let client = self.client_of(member).await?;
         status_of(&client).await.map_err(reason)?;
@@ -86,7 +86,7 @@ impl UsersCalls<'_> {
     }
 }
 
-/// Runs `call`, unless the member keeps saying that it lacks the space to write its database. It would never answer.
+/// Runs `call`, unless the member keeps saying that it lacks the space to write its database. It would never respond.
 async fn unless_stuck<T>(client: &GrpcClient, call: impl Future<Output = Result<T, CallError>>) -> Result<T, String> {
     let stuck = async {
         let mut times = 0;

@@ -39,7 +39,7 @@ static KEEP_LAST: Flag<bool> = Flag::switch(
     "also link the file as last-LINEAGE.snapshot, so that a rotation leaves the last snapshot from before each bootstrap or restore",
 );
 
-/// The request says in this header which state it wants. A server that obeys answers with the id of its history.
+/// The request says in this header which state it wants. A server that obeys responds with the id of its history.
 const WANTED: &str = "quorate-snapshot";
 
 const EXAMPLES: &str = "  # Save a snapshot to a file
@@ -149,7 +149,7 @@ async fn fetch(
              add --rescue to take what this one has"
         ))
     };
-    // This call checks within the time limit that the server answers.
+    // This call checks within the time limit that the server responds.
     status_of(client).await.map_err(|error| interrupted(error.text()))?;
     let mut is_learner = false;
     if !is_rescue {

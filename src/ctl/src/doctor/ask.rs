@@ -34,7 +34,7 @@ pub struct Asker<'a> {
 
 /// The result of a look at a client URL.
 pub struct Glance {
-    /// The answers.
+    /// The responses.
     pub look: Result<Look, Absence>,
     /// The certificate that the port has shown.
     pub certificate: Option<Validity>,

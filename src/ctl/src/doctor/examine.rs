@@ -75,7 +75,7 @@ pub async fn examine(asker: &Asker<'_>, endpoints: &[String], sample: Duration) 
 /// The members, the id of their cluster, and those of the user's endpoints that are peer URLs.
 ///
 /// The list is the newest one of the cluster that most endpoints belong to. If no endpoint tells one, they may be peer
-/// URLs: an etcd that has started without a quorum answers only there.
+/// URLs: an etcd that has started without a quorum responds only there.
 async fn list_members<'a>(
     asker: &Asker<'_>,
     given: &[(&'a String, Glance)],
@@ -93,8 +93,8 @@ async fn list_members<'a>(
     (lists.into_iter().next().unwrap_or_default(), None, urls)
 }
 
-/// Finds the answers of a listed member: at its own URLs, or else at one of the user's endpoints. Those may be load balancers,
-/// which mix the answers of several members.
+/// Finds the responses of a listed member: at its own URLs, or else at one of the user's endpoints. Those may be load
+/// balancers, which mix the responses of several members.
 async fn find(
     asker: &Asker<'_>,
     listed: &Member,

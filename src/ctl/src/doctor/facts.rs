@@ -6,16 +6,16 @@ use quorate_tls::Validity;
 
 use super::look::Look;
 
-/// Why there are no answers from a member's client URL.
+/// Why there are no responses from a member's client URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Absence {
     /// It was added, and has not told the cluster its URL yet.
     NotStarted,
     /// There is no connection, for this reason.
     Unreachable(String),
-    /// The kernel accepts connections, and the process answers nothing.
+    /// The kernel accepts connections, and the process does not respond.
     Silent,
-    /// A member of another cluster answers there, or another member.
+    /// A member of another cluster responds there, or another member.
     Foreign,
     /// It serves only its health and one metric, while it repairs its database (true) or waits to join.
     Mending { is_repair: bool },
@@ -54,9 +54,9 @@ pub struct MemberFacts {
     pub listed: Member,
     /// The URL at which it was asked.
     pub endpoint: String,
-    /// Its answers at the beginning and at the end of the sample.
+    /// Its responses at the beginning and at the end of the sample.
     pub looks: Result<[Look; 2], Absence>,
-    /// True if its peer port answers, or at least makes a handshake.
+    /// True if its peer port responds, or at least makes a handshake.
     pub has_peer_port: bool,
     /// False if it has a leader, and a linearizable read has timed out.
     pub serves_reads: bool,
@@ -76,7 +76,7 @@ impl MemberFacts {
         Self { listed, endpoint, looks, has_peer_port: false, serves_reads: true, certificates, doors, hash: None }
     }
 
-    /// Its newest answers.
+    /// Its newest responses.
     pub fn look(&self) -> Option<&Look> {
         self.looks.as_ref().ok().map(|[_, last]| last)
     }
@@ -86,7 +86,7 @@ impl MemberFacts {
         self.listed.name.clone()
     }
 
-    /// True if it answers, and knows a leader.
+    /// True if it responds, and knows a leader.
     pub fn has_leader(&self) -> bool {
         self.look().is_some_and(Look::has_leader)
     }
@@ -131,7 +131,7 @@ impl Facts {
         }
     }
 
-    /// The members that answer, each with its newest answers.
+    /// The members that respond, each with its newest responses.
     pub fn responding(&self) -> impl Iterator<Item = (&MemberFacts, &Look)> + Clone {
         self.members.iter().filter_map(|member| Some((member, member.look()?)))
     }
@@ -141,7 +141,7 @@ impl Facts {
         self.members.iter().filter(|member| !member.listed.is_learner)
     }
 
-    /// The member that leads in the highest term, if it answers.
+    /// The member that leads in the highest term, if it responds.
     pub fn leader(&self) -> Option<&MemberFacts> {
         self.responding().filter(|(_, look)| look.leads()).max_by_key(|(_, look)| look.term()).map(|(member, _)| member)
     }

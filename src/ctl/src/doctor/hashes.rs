@@ -20,7 +20,7 @@ pub enum Compared {
     Nothing,
     /// Each learner's with that of one voter.
     Learners,
-    /// All that answer.
+    /// All that respond.
     All,
 }
 
@@ -114,7 +114,7 @@ async fn hash(asker: &Asker<'_>, member: &MemberFacts, revision: i64, limit: Dur
         let revisions = (hashed(response.header.unwrap_or_default().revision), response.compact_revision);
         return Ok(Hash { revisions, sum: response.hash.into() });
     }
-    // A learner refuses that call. Quorate has a page for it, and etcd answers at its peer port.
+    // A learner refuses that call. Quorate has a page for it, and etcd responds at its peer port.
     let (path, body) = (format!("/debug/hashkv?revision={revision}"), format!(r#"{{"revision":{revision}}}"#));
     let (url, request, hint) = match member.listed.peer_ur_ls.first() {
         Some(peer_url) if member.look().and_then(Look::is_quorate) != Some(true) => {

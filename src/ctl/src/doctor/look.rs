@@ -22,7 +22,7 @@ const SETTINGS: [(&str, &str); 8] = [
 
 const SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
 
-/// The answers of one member.
+/// The responses of one member.
 #[derive(Clone, Debug, Default)]
 pub struct Look {
     /// When they came, in seconds of this machine's monotonic clock.
@@ -42,7 +42,7 @@ pub struct Look {
 }
 
 impl Look {
-    /// The member's id. `None` if the answers are not those of a member.
+    /// The member's id. `None` if the responses are not those of a member.
     pub fn id(&self) -> Option<u64> {
         let in_metrics = || u64::from_str_radix(self.metrics.label("etcd_server_id", "server_id")?, 16).ok();
         self.status.as_ref().and_then(|status| Some(status.header?.member_id)).or_else(in_metrics)

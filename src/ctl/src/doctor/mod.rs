@@ -1,7 +1,7 @@
 //! `doctor`: finds out what is wrong with a cluster of Quorate or etcd. It needs no quorum, and changes nothing.
 //!
-//! 1. `examine` finds the members, and puts the questions of `ask` to each of them twice. A `look` holds the answers of
-//!    one moment. `hashes` compares data. The result is `facts`.
+//! 1. `examine` finds the members, and puts the questions of `ask` to each of them twice. A `look` holds the responses
+//!    of one moment. `hashes` compares data. The result is `facts`.
 //! 2. `rules` turns the facts into findings. It makes no call.
 //! 3. `report` prints them.
 

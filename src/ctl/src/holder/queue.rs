@@ -174,7 +174,7 @@ impl QueuePlace {
         Ok(())
     }
 
-    /// Gives the place up after a failure, if the cluster answers at once.
+    /// Gives the place up after a failure, if the cluster responds at once.
     pub async fn abandon(&self) {
         self.revoke(ABANDON_LIMIT).await;
     }

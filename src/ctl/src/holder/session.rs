@@ -1,7 +1,7 @@
 //! A lease that this process renews, and the times by which its holder must have stopped.
 //!
 //! The leader counts the time to live from a moment after the renewal was sent. So the lease certainly lives for this
-//! time after the *sending* of the last acknowledged renewal. The arrival of an answer proves nothing: it may be late.
+//! time after the *sending* of the last acknowledged renewal. The arrival of a response proves nothing: it may be late.
 
 use std::time::Duration;
 
@@ -75,7 +75,7 @@ pub struct Session {
     pub ttl: Duration,
     /// The deadlines that the acknowledged renewals allow.
     pub deadlines: watch::Sender<Deadlines>,
-    /// Notified when the session gives up a connection that does not answer.
+    /// Notified when the session gives up a connection that does not respond.
     pub moved: Notify,
 }
 
@@ -106,7 +106,7 @@ impl Session {
 
     /// Renews the lease. Completes when the cluster says that the lease is gone.
     ///
-    /// A renewal without an answer is not given up, because its member may only be slow. But the next renewal goes to
+    /// A renewal without a response is not given up, because its member may only be slow. But the next renewal goes to
     /// another member, because the first one may hang.
     pub async fn keep(&self) {
         let rt = self.client.rt();

@@ -1,4 +1,4 @@
-//! Formats answers about users, roles and authentication, for the commands `user`, `role` and `auth`.
+//! Formats responses about users, roles and authentication, for the commands `user`, `role` and `auth`.
 
 use prost::Message;
 use quorate_proto::authpb::Permission;
@@ -19,7 +19,7 @@ const ROOT: &str = "root";
 pub struct UserOutput {
     /// The user's name.
     pub name: String,
-    /// The answer.
+    /// The response.
     pub response: AuthUserGetResponse,
 }
 
@@ -32,7 +32,7 @@ pub struct UserListOutput(pub AuthUserListResponse);
 pub struct RoleOutput {
     /// The role's name.
     pub name: String,
-    /// The answer.
+    /// The response.
     pub response: AuthRoleGetResponse,
 }
 

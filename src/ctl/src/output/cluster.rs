@@ -1,4 +1,4 @@
-//! Formats the answers of the commands `member`, `alarm`, `move-leader` and `downgrade`.
+//! Formats the responses of the commands `member`, `alarm`, `move-leader` and `downgrade`.
 
 use prost::Message;
 use quorate_proto::etcdserverpb::{
@@ -13,14 +13,14 @@ use super::{Fields, Printable, Table, to_json};
 #[derive(Clone, Debug)]
 pub struct MemberAddOutput(pub MemberAddResponse);
 
-/// A change of one member. The answers to removing, updating and promoting have the same fields.
+/// A change of one member. The responses to removing, updating and promoting have the same fields.
 #[derive(Clone, Debug)]
 pub struct MemberChangeOutput {
     /// The id of the member.
     pub id: u64,
     /// The words for the change in the output, such as `removed from`.
     pub change: &'static str,
-    /// The answer.
+    /// The response.
     pub response: MemberListResponse,
 }
 
@@ -39,7 +39,7 @@ pub struct MoveLeaderOutput {
     pub from: u64,
     /// The id of the new leader.
     pub to: u64,
-    /// The answer.
+    /// The response.
     pub response: MoveLeaderResponse,
 }
 
@@ -48,7 +48,7 @@ pub struct MoveLeaderOutput {
 pub struct DowngradeOutput {
     /// The name of the step: `validate`, `enable` or `cancel`.
     pub step: &'static str,
-    /// The answer.
+    /// The response.
     pub response: DowngradeResponse,
 }
 

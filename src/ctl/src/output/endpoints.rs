@@ -1,4 +1,4 @@
-//! Formats the answers of several endpoints, each with its address, for the command `endpoint`.
+//! Formats the responses of several endpoints, each with its address, for the command `endpoint`.
 
 use quorate_proto::etcdserverpb::{DowngradeInfo, HashKvResponse, StatusResponse};
 use quorate_types::HumanBytes;
@@ -28,11 +28,11 @@ pub struct HealthOutput(pub Vec<EndpointHealth>);
 pub struct EndpointStatus {
     /// The endpoint.
     pub endpoint: String,
-    /// Its answer.
+    /// Its response.
     pub response: StatusResponse,
 }
 
-/// The statuses of all endpoints that have answered.
+/// The statuses of all endpoints that have responded.
 #[derive(Clone, Debug)]
 pub struct StatusOutput(pub Vec<EndpointStatus>);
 
@@ -41,7 +41,7 @@ pub struct StatusOutput(pub Vec<EndpointStatus>);
 pub struct EndpointHash {
     /// The endpoint.
     pub endpoint: String,
-    /// Its answer.
+    /// Its response.
     pub response: HashKvResponse,
 }
 

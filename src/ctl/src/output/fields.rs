@@ -7,7 +7,7 @@ use quorate_proto::mvccpb::KeyValue;
 
 use crate::text::quoted;
 
-/// Collects the lines of an answer in the form `fields`.
+/// Collects the lines of a response in the form `fields`.
 pub struct Fields {
     text: String,
     hex: bool,
@@ -31,7 +31,7 @@ impl Fields {
         let header = header.copied().unwrap_or_default();
         self.id("ClusterID", header.cluster_id);
         self.id("MemberID", header.member_id);
-        // Answers about members have no revision.
+        // Responses about members have no revision.
         if header.revision > 0 {
             self.value("Revision", header.revision);
         }

@@ -1,4 +1,4 @@
-//! Formats answers with keys and values, for the commands `get`, `put`, `del`, `txn`, `watch`, `lock` and `elect`.
+//! Formats responses with keys and values, for the commands `get`, `put`, `del`, `txn`, `watch`, `lock` and `elect`.
 
 use bytes::Bytes;
 use prost::Message;
@@ -15,7 +15,7 @@ use super::{Fields, Printable, to_json};
 /// Keys that were read.
 #[derive(Clone, Debug)]
 pub struct RangeOutput {
-    /// The answer.
+    /// The response.
     pub response: RangeResponse,
     /// Whether the form `simple` prints only the values, without the keys.
     pub values_only: bool,
@@ -29,7 +29,7 @@ pub struct PutOutput(pub PutResponse);
 #[derive(Clone, Debug)]
 pub struct DeleteOutput(pub DeleteRangeResponse);
 
-/// The answer to a transaction.
+/// The response to a transaction.
 #[derive(Clone, Debug)]
 pub struct TxnOutput(pub TxnResponse);
 

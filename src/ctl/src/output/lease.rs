@@ -1,5 +1,5 @@
-//! Formats the answers of the command `lease`. In JSON, the fields of the header are not nested: they stand beside the
-//! other fields.
+//! Formats the responses of the command `lease`. In JSON, the fields of the header are not nested: they stand beside
+//! the other fields.
 
 use prost::Message;
 use quorate_proto::etcdserverpb::{
@@ -21,7 +21,7 @@ pub struct LeaseRenewalOutput(pub LeaseKeepAliveResponse);
 /// How long a lease will last.
 #[derive(Clone, Debug)]
 pub struct TimeToLiveOutput {
-    /// The answer.
+    /// The response.
     pub response: LeaseTimeToLiveResponse,
     /// Whether the user has asked for the lease's keys (`--keys`).
     pub with_keys: bool,

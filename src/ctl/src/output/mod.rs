@@ -1,7 +1,7 @@
 //! The forms of output: for people, as fields, JSON, protobuf or a table.
 //!
-//! Each answer of a server implements [`Answer`], in the file of its service. [`Printer`] prints it in the chosen form,
-//! with the same bytes as etcdctl. The commands in `commands` get the printer from the global options.
+//! Each response of a server implements [`Printable`], in the file of its service. [`Printer`] prints it in the chosen
+//! form, with the same bytes as etcdctl. The commands in `commands` get the printer from the global options.
 
 mod auth;
 mod cluster;
@@ -59,7 +59,7 @@ impl OutputForm {
     }
 }
 
-/// An answer that can be printed. A method returns `None` if etcdctl refuses that form for this answer.
+/// A response that can be printed. A method returns `None` if etcdctl refuses that form for this response.
 pub trait Printable {
     /// Lines for people.
     fn simple(&self, hex: bool) -> Vec<u8>;
@@ -81,7 +81,7 @@ pub trait Printable {
     }
 }
 
-/// Prints answers in the form that the user has chosen.
+/// Prints responses in the form that the user has chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Printer {
     /// The form that `--write-out` names.
@@ -91,7 +91,7 @@ pub struct Printer {
 }
 
 impl Printer {
-    /// Prints `answer` on standard output.
+    /// Prints `response` on standard output.
     pub fn print(self, response: &dyn Printable) -> Result<(), Failure> {
         let (text, name) = match self.form {
             OutputForm::Simple => (Some(response.simple(self.hex)), "simple"),
@@ -106,7 +106,7 @@ impl Printer {
     }
 }
 
-/// An answer with nothing but a header. The text for people says what was done.
+/// A response with nothing but a header. The text for people says what was done.
 #[derive(Clone, Debug)]
 pub struct Confirmation {
     /// The header.

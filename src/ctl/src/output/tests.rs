@@ -1,4 +1,4 @@
-//! Tests that answers are printed in all forms with the bytes that etcdctl 3.7 prints for them.
+//! Tests that responses are printed in all forms with the bytes that etcdctl 3.7 prints for them.
 
 use bytes::Bytes;
 use prost::Message;

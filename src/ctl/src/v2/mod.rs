@@ -6,7 +6,7 @@
 //! 1. `cli` finds the command, and separates its flags from its arguments. The rules for flags differ from those of v3.
 //! 2. `options` reads the global options.
 //! 3. The command's file in `commands` sends requests through `client`, by HTTP/1.1.
-//! 4. `output` prints an answer about a key in the form that the user has chosen.
+//! 4. `output` prints a response about a key in the form that the user has chosen.
 
 pub mod cli;
 pub mod client;

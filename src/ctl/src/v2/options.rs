@@ -53,16 +53,16 @@ pub static OF_V3: &[&Flag] = &[&CACERT, &CERT, &KEY, &USER, &PASSWORD, &SKIP_VER
 /// The endpoints if no flag, variable or DNS record names any. Version 2.0 listened on both ports.
 const DEFAULT_ENDPOINTS: &str = "http://127.0.0.1:2379,http://127.0.0.1:4001";
 
-/// The form of an answer.
+/// The form of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum V2OutputForm {
     /// The value alone.
     Simple,
     /// A line for each property of the key, and then the value.
     Extended,
-    /// The answer of the server.
+    /// The response of the server.
     Json,
-    /// An unknown name. It is reported only when an answer is printed.
+    /// An unknown name. It is reported only when a response is printed.
     Unknown(String),
 }
 
@@ -90,7 +90,7 @@ pub struct V2GlobalOptions {
     pub server_name: Option<String>,
     /// The user's name and password; `None` without a login.
     pub login: Option<BasicAuth>,
-    /// How long one server may take until it begins to answer.
+    /// How long one server may take until it begins to respond.
     pub request_limit: Option<Duration>,
     /// How long a command may take.
     pub total_limit: Duration,

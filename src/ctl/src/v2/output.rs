@@ -1,4 +1,4 @@
-//! Prints an answer about a key in the form that `--output` names.
+//! Prints a response about a key in the form that `--output` names.
 
 use super::client::keys::{Event, Node};
 use super::options::V2OutputForm;

@@ -2,7 +2,7 @@
 //! that service.
 //!
 //! It keeps its tokens in one file (`journal`), which a single task writes (`store`). `registry` has the rules, and
-//! `answers` the routes.
+//! `routes` the routes.
 
 pub(crate) mod journal;
 mod registry;

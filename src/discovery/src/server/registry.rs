@@ -1,6 +1,6 @@
 //! The state of the discovery server: tokens with their sizes and members. The state changes only by
 //! [`RegistryRecord`]s, which are also the lines of the server's file. So a restart gives the same state. The store
-//! (`store`) checks and applies each change, and the routes (`answers`) read the state.
+//! (`store`) checks and applies each change, and the routes (`routes`) read the state.
 //!
 //! Time is the running time of the server. A wall clock could jump and let young tokens expire.
 

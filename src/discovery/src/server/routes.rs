@@ -1,6 +1,6 @@
 //! The routes of the discovery server: those of etcd's public service, with the JSON of etcd's v2 key API.
 //!
-//! | request | answer |
+//! | request | response |
 //! |---|---|
 //! | `GET /new?size=3` | the URL of a new token |
 //! | `GET /TOKEN` | the members that have registered |
@@ -32,10 +32,10 @@ use crate::form;
 const SIZE_DEFAULT: &str = "3";
 const BODY_BYTES_MAX: usize = 16 << 10;
 const BODY_LIMIT: Duration = Duration::from_secs(10);
-/// A wait without a change gets an empty answer after this time. etcd's clients then ask again.
+/// A wait without a change gets an empty response after this time. etcd's clients then ask again.
 const WAIT_LIMIT: Duration = Duration::from_secs(60);
 
-/// Answers the HTTP requests of all connections of a discovery server.
+/// Responds to the HTTP requests of all connections of a discovery server.
 pub struct DiscoveryRoutes {
     pub rt: Rt,
     pub pace: web_pages::LogPace,
@@ -76,7 +76,7 @@ struct ErrorBody<'a> {
 type FullResponse = Response<Full<Bytes>>;
 
 impl DiscoveryRoutes {
-    /// Answers one request.
+    /// Responds to one request.
     pub async fn handle(&self, request: Request<Incoming>) -> FullResponse {
         let (head, body) = request.into_parts();
         if let Some(refusal) = web_pages::refusal(&head.method, &head.uri, &head.headers, &[], false) {
@@ -133,7 +133,7 @@ impl DiscoveryRoutes {
         Ok(text(StatusCode::OK, &format!("{}/{token}", self.advertise_url)))
     }
 
-    /// Answers for `_config` and `_config/size`.
+    /// Responds for `_config` and `_config/size`.
     fn size(&self, token: &str, path: &[&str]) -> Result<FullResponse, RouteError> {
         self.read(token, |cluster| {
             let (created_index, modified_index) = (cluster.index, cluster.index);

@@ -1,5 +1,5 @@
 //! The registry with its file. One task makes all changes, one after the other: check, write to the file, apply,
-//! answer. So no client sees a change that a crash could undo.
+//! response. So no client sees a change that a crash could undo.
 
 use std::io;
 use std::path::Path;

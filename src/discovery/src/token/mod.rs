@@ -45,7 +45,7 @@ pub struct TokenSettings {
     pub request_timeout: Duration,
     /// After this time without data, the member checks that the server is still there.
     pub keepalive_time: Duration,
-    /// How long the server may take to answer that check.
+    /// How long the server may take to respond to that check.
     pub keepalive_timeout: Duration,
 }
 
@@ -196,7 +196,7 @@ impl TokenDiscovery {
         }
     }
 
-    /// Reads the size and the members once. The outer error means that the service gave no answer.
+    /// Reads the size and the members once. The outer error means that the service gave no response.
     async fn read(&mut self) -> Result<Result<TokenMembers, JoinError>, ServiceError> {
         let (found, _) = self.service.get(&self.size_key, false).await.inspect_err(|error| {
             tracing::warn!(

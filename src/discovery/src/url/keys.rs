@@ -1,4 +1,4 @@
-//! The requests of etcd's v2 key API that discovery needs, with their answers.
+//! The requests of etcd's v2 key API that discovery needs, with their responses.
 //!
 //! Discovery by URL (`url`) reads, creates and waits for the entries of its token through them.
 
@@ -64,7 +64,7 @@ pub enum KeysError {
     Unavailable(String),
     /// The service refuses the request.
     Refused(ServiceErrorBody),
-    /// The answer does not belong to the protocol.
+    /// The response does not belong to the protocol.
     NotTheProtocol,
 }
 

@@ -131,7 +131,7 @@ impl UrlDiscovery {
                 Err(KeysError::Unavailable(error)) => self.wait_after(&error, own, "register").await,
                 Err(error) => return Err(final_error(error)),
             }
-            // The request may have arrived although its answer was lost. If the entry is new, this member created it.
+            // The request may have arrived although its response was lost. If the entry is new, this member created it.
             if self.registry("cluster status check").await?.has(own) && !was_listed {
                 return Ok(());
             }
@@ -154,8 +154,8 @@ impl UrlDiscovery {
         }
     }
 
-    /// Reads the size and the members once. The outer error means that the service gave no answer. That error holds the
-    /// name of the requested entry, and the reason.
+    /// Reads the size and the members once. The outer error means that the service gave no response. That error holds
+    /// the name of the requested entry, and the reason.
     async fn read(&self) -> Result<Result<DirectoryMembers, JoinError>, (&'static str, String)> {
         let size_name = "_config/size";
         let size = match self.directory.get(size_name).await {

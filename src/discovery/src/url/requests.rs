@@ -15,14 +15,14 @@ use quorate_tls::{TlsDialer, TlsSettings};
 use quorate_types::io_error_text;
 use quorate_types::secrets::without_url_passwords;
 
-/// The longest answer that is read.
+/// The longest response that is read.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const REDIRECTS_MAX: usize = 10;
 
-/// An answer of the service.
+/// A response of the service.
 pub struct HttpResponse {
     pub status: StatusCode,
-    /// etcd's index, if the answer has it.
+    /// etcd's index, if the response has it.
     pub index: Option<u64>,
     pub body: Bytes,
 }
@@ -44,11 +44,11 @@ impl HttpClient {
         Ok(Self { rt: rt.clone(), client: Client::new(rt, Box::new(tls), proxy, RESPONSE_BYTES_MAX) })
     }
 
-    /// Sends a request with an optional form, and reads the whole answer. Follows redirections. `limit` is the time
+    /// Sends a request with an optional form, and reads the whole response. Follows redirections. `limit` is the time
     /// limit for all these steps together.
     ///
     /// # Errors
-    /// There is no complete answer. The service may have executed the request.
+    /// There is no complete response. The service may have executed the request.
     pub async fn send(&self, method: Method, url: Uri, form: &str, limit: Duration) -> Result<HttpResponse, String> {
         let sending = async {
             let mut url = url;

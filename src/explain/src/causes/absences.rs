@@ -69,7 +69,7 @@ fn complaints(night: &Night) -> Vec<Complaint> {
                 && reached.get(&about).is_some_and(|at| event.at - at < LAG / 2 + SECOND);
             let is_down = other.down_near(event.at, SECOND, if failure == Failure::Silent { 0 } else { LAG }).is_some();
             let has_left = other.left.is_some_and(|left| left <= event.at + 2 * SECOND);
-            // A measured silence says more than a connection that fails without an answer.
+            // A measured silence says more than a connection that fails without a response.
             let is_measured = member.measures && !matches!(failure, Failure::Tls | Failure::Name | Failure::Refused);
             if is_measured || is_stale || is_down || has_left || member.down_near(event.at, 0, -1).is_some() {
                 continue;

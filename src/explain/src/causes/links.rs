@@ -358,7 +358,7 @@ fn judge(night: &Night, signs: &[Sign]) -> Option<Trouble> {
         }
         _ => cut(night, &pairs, (from, until), !is_cut),
     };
-    // A refusal is an answer, so the machines reach each other.
+    // A refusal is a response, so the machines reach each other.
     let failure = |sign: &&Sign| night.event(sign.proof).fact.kind.failure();
     let refusals = || signs.iter().filter(|sign| failure(sign) == Some(Failure::Refused));
     let is_refused = |ends: &(usize, usize)| {

@@ -238,7 +238,7 @@ fn slow(night: &Night, trips: &[Span], (mut from, until): (Micros, Micros), sile
 /// Silences between members that ran.
 fn cut(night: &Night, all: &[Span], whole: (Micros, Micros)) -> Trouble {
     let times = narrowed(all, whole);
-    // Answers are missed for a moment if only the other direction is cut.
+    // Responses are missed for a moment if only the other direction is cut.
     let longest = all.iter().map(Span::length).max().unwrap_or(0);
     let (is_brief, moment) = (longest < STREAM_LIMIT, (2 * LINK_HEARTBEAT).min(longest / 2));
     let sure = Vec::from_iter(all.iter().filter(|it| is_brief || it.length() > moment));

@@ -135,7 +135,7 @@ fn has_slow_disk(night: &Night, silence: &Silence) -> bool {
     near.filter(|(_, event)| event.fact.kind == Kind::SlowSync).count() > 1
 }
 
-/// Followers whose leader is gone, and that neither start an election nor answer that of another member.
+/// Followers whose leader is gone, and that neither start an election nor respond to that of another member.
 fn idle_followers(night: &Night, campaigns: &[(Proof, &Event)], paused_leaders: &[Trouble]) -> Vec<Trouble> {
     let (mut troubles, slack) = (Vec::new(), slack(night));
     for (member, own) in night.members.iter().enumerate().filter(|(_, own)| own.shows_raft) {

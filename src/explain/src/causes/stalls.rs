@@ -59,7 +59,7 @@ pub fn blocks(work: &Trouble, absence: &Trouble) -> bool {
 }
 
 /// True if `member` logs in this time that its own work is late. It then reads its messages late too, and its timeouts
-/// expire although the answers have arrived.
+/// expire although the responses have arrived.
 pub fn is_late(night: &Night, member: usize, from: Micros, until: Micros) -> bool {
     night.members[member].between(from, until).any(|(_, event)| {
         matches!(event.fact.kind, Kind::LateHeartbeat | Kind::SlowSync) && event.fact.value > SECOND / 2

@@ -74,7 +74,7 @@ impl Found<'_> {
         Some(self.raft(kind)?.peer(peer).term(term))
     }
 
-    /// An answer to a request for a vote.
+    /// A response to a request for a vote.
     pub fn ballot(&self, kind: Kind) -> Option<Fact> {
         let held = past(self.before, "vote: ").and_then(id)?;
         Some(self.raft_with_peer(kind)?.value(Some(held.cast_signed())))

@@ -91,7 +91,7 @@ const SURE: &[(&[&str], Meaning)] = &[
     (&["health check for peer ", "failed to reach the peer URL", "failed to reach the peerURL(",
        "the connection to peer "], |m| m.failed(Kind::ProbeFailed, false)),
     (&["the clock difference against peer ", "prober found high clock drift"], |m| {
-        // The prober takes half of a slow answer for a difference of the clocks.
+        // The prober takes half of a slow response for a difference of the clocks.
         let drift = m.duration("clock-drift", m.after)?;
         let round_trip = m.duration("rtt", m.fields.get("round-trip").unwrap_or_default()).unwrap_or(0);
         Some(m.with_peer(if round_trip > drift / 16 && drift < 30 * SECOND { Kind::Warning } else { Kind::ClockAhead })?.value(Some(drift)))

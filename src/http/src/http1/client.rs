@@ -35,18 +35,18 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client that reads answers of at most `answer_bytes_max`.
+    /// A client that reads responses of at most `response_bytes_max`.
     pub fn new(rt: &Rt, tls: Box<dyn TlsClient>, proxy: Option<Proxy>, response_bytes_max: usize) -> Self {
         Self { rt: rt.clone(), tls, proxy, pool: Pool::new(rt, None), response_bytes_max }
     }
 
-    /// Sends a request over a connection of its own, so that it arrives at most once, and reads the whole answer.
+    /// Sends a request over a connection of its own, so that it arrives at most once, and reads the whole response.
     pub async fn send_once(&self, request: Request<Bytes>) -> io::Result<Response<Bytes>> {
         let (url, request) = self.addressed(request)?;
         Connection::fetch(Box::pin(self.connect(&url)).await?, request, self.response_bytes_max).await
     }
 
-    /// Sends a request that may arrive several times, and reads the whole answer. Connections are used again.
+    /// Sends a request that may arrive several times, and reads the whole response. Connections are used again.
     pub async fn send_repeatable(&self, request: Request<Bytes>) -> io::Result<Response<Bytes>> {
         let (url, request) = self.addressed(request)?;
         let server = format!("{}://{}", scheme(&url), host_and_port(&url));
@@ -155,7 +155,7 @@ mod tests {
         }
     }
 
-    /// The first bytes of a tunnel whose proxy sends `answer`.
+    /// The first bytes of a tunnel whose proxy sends `response`.
     fn through_proxy(response: &'static str) -> Result<String, String> {
         TokioRuntime::run(1, async move |_| {
             let (ours, mut theirs) = tokio::io::duplex(1024);

@@ -47,14 +47,14 @@ where
         }
     }
 
-    /// Sends `request`, and waits for the head of the answer. Its body comes while the connection is
+    /// Sends `request`, and waits for the head of the response. Its body comes while the connection is
     /// [driven](Self::drive).
     pub async fn send(&mut self, request: Request<B>) -> Result<Response<Incoming>, hyper::Error> {
         let response = self.sender.send_request(request);
         self.drive(response).await
     }
 
-    /// Sends `request` as the only one over `stream`, and reads an answer of at most `limit_bytes`.
+    /// Sends `request` as the only one over `stream`, and reads a response of at most `limit_bytes`.
     pub async fn fetch(stream: BoxStream, request: Request<B>, limit_bytes: usize) -> io::Result<Response<Bytes>> {
         let mut connection = Self::open(stream).await.map_err(|error| failure(&error))?;
         let response = connection.send(request).await.map_err(|error| failure(&error))?;

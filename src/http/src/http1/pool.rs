@@ -36,13 +36,13 @@ struct SendFailure {
 }
 
 impl Pool {
-    /// A pool without connections. Its requests wait at most `answer_limit` for the head of their answer.
+    /// A pool without connections. Its requests wait at most `response_limit` for the head of their response.
     pub fn new(rt: &Rt, response_limit: Option<Duration>) -> Self {
         Self { rt: rt.clone(), response_limit, idle: Arc::default() }
     }
 
     /// Sends `request` over an unused connection to `server`, or else over the stream of `connecting`. Returns when the
-    /// head of the answer has come.
+    /// head of the response has come.
     ///
     /// A server may close an unused connection at any moment. Then the request is sent again if the server has certainly
     /// not seen it, or if it `is_repeatable`.

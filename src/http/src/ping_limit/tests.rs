@@ -171,7 +171,7 @@ fn data_from_the_server_clears_all_strikes() {
         assert!(connection.receive(&PING_FRAME.repeat(3)), "round {round}");
         connection.send(&frame(DATA, 0, 1, b"an event"));
     }
-    // The first ping after an answer is no strike, however soon it comes. The three after it are.
+    // The first ping after a response is no strike, however soon it comes. The three after it are.
     assert!(!connection.receive(&PING_FRAME.repeat(4)));
 }
 

@@ -6,7 +6,7 @@
 //!   have been served when that piece is due, so all callers that wait get equal shares.
 //! - **Work that is dropped leaves at once.** A call is dropped when its client cancels it, or at its stated deadline.
 //! - **If the first in line is dropped, the newest work gets its turn.** The line is then longer than clients wait. In
-//!   strict order, each call would begin just before its client gives up, and none would be answered.
+//!   strict order, each call would begin just before its client gives up, and none would get a response.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -3,9 +3,9 @@
 //!
 //! Waking a task on the same reactor costs next to nothing. Waking a task on another reactor costs a system call.
 //! Worse, the other reactor would start working at the first wake-up, while the rest of the batch still arrives. It
-//! would then write each answer out with a system call of its own. So all outcomes for another reactor travel in one
+//! would then write each response out with a system call of its own. So all outcomes for another reactor travel in one
 //! message to a task there, its *gate*. The gate wakes all waiting tasks at once, and each connection has all its
-//! answers when it writes.
+//! responses when it writes.
 
 use quorate_runtime::Rt;
 use quorate_runtime::sync::mpsc;
@@ -71,7 +71,7 @@ impl Gates {
 
     /// Sends all outcomes that were kept.
     pub fn send_all(&mut self) {
-        // Other reactors come first, because their answers take longer to arrive.
+        // Other reactors come first, because their responses take longer to arrive.
         for gate in self.gates.iter_mut().flatten().filter(|gate| !gate.next_batch.is_empty()) {
             let batch = std::mem::take(&mut gate.next_batch);
             gate.next_batch.reserve(batch.len());
@@ -84,7 +84,7 @@ impl Gates {
 
 fn deliver(batch: impl IntoIterator<Item = Delivery>) {
     for (reply, outcome) in batch {
-        // A caller that went away does not want its answer.
+        // A caller that went away does not want its response.
         let _ = reply.send(outcome);
     }
 }

@@ -1,6 +1,6 @@
-//! Answers questions about the keys of leases in slices, so that a million keys or leases delay no heartbeat.
+//! Responds to questions about the keys of leases in slices, so that a million keys or leases delay no heartbeat.
 //!
-//! Other tasks run between two slices, but the apply loop applies no entry. So an answer describes one state.
+//! Other tasks run between two slices, but the apply loop applies no entry. So a response describes one state.
 
 use bytes::Bytes;
 use quorate_runtime::{Rt, tunable};

@@ -1,5 +1,5 @@
-//! The callers that wait until their entry is applied. The apply loop answers them, once readers can see what the entry
-//! has changed.
+//! The callers that wait until their entry is applied. The apply loop responds to them, once readers can see what the
+//! entry has changed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -65,8 +65,8 @@ impl Waiters {
         self.due.send_all();
     }
 
-    /// Answers `Timeout` to each caller whose deadline has passed, and returns how many there were. Also sends all
-    /// outcomes that were kept.
+    /// Responds with `Timeout` to each caller whose deadline has passed, and returns how many there were. Also sends
+    /// all outcomes that were kept.
     pub fn expire(&mut self, now: MonoTime) -> usize {
         let expired = self.by_request.extract_if(.., |_id, (waiter, _)| waiter.deadline <= now);
         let mut count = 0;
@@ -78,7 +78,7 @@ impl Waiters {
         count
     }
 
-    /// Answers `Stopped` to all callers that still wait. That includes callers whose entries are applied but not
+    /// Responds with `Stopped` to all callers that still wait. That includes callers whose entries are applied but not
     /// published: this member's readers will never see the changes of those entries.
     pub(crate) fn fail_all(&mut self) {
         self.due.fail_kept(&Error::Stopped);

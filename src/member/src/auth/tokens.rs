@@ -104,7 +104,7 @@ impl SimpleTokens {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Makes `change` if its entry was applied with success. The apply loop calls it before the client gets its answer.
+    /// Makes `change` if its entry was applied with success. The apply loop calls it before it responds.
     pub fn follow(&self, change: TokenChange, result: &Result<Response, Error>) {
         let Ok(Response::Auth { response, .. }) = result else { return };
         match change {

@@ -35,7 +35,7 @@ pub enum SnapshotRequestError {
     /// The member's process has ended.
     #[error("the member has stopped during the backup: run the command again")]
     Stopped,
-    /// The member has answered with this reason.
+    /// The member has responded with this reason.
     #[error("the member could not write a snapshot: {0}")]
     Refused(String),
     /// The file system returned an error.
@@ -93,7 +93,7 @@ impl SnapshotRequest {
         let (rt, path) = (&self.rt, self.path());
         let (mut is_opened, mut written_bytes, mut changed_at) = (false, 0, rt.mono_now());
         loop {
-            // The member may answer just before it stops, so the lock is examined first.
+            // The member may respond to just before it stops, so the lock is examined first.
             let has_stopped = data_dir::lock(rt, &self.data_dir).is_ok();
             if let Some(response) = request_file::read_response(&*self.file).map_err(at(&path))? {
                 return response.map_err(SnapshotRequestError::Refused);

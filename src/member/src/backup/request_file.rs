@@ -29,7 +29,7 @@ pub fn path(data_dir: &Path) -> PathBuf {
     data_dir.join("member/backup-request")
 }
 
-/// Writes the member's answer, which completes the file.
+/// Writes the member's response, which completes the file.
 pub fn write_response(file: &dyn File, response: &SnapshotResult) -> io::Result<()> {
     match response {
         Ok(cluster_id) => {
@@ -44,7 +44,7 @@ pub fn write_response(file: &dyn File, response: &SnapshotResult) -> io::Result<
     }
 }
 
-/// Reads the member's answer. `None` while the file is not complete.
+/// Reads the member's response. `None` while the file is not complete.
 pub fn read_response(file: &dyn File) -> io::Result<Option<SnapshotResult>> {
     if file.len_bytes()? < CONTENT_OFFSET {
         return Ok(None);

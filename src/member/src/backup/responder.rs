@@ -20,7 +20,7 @@ use crate::stopping::StopSignal;
 /// Time between two polls for a request.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The task that answers requests for a backup, one after the other.
+/// The task that serves requests for a backup, one after the other.
 pub struct BackupResponder {
     /// Checks that the disk has space for a snapshot. Its worker also writes the snapshot.
     pub disk_room: DiskRoom,
@@ -40,7 +40,7 @@ impl BackupResponder {
                 () = self.stopping.asked() => return,
                 () = self.disk_room.rt.sleep(tunable!("backup-look-interval", LOOK_INTERVAL, ms = 200..=2_000)) => {}
             }
-            // If a request exists and cannot be opened, the tool reports that it gets no answer.
+            // If a request exists and cannot be opened, the tool reports that it gets no response.
             let Ok(file) = self.take_request().await else { continue };
             let response = self.write_snapshot(&file).await;
             match &response {

@@ -8,7 +8,7 @@
 //! An empty directory may belong to a member that has been running before, if its disk was lost. Founding again would
 //! bring back a voter that has forgotten its votes and the entries that it acknowledged. So the other members are asked
 //! first, and the start is refused if one of them knows this member's client URLs: a member publishes those when it
-//! runs. If no other member answers, the founding goes on, because usually none of them runs yet.
+//! runs. If no other member responds, the founding goes on, because usually none of them runs yet.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ use crate::config::MemberConfig;
 use crate::files::start_error::StartError;
 use crate::ids;
 
-/// The time that each other member has to answer (etcd `server/config/config.go`, `BootstrapTimeoutEffective`).
+/// The time that each other member has to respond (etcd `server/config/config.go`, `BootstrapTimeoutEffective`).
 const ASK_LIMIT: Duration = Duration::from_secs(1);
 
 /// The ids and the members of a cluster that is to be founded.
@@ -60,7 +60,7 @@ pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<FoundingPlan, StartE
     let founding = FoundingPlan::of(config)?;
     let own = founding.own;
 
-    // Unlike in etcd, all are asked at once, so that members that do not answer cost one second together.
+    // Unlike in etcd, all are asked at once, so that members that do not respond cost one second together.
     let asked = initial_cluster::urls_of_others(config).into_iter().map(|url| others::members(rt, url, ASK_LIMIT));
     for response in join_all(asked).await {
         match response {

@@ -41,8 +41,8 @@ use crate::versions::cluster_version::OLDEST;
 /// The time that each other member has to list the members.
 const ASK_LIMIT: Duration = Duration::from_secs(10);
 
-/// The time for the question about a downgrade, if the others have no quorum without this member. etcd answers it only
-/// with a quorum.
+/// The time for the question about a downgrade, if the others have no quorum without this member. etcd responds to it
+/// only with a quorum.
 const ASK_WITHOUT_QUORUM_LIMIT: Duration = Duration::from_millis(300);
 
 /// The ids and the other members of the cluster that this member joins.
@@ -165,8 +165,8 @@ pub async fn is_compatible(
         tracing::info!("the cluster is being downgraded; if this member is refused, run `quoratectl downgrade cancel`");
     }
     let mut is_known = false;
-    // A new cluster keeps its first version until all members have answered. If only members are missing that have never run,
-    // they would wait for each other, so the members' own versions count.
+    // A new cluster keeps its first version until all members have responded. If only members are missing that have never
+    // run, they would wait for each other, so the members' own versions count.
     let is_awaited = |(member, told): (&StoredMember, &Option<_>)| told.is_none() && !member.name.is_empty();
     let is_last = added.is_some() && !others.iter().zip(&responses).any(is_awaited);
     for (member, told) in others.iter().zip(responses).filter_map(|(member, told)| Some((member, told?))) {
@@ -204,8 +204,8 @@ pub async fn is_compatible(
     is_known
 }
 
-/// Whether the cluster is being downgraded, as the first member that answers says. One answer is enough, because that
-/// state is replicated.
+/// Whether the cluster is being downgraded, as the first member that responds says. One response is enough, because
+/// that state is replicated.
 async fn ask_about_downgrade(rt: &Rt, others: &[StoredMember], limit: Duration) -> bool {
     for member in others {
         if let Some(response) = others::is_downgrading(rt, member, limit).await {

@@ -60,7 +60,7 @@ async fn get(rt: &Rt, url: &str, path: &str, limit: Duration) -> Result<(StatusC
 }
 
 /// Asks the member at `url` for the list of members (`GET /members`). The error names the URL and says what was wrong
-/// with the answer.
+/// with the response.
 pub async fn members(rt: &Rt, url: &str, limit: Duration) -> Result<ClusterListing, String> {
     let (status, headers, body) = get(rt, url, "/members", limit).await?;
     let strange = |why: &str| format!("GET {url}/members: {why} (status {status})");
@@ -76,8 +76,8 @@ pub async fn members(rt: &Rt, url: &str, limit: Duration) -> Result<ClusterListi
     Ok(ClusterListing { id, members })
 }
 
-/// Asks `member` for its own and the cluster's version (`GET /version`), at the first of its URLs that answers. Returns `None`, and
-/// warns, if none does.
+/// Asks `member` for its own and the cluster's version (`GET /version`), at the first of its URLs that responds. Returns `None`,
+/// and warns, if none does.
 pub async fn versions(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<VersionResponse> {
     first_response(rt, member, "/version", limit, |body| {
         serde_json::from_slice::<VersionResponse>(body).map_err(|error| error.to_string())
@@ -86,7 +86,7 @@ pub async fn versions(rt: &Rt, member: &StoredMember, limit: Duration) -> Option
 }
 
 /// Asks `member` whether the cluster is being downgraded (`GET /downgrade/enabled`). Returns `None`, and warns, if it
-/// does not answer.
+/// does not respond.
 pub async fn is_downgrading(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<bool> {
     first_response(rt, member, "/downgrade/enabled", limit, |body| match body.trim_ascii() {
         b"true" => Ok(true),
@@ -96,7 +96,7 @@ pub async fn is_downgrading(rt: &Rt, member: &StoredMember, limit: Duration) -> 
     .await
 }
 
-/// The first answer from one of `member`'s URLs that `read` understands.
+/// The first response from one of `member`'s URLs that `read` understands.
 async fn first_response<T>(
     rt: &Rt,
     member: &StoredMember,

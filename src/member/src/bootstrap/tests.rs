@@ -33,7 +33,7 @@ fn forced(founders: usize) -> MemberConfig {
     MemberConfig { force_new_cluster: true, ..config(founders) }
 }
 
-/// Starts a member whose other members do not answer.
+/// Starts a member whose other members do not respond.
 fn boot_alone(disk: &TestDisk, config: &MemberConfig) -> Result<MemberData, StartError> {
     let plan = match data_dir::has_member(&disk.rt(), config)? {
         true => Plan::Restart,
@@ -293,7 +293,7 @@ fn a_joiner_that_starts_again_ignores_the_flags_and_waits_for_the_leader() {
     let first = boot_joiner(&disk).unwrap();
     assert_eq!(first.others.len(), 1);
     drop(first);
-    // The flags say `new` and have other names, and no other member answers.
+    // The flags say `new` and have other names, and no other member responds.
     let elsewhere = MemberConfig { name: "x".to_owned(), initial_cluster: Vec::new(), ..config(3) };
     let mut again = boot(&disk.rt(), &elsewhere, Plan::Restart, &[]).unwrap();
     assert_eq!(again.id, JOINER);

@@ -47,7 +47,7 @@ impl Linearizer {
         if self.status.health.get() == Health::Aside {
             return Err(Error::NoLeader);
         }
-        // A caller that wants to know whether this member leads gains nothing from another leader's answer.
+        // A caller that wants to know whether this member leads gains nothing from another leader's response.
         let asks_again = self.asks_again && confirmed.is_none();
         let responded = async {
             loop {

@@ -30,7 +30,7 @@ use crate::status::PublishedStatus;
 use crate::status::ahead::LeaseDecision;
 use crate::stopping::StopSignal;
 
-/// After a request's deadline, the member's loops get this many ticks to answer it. Then the caller stops waiting.
+/// After a request's deadline, the member's loops get this many ticks to respond to it. Then the caller stops waiting.
 const TICKS_MAX: u32 = 3;
 
 /// What a proposal depends on.
@@ -88,7 +88,7 @@ impl Proposer {
         }
     }
 
-    /// As [`Proposer::propose_decided`], but also returns what the answer lacks, instead of reading it.
+    /// As [`Proposer::propose_decided`], but also returns what the response lacks, instead of reading it.
     pub async fn propose_unread(
         &self,
         caller: Option<u64>,
@@ -108,7 +108,7 @@ impl Proposer {
         result.map(|response| (response, unread))
     }
 
-    /// Reads what the answer to an applied entry lacks. After an error the caller cannot know that it was applied.
+    /// Reads what the response to an applied entry lacks. After an error the caller cannot know that it was applied.
     async fn complete(&self, mut response: Response, unread: UnreadResponse) -> Result<Response, Error> {
         let length = if unread.is_small() { ReadLength::Short } else { ReadLength::Long };
         self.readers.run(length, move || unread.fill(&mut response).map(|()| response)).await?.map_err(|error| {
@@ -224,7 +224,7 @@ impl Proposer {
                 }
             }
         });
-        // The member's loops know best why a request has timed out, and answer it at their next tick. But a loop has no
+        // The member's loops know best why a request has timed out, and respond at their next tick. But a loop has no
         // ticks while it waits for a stalled disk or applies a long transaction.
         let limit = self.config.request_timeout() + TICKS_MAX * Duration::from_millis(self.config.heartbeat_ms);
         let outcome = clock::timeout(&*self.rt, limit, responded).await;

@@ -1,5 +1,5 @@
-//! What a starting member shows while it is mended, and what it learns from those who call meanwhile. The server answers
-//! on its ports from this.
+//! What a starting member shows while it is mended, and what it learns from those who call meanwhile. The server
+//! responds on its ports from this.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -36,7 +36,7 @@ impl Lobby {
         self.standing.borrow().as_ref().map_or("starting", |(step, _)| step)
     }
 
-    /// The answer to [`STANDING_PATH`](crate::STANDING_PATH), while the lobby is open.
+    /// The response to [`STANDING_PATH`](crate::STANDING_PATH), while the lobby is open.
     pub fn standing(&self) -> Option<Bytes> {
         self.standing.borrow().as_ref().map(|(_, standing)| standing.clone())
     }

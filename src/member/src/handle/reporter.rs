@@ -1,4 +1,4 @@
-//! Answers the questions of other members (`report`).
+//! Responds to the questions of other members (`report`).
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_types::MemberId;
@@ -8,13 +8,13 @@ use crate::maintenance::disk_room;
 use crate::peers::report::{AGE, Age, Office, Question, RecoveryReport, Reply, Report};
 use crate::raise::Cause;
 
-/// The headers with which a process answers `GET /version` at the peer port while it waits to join, or repairs itself.
+/// The headers with which a process responds to `GET /version` at the peer port while it waits to join, or is repaired.
 pub fn report_without_data() -> HeaderMap {
     Report { reads_v2: true, reply: Reply::NoRoom, ..Report::default() }.headers()
 }
 
 impl Member {
-    /// The headers with which the peer port answers a `GET /version` that has the headers `asked`.
+    /// The headers with which the peer port responds to a `GET /version` that has the headers `asked`.
     pub async fn report(&self, asked: &HeaderMap) -> HeaderMap {
         let report = match Question::of(asked) {
             None => return HeaderMap::new(),
@@ -39,8 +39,8 @@ impl Member {
         Report { reads_v2: true, ..report }.headers()
     }
 
-    /// The header with which a client port answers a `GET /version` that has the headers `asked`. Anyone may ask there,
-    /// so the question has no effect, and the answer has only the age.
+    /// The header with which a client port responds to a `GET /version` that has the headers `asked`. Anyone may ask
+    /// there, so the question has no effect, and the response has only the age.
     pub fn public_report(&self, asked: &HeaderMap) -> Option<(HeaderName, HeaderValue)> {
         Question::of(asked)?;
         Some((AGE, Report { age: self.reported_age(), ..Report::default() }.headers().remove(AGE)?))

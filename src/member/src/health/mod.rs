@@ -29,7 +29,7 @@ pub enum Health {
     LeftOut,
     /// This member hears its cluster, but lacks commits that a peer has had for long.
     Stale,
-    /// A read for watchers hangs, while a peer serves its own. Calls may still be answered from memory.
+    /// A read for watchers hangs, while a peer serves its own. Calls may still be served from memory.
     Unreadable,
     /// This member takes no part in Raft, because its peers have said that they are a majority without it.
     Aside,
@@ -90,7 +90,7 @@ pub enum Fitness {
 #[derive(Debug, Default)]
 pub struct Findings {
     pub room: Room,
-    /// What this member answers to a survey.
+    /// This member's response to a survey.
     pub own: Fitness,
     /// When this member last had a symptom with which it should not take the lead from a healthy one.
     pub troubled_at: Option<MonoTime>,
@@ -100,16 +100,16 @@ pub struct Findings {
     pub is_retiring: bool,
     /// The priorities that followers have told this member.
     pub priorities: BTreeMap<MemberId, i32>,
-    /// The voters that have answered the last survey, each with the time of the question.
+    /// The voters that have responded to the last survey, each with the time of the question.
     pub peers: BTreeMap<MemberId, (MonoTime, Fitness)>,
-    /// While this leader cannot commit: the voters that answer it, but take no entries. A survey then also asks whether
-    /// a voter finds a majority without them.
+    /// While this leader cannot commit: the voters that respond to it, but take no entries. A survey then also asks
+    /// whether a voter finds a majority without them.
     pub stuck: Vec<MemberId>,
     /// The voters that have found one.
     pub with_majority: BTreeSet<MemberId>,
     /// The last moment at which a peer is known to have had all commits: so long before this time.
     current_peer: Option<(MonoTime, Duration)>,
-    /// The revision at which the peer that has answered last had compacted.
+    /// The revision at which the peer that has responded last had compacted.
     pub compacted_at_peers: Revision,
     /// For each reactor whose watch hub waits for a read: when the read began, and how long its watchers had waited by then.
     pub watch_reads: BTreeMap<usize, (MonoTime, Duration)>,

@@ -42,8 +42,8 @@ pub struct Symptoms {
     pub write_age: Duration,
     /// A voter whose WAL has been much faster than this leader's for an election timeout.
     pub faster_wal: Option<MemberId>,
-    /// For a request timeout this leader has committed none of its entries, and has not heard some voter. Others answer
-    /// heartbeats and take no entries, so Raft sees nothing wrong.
+    /// For a request timeout this leader has committed none of its entries, and has not heard some voter. Others
+    /// respond to heartbeats and take no entries, so Raft sees nothing wrong.
     pub cannot_commit: bool,
     /// This leader has committed an entry of its own term.
     pub has_committed_in_term: bool,
@@ -71,9 +71,9 @@ pub struct Peer {
     pub has_committed: bool,
     /// It has the whole log on its disk, also the entries that the leader is still writing.
     pub has_all: bool,
-    /// Its answer to the last survey, and the time since the question.
+    /// Its response to the last survey, and the time since the question.
     pub told: Option<(Fitness, Duration)>,
-    /// It takes the leader's entries, and in that answer it has found a majority without the voters that take none.
+    /// It takes the leader's entries, and in that response it has found a majority without the voters that take none.
     pub could_commit: bool,
 }
 
@@ -97,7 +97,7 @@ pub enum Reason {
 
 /// The health of a member with these symptoms.
 pub fn health(of: &Symptoms, patience: &Patience) -> Health {
-    // Of the request timeout, one election timeout passes before peers are asked, and one is left for their answers.
+    // Of the request timeout, one election timeout passes before peers are asked, and one is left for their responses.
     let proves = |lasted| lasted >= patience.request - 2 * patience.election;
     let (is_far_behind, is_proven_with_leader) = (of.state_age > patience.request, proves(of.proof.lasted_with_leader));
     match of.role {
@@ -151,7 +151,7 @@ pub fn successor(of: &Symptoms, peers: &[Peer], patience: &Patience) -> Option<(
             (Reason::CannotCommit, _) => peer.could_commit,
             (Reason::Damaged, _) => true,
             (Reason::DatabaseHangs, Some((Fitness::Lags(lag), _))) => lag < patience.election,
-            // The peer's answer is compared with this member's lag at the time of the question.
+            // The peer's response is compared with this member's lag at the time of the question.
             (Reason::CannotApply, Some((Fitness::Lags(lag), age))) => {
                 BETTER_TIMES * lag < of.backlog.lag.saturating_sub(age)
             }

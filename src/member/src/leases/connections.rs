@@ -2,8 +2,8 @@
 //! would otherwise open a connection of its own.
 //!
 //! At most [`CONNECTIONS_MAX`] connections are in use at once. Further requests wait in order for a free connection.
-//! Once a request is answered, its connection is kept for the next request. All kept connections lead to the address
-//! that was asked last.
+//! Once a request gets a response, its connection is kept for the next request. All kept connections lead to the
+//! address that was asked last.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -40,8 +40,8 @@ impl LeaderConnections {
         self.permits.acquire().await.expect("the semaphore is never closed")
     }
 
-    /// Posts `question`, which is encoded in protobuf, to `path` at the peer URL `url`. Returns the answer's status and
-    /// body. Connecting takes at most `dial_limit`; the caller limits the rest.
+    /// Posts `question`, which is encoded in protobuf, to `path` at the peer URL `url`. Returns the response's status
+    /// and body. Connecting takes at most `dial_limit`; the caller limits the rest.
     pub async fn ask(
         &self,
         rt: &Rt,

@@ -1,7 +1,7 @@
 //! Asks the leader about leases, at its peer port. Only the leader counts their time.
 //!
 //! `POST /leases` renews leases (`renewals`), and `POST /leases/internal` tells the time that it has left. During an election no
-//! leader is known. Then, and when the leader does not answer, the question is asked again until the request times out.
+//! leader is known. Then, and when the leader does not respond, the question is asked again until the request times out.
 //!
 //! Source: etcd `server/lease/leasehttp/http.go`, `server/etcdserver/v3_server.go`.
 
@@ -36,7 +36,7 @@ pub struct LeaseRefusal;
 impl LeaseRefusal {
     /// There is no such lease (status 404).
     pub const NOT_FOUND: &'static str = "lease not found";
-    /// The leader has not applied everything that was committed within [`LeasePeerAnswer::LIMIT`] (status 408).
+    /// The leader has not applied everything that was committed within [`LeaseRefusal::LIMIT`] (status 408).
     pub const BEHIND: &'static str = "waiting for node to catch up its applied index has timed out";
     /// The time that the leader has to apply what was committed.
     pub const LIMIT: Duration = Duration::from_secs(1);
@@ -94,7 +94,7 @@ impl LeaderClient {
             if rt.mono_now() >= deadline {
                 return Err(match self.status.leader() {
                     _ if was_deposed => Error::NotPrimary,
-                    // No leader was known; or the leader did not answer.
+                    // No leader was known; or the leader did not respond.
                     None => Error::NoLeader,
                     Some(_) => Error::Timeout,
                 });
@@ -114,7 +114,7 @@ impl LeaderClient {
     }
 
     /// Asks the leader for the time that a lease has left, and for its keys if `keys` is true. `None` if there was no
-    /// usable answer: then another try may help.
+    /// usable response: then another try may help.
     pub(super) async fn ask_time_to_live(
         &self,
         id: LeaseId,
@@ -135,8 +135,8 @@ impl LeaderClient {
         left.transpose()
     }
 
-    /// Sends a question to the leader. Returns `None` if the leader neither answers the question nor reports that the
-    /// lease does not exist. Then another try may help.
+    /// Sends a question to the leader. Returns `None` if the leader neither responds to the question nor reports that
+    /// the lease does not exist. Then another try may help.
     pub(super) async fn ask_leader(
         &self,
         turn: &Turn<'_>,

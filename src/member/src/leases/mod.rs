@@ -133,10 +133,9 @@ impl LeaseHandler {
 
     /// Renews a lease if this member leads.
     ///
-    /// The quorum has `limit` to answer. If a revocation of the lease waits to be applied, this member then has `limit`
-    /// to apply what was committed. It has at most
-    /// [`LeasePeerAnswer::LIMIT`] if the renewal did not count at once ([`MemberConfig::renewals_count_at_once`]), for
-    /// example because the member knows of no such lease.
+    /// The quorum has `limit` to respond. If a revocation of the lease waits to be applied, this member then has
+    /// `limit` to apply what was committed. It has at most [`LeaseRefusal::LIMIT`] if the renewal did not count at once
+    /// ([`MemberConfig::renewals_count_at_once`]), for example because the member knows of no such lease.
     ///
     /// # Errors
     /// `NotPrimary` if this member does not lead; otherwise as [`LeaseHandler::renew`].

@@ -1,8 +1,8 @@
 //! Passes renewals on to the leader, as many in one request as have gathered. One round trip for each would be too slow
 //! for a distant follower with many leases.
 //!
-//! Request and answer are etcd's, with one more field. etcd skips it, and renews only the first
-//! lease. So a leader gets several at once only after it has answered with that field.
+//! Request and response are etcd's, with one more field. etcd skips it, and renews only the first
+//! lease. So a leader gets several at once only after it has responded with that field.
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -58,11 +58,11 @@ pub struct Renewals {
 
 impl LeaderClient {
     /// Asks the leader to renew a lease, and returns the lease's time to live in seconds. `None` if there was no usable
-    /// answer: then another try may help.
+    /// response: then another try may help.
     pub(super) async fn ask_to_renew(&self, id: LeaseId, limit: Duration) -> Option<Result<i64, Error>> {
         let (reply, mut response) = oneshot::channel();
         lock(&self.renewals).waiting.push_back((id, reply));
-        // A caller sends whatever waits, until it has its own answer or nothing waits.
+        // A caller sends whatever waits, until it has its own response or nothing waits.
         let responded = async {
             // The other renewals of this caller's stream join first.
             self.rt.yield_now().await;
@@ -78,7 +78,7 @@ impl LeaderClient {
         clock::timeout(&*self.rt, limit, responded).await.ok()?.ok()
     }
 
-    /// Sends one request. The callers of renewals that get no answer see their channel close.
+    /// Sends one request. The callers of renewals that get no response see their channel close.
     async fn send_waiting(&self, turn: Turn<'_>) -> Option<()> {
         let leader = self.status.leader();
         let (ids, replies): (Vec<_>, Vec<_>) = {
@@ -113,7 +113,7 @@ impl LeaseHandler {
             self.renew_here(LeaseId(id), limit).await.map(|ttl| vec![ttl])
         } else {
             mark!("renewals_passed_on_together");
-            // A lease that waits for its revocation must not hold up the answer for the others.
+            // A lease that waits for its revocation must not hold up the response for the others.
             let renew = async |id| match clock::timeout(&*self.rt, limit, self.renew_here(LeaseId(id), limit)).await {
                 Ok(Ok(ttl)) => ttl,
                 Ok(Err(Error::LeaseNotFound)) => NOT_FOUND,

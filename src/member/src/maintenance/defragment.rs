@@ -151,7 +151,7 @@ impl DefragmentQueue {
             Some(RunningDefragmentation { replies: std::mem::take(&mut self.waiting), begun_at: now, before });
     }
 
-    /// Answers the requests of the defragmentation that has `ended`. If it was successful, returns the database that it
+    /// Serves the requests of the defragmentation that has `ended`. If it was successful, returns the database that it
     /// has replaced and how long it took.
     pub fn end(
         &mut self,
@@ -188,7 +188,7 @@ impl DefragmentQueue {
         }
     }
 
-    /// Answers all requests, running or waiting, with success. Called when the database of a received snapshot has
+    /// Responds to all requests, running or waiting, with success. Called when the database of a received snapshot has
     /// replaced the database that they were to defragment.
     pub fn overtaken(&mut self) {
         let mut replies = std::mem::take(&mut self.waiting);

@@ -90,7 +90,7 @@ impl LeadershipTransfer {
         candidates.sort_unstable();
         let limit = self.config.election_timeout();
         let mut failure = Error::Unhealthy;
-        // Each candidate gets an equal share of the time. A candidate that answers needs only a small part of its
+        // Each candidate gets an equal share of the time. A candidate that responds needs only a small part of its
         // share.
         let share = limit / u32::try_from(candidates.len().max(1)).unwrap_or(u32::MAX);
         for (.., candidate) in candidates {

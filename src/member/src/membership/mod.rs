@@ -178,11 +178,11 @@ impl Reconfigurer {
         result
     }
 
-    /// Asks the leader for the promotion until it answers, or until the request's time is over.
+    /// Asks the leader for the promotion until it responds, or until the request's time is over.
     async fn promote_at_leader(&self, token: Option<&str>, id: MemberId) -> Result<Vec<StoredMember>, Error> {
         let rt = &self.rt;
         let deadline = rt.mono_now() + self.config.request_timeout();
-        // A try without an answer may take effect, so a later refusal does not prove that nothing has changed.
+        // A try without a response may take effect, so a later refusal does not prove that nothing has changed.
         let mut is_unsure = false;
         let outcome = |response: Result<_, Error>, is_unsure| {
             response.map_err(|error| if is_unsure { Error::TimeoutDueToConnectionLost } else { error })

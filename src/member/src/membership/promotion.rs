@@ -17,8 +17,8 @@ use quorate_types::{Error, MemberId};
 
 use crate::peers::peer_http::{self, PeerHttpCause};
 
-/// Marks the answer of a leader that does not know the client's token. A simple token expires at each member that
-/// does not see it in use. The client must then log in again; etcd's answer does not tell that.
+/// Marks the response of a leader that does not know the client's token. A simple token expires at each member that
+/// does not see it in use. The client must then log in again; etcd's response does not tell that.
 pub const UNKNOWN_TOKEN: HeaderName = HeaderName::from_static("x-quorate-unknown-token");
 
 /// The text of a refusal between members, which is also its label in the metric of failed promotions. For errors of the
@@ -73,7 +73,7 @@ pub async fn ask_to_promote(
     understood.ok_or(NoResponse::Sent)
 }
 
-/// Reads the leader's answer. Returns `None` if it says nothing about the promotion.
+/// Reads the leader's response. Returns `None` if it says nothing about the promotion.
 fn understand(status: StatusCode, body: &[u8]) -> Option<Result<Vec<StoredMember>, Error>> {
     match status {
         StatusCode::OK => serde_json::from_slice(body).ok().map(Ok),

@@ -263,7 +263,7 @@ impl RequestTimes {
         }
     }
 
-    /// Counts a request that was answered or refused after `took`.
+    /// Counts a request that was served or refused after `took`.
     pub fn on_response(&self, operation: Operation, is_success: bool, took: Duration) {
         self.served.observe(operation, is_success, took);
     }

@@ -2,8 +2,8 @@
 //!
 //! Raft's messages have streams of their own (`quorate_raft::transport`). Everything else that members ask each other
 //! is a plain HTTP request on the same port: the list of members, a member's version, the hash of its rows, a promotion
-//! that only the leader can make. [`call`] opens a connection for one request and closes it after the answer. A caller
-//! with many requests keeps a [`PeerConnection`] open.
+//! that only the leader can make. [`call`] opens a connection for one request and closes it after the response. A
+//! caller with many requests keeps a [`PeerConnection`] open.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use http_body_util::BodyExt as _;
 use quorate_raft::transport::{CallError, Connection, PeerUrl, RequestBody};
 use quorate_runtime::{Rt, clock};
 
-/// The longest answer that is read. The list of a thousand members takes a tenth of it.
+/// The longest response that is read. The list of a thousand members takes a tenth of it.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// A request that got no answer.
+/// A request that got no response.
 #[derive(Debug, thiserror::Error)]
 #[error("{method} {url}{path}: {cause}")]
 pub struct PeerHttpError {
@@ -28,25 +28,25 @@ pub struct PeerHttpError {
     pub url: String,
     /// The request's path, with its query.
     pub path: String,
-    /// Why there is no answer.
+    /// Why there is no response.
     pub cause: PeerHttpCause,
 }
 
-/// Why a request got no answer.
+/// Why a request got no response.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerHttpCause {
-    /// No connection could be made, or it broke, or the answer took too long.
+    /// No connection could be made, or it broke, or the response took too long.
     #[error(transparent)]
     Call(#[from] CallError),
     /// The path has characters that are not allowed in a URL.
     #[error("the path cannot be used: {0}")]
     Path(#[from] http::uri::InvalidUri),
-    /// The answer is longer than any member's answer should be.
+    /// The response is longer than any member's response should be.
     #[error("the answer is longer than {RESPONSE_BYTES_MAX} bytes")]
     ResponseTooLong,
 }
 
-/// Sends one request to the peer URL `url`, and reads the whole answer, whatever its status. `path` may have a query.
+/// Sends one request to the peer URL `url`, and reads the whole response, whatever its status. `path` may have a query.
 /// Connecting, sending and reading together take at most `limit`.
 pub async fn call(
     rt: &Rt,
@@ -71,7 +71,7 @@ pub async fn call(
     })
 }
 
-/// The body of an answer that is read piece by piece.
+/// The body of a response that is read piece by piece.
 pub struct PeerBody(http_body_util::combinators::UnsyncBoxBody<Bytes, CallError>);
 
 /// An open connection to a peer port, for one request after another.
@@ -96,7 +96,7 @@ impl PeerConnection {
         self.connection.ready().await
     }
 
-    /// Posts `body`, and waits for the head of the answer.
+    /// Posts `body`, and waits for the head of the response.
     pub async fn post(&mut self, path: &'static str, body: Bytes) -> Result<(StatusCode, PeerBody), PeerHttpCause> {
         let mut request = Request::new(RequestBody::Whole(body));
         (*request.method_mut(), *request.uri_mut()) = (Method::POST, Uri::from_static(path));
@@ -105,13 +105,13 @@ impl PeerConnection {
         Ok((head.status, PeerBody(body.map_err(CallError::Http).boxed_unsync())))
     }
 
-    /// The next bytes of an answer on this connection. `None` at its end.
+    /// The next bytes of a response on this connection. `None` at its end.
     pub async fn next_data(&mut self, body: &mut PeerBody) -> Result<Option<Bytes>, CallError> {
         let frame = self.connection.drive(body.0.frame()).await.transpose()?;
         Ok(frame.and_then(|frame| frame.into_data().ok()))
     }
 
-    /// Sends a request and reads the whole answer. Sets the `Host` header itself.
+    /// Sends a request and reads the whole response. Sets the `Host` header itself.
     pub async fn ask(
         &mut self,
         method: &Method,

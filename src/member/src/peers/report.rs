@@ -1,6 +1,6 @@
 //! The channel through which members learn of each other's state: a [`Question`] goes out, and a [`Report`] comes back.
 //!
-//! Both are headers of `GET /version`, which every member answers (`reporter`). etcd tells only its release, and a member
+//! Both are headers of `GET /version`, which every member serves (`reporter`). etcd tells only its release, and a member
 //! that waits to join or repairs itself says that it has no room.
 //! A fact that a peer does not tell has the default of its field.
 
@@ -187,7 +187,7 @@ impl Report {
     }
 }
 
-/// Asks the member at `url`, which has `limit` to answer. The error says why there is no report.
+/// Asks the member at `url`, which has `limit` to respond. The error says why there is no report.
 pub async fn ask_at(rt: &Rt, url: &str, question: &Question, limit: Duration) -> Result<Report, String> {
     match peer_http::call(rt, url, Method::GET, "/version", question.headers(), Bytes::new(), limit).await {
         Ok((StatusCode::OK, headers, body)) => Ok(Report::of(&headers, &body)),

@@ -8,7 +8,7 @@
 //! writes from that entry on hold the window. So each member adds at most one window, or one larger request, however far
 //! it lags.
 //!
-//! A write without an answer may be committed at any later time. It keeps the window only until a linearizable read.
+//! A write without a response may be committed at any later time. It keeps the window only until a linearizable read.
 
 mod count;
 mod early;
@@ -46,7 +46,7 @@ const WINDOWS: u64 = 100;
 /// A prefix that was idle may use the puts of this time at once.
 const BURST: Duration = Duration::from_secs(1);
 
-/// A refusal is answered this late. Otherwise a client that retries at once would take the CPU from all others.
+/// A refusal is sent this late. Otherwise a client that retries at once would take the CPU from all others.
 const REFUSAL_PAUSE: Duration = Duration::from_millis(50);
 
 /// The shortest time between two log lines about refusals.
@@ -85,7 +85,7 @@ struct Books {
     early: Option<EarlyCounts>,
     /// The prefixes that were written lately.
     gates: BTreeMap<Vec<u8>, Gate>,
-    /// The parts of windows whose calls were answered, and of those that ended otherwise.
+    /// The parts of windows whose calls were served, and of those that ended otherwise.
     served: Vec<WindowPart>,
     unserved: Vec<WindowPart>,
     next_log_at: MonoTime,

@@ -163,8 +163,8 @@ impl HeldProposals {
         }
     }
 
-    /// Answers `NotLeader` to each request that is bound to a term other than `leads_in`. `leads_in` is the term in
-    /// which this member leads, if it does.
+    /// Responds with `NotLeader` to each request that is bound to a term other than `leads_in`. `leads_in` is the term
+    /// in which this member leads, if it does.
     pub(crate) fn refuse_other_terms(&mut self, leads_in: Option<Term>) {
         if !std::mem::take(&mut self.has_bound) {
             return;
@@ -258,8 +258,8 @@ impl HeldProposals {
         Some(message)
     }
 
-    /// Answers callers whose deadline has passed, and drops forwarded messages whose deadline has passed. Returns how
-    /// many callers were answered.
+    /// Responds to callers whose deadline has passed, and drops forwarded messages whose deadline has passed. Returns
+    /// how many callers got responses.
     pub fn expire(&mut self, now: MonoTime) -> usize {
         let mut count = 0;
         while self.requests.front().is_some_and(|(_, waiter)| waiter.deadline <= now) {
@@ -276,7 +276,7 @@ impl HeldProposals {
         count
     }
 
-    /// Answers all callers with `error`, and drops everything.
+    /// Responds to all callers with `error`, and drops everything.
     pub(crate) fn fail_all(&mut self, error: Error) {
         for waiter in self.take_waiters() {
             fail(waiter, error);
@@ -291,7 +291,7 @@ impl HeldProposals {
 }
 
 fn fail(waiter: ProposalWaiter, error: Error) -> usize {
-    // A caller that went away does not want its answer.
+    // A caller that went away does not want its response.
     let _ = waiter.reply.send(error.into());
     1
 }

@@ -146,7 +146,7 @@ impl RaftLoop {
         match self.node.apply_conf_change(change) {
             Ok(conf_state) => {
                 self.configured_at = self.node.status().committed;
-                // The apply loop waits for this answer before it applies anything else.
+                // The apply loop waits for this response before it applies anything else.
                 let _ = reply.send(conf_state);
                 if removes(change, self.context.own) {
                     self.context.status.removed.store(true, Ordering::Release);

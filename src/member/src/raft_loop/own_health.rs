@@ -186,8 +186,8 @@ impl RaftLoop {
         }
     }
 
-    /// The voters that answer this leader, but take no entries. Empty if a change of leader cannot help: that needs a
-    /// follower that takes entries, and a silent voter, which that follower may reach.
+    /// The voters that respond to this leader, but take no entries. Empty if a change of leader cannot help: that needs
+    /// a follower that takes entries, and a silent voter, which that follower may reach.
     fn stuck_voters(&self, now: MonoTime) -> Vec<MemberId> {
         let voters = self.node.progress().into_iter().filter(|peer| !peer.is_learner && peer.id != self.context.own);
         let (heard, silent): (Vec<_>, Vec<_>) =

@@ -70,7 +70,7 @@ struct Voter {
     reads: mpsc::UnboundedSender<ReadWaiter>,
     /// The callers of proposals, which never give up.
     outcomes: Vec<oneshot::Receiver<ProposalOutcome>>,
-    /// The reads without an answer, by their numbers.
+    /// The reads without a response, by their numbers.
     waiting: BTreeMap<u64, oneshot::Receiver<Result<(), quorate_types::Error>>>,
 }
 
@@ -231,7 +231,7 @@ impl Script {
         }
     }
 
-    /// Answers the survey of a voter at once, if it wants one.
+    /// Responds to the survey of a voter at once, if it wants one.
     fn survey(&self, id: u64) {
         let asking = &self.voters[&id];
         if asking.status.health.wants_survey.notified().now_or_never().is_some() {

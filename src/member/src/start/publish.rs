@@ -1,7 +1,7 @@
 //! Publishes this member's name and client URLs to the cluster, by an entry of the log.
 //!
 //! A member is ready to serve once its name is in the membership. It does not wait for the cluster's version
-//! (`cluster_version`), because that may depend on a founder that does not answer.
+//! (`cluster_version`), because that may depend on a founder that does not respond.
 //!
 //! Source: etcd `server/etcdserver/server.go` (`publishV3`).
 
@@ -65,7 +65,7 @@ impl Publisher {
             let outcome = select! {
                 biased;
                 outcome = self.proposer.propose(request.clone()) => outcome,
-                // The snapshot may contain the entry, and then no answer comes. A second entry does no harm.
+                // The snapshot may contain the entry, and then no response comes. A second entry does no harm.
                 () = self.status.snapshot_installed.notified() => continue,
             };
             match outcome {

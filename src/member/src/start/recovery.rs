@@ -218,7 +218,7 @@ async fn take_back_alarms(parts: &MemberParts, members: &[StoredMember]) -> Opti
     Some(())
 }
 
-/// `None` if `peer` does not answer. etcd tells nothing, which is the default.
+/// `None` if `peer` does not respond. etcd tells nothing, which is the default.
 async fn ask(parts: &MemberParts, peer: &StoredMember) -> Option<RecoveryReport> {
     let core = &parts.core;
     let report = report::ask(&core.rt, &peer.peer_urls, &Question::Release, core.config.election_timeout()).await?;

@@ -1,7 +1,7 @@
 //! What the entries that are not applied yet will do to leases. The leader counts by the entries that it has applied, so it
 //! must look ahead in two cases:
 //!
-//! - A renewal can be answered at once, unless a revocation of its lease waits ([`Revocations`]).
+//! - A renewal can get a response at once, unless a revocation of its lease waits ([`Revocations`]).
 //! - A revocation or a checkpoint that the leader decides on names only an id. It must not strike a later lease with that
 //!   id, so the raft loop looks for a revocation and a new grant just before it appends the decision ([`regranted`]).
 

@@ -55,7 +55,7 @@ pub async fn run(parts: Arc<MemberParts>) {
     }
 }
 
-/// Notes what `voter` answers. The flag is false if it does not answer.
+/// Notes the response of `voter`. The flag is false if it does not respond.
 async fn ask(core: &Core, voter: StoredMember, port: Port) -> (MemberId, Port, bool) {
     let (asked_at, election) = (core.rt.mono_now(), core.config.election_timeout());
     let question = Question::State { without: core.status.health.findings().stuck.clone() };

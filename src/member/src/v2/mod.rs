@@ -1,4 +1,4 @@
-//! Requests of the v2 API. Writes go through the log. Reads, and writes that would be refused, are answered from this
+//! Requests of the v2 API. Writes go through the log. Reads, and writes that would be refused, are served from this
 //! member's own state: after a quorum has confirmed it, unless the read does not ask for that.
 //!
 //! The store defines what the requests do (`quorate_store::v2`). A member adds two things:
@@ -34,12 +34,12 @@ pub enum V2Error {
     /// The v2 store has refused the request, or a member cannot read v2 keys. Nothing has changed.
     #[error(transparent)]
     Store(#[from] v2::Error),
-    /// The cluster has not answered, or has refused the request. After a timeout the outcome is unknown.
+    /// The cluster has not responded, or has refused the request. After a timeout the outcome is unknown.
     #[error(transparent)]
     Server(#[from] Error),
 }
 
-/// Answers requests of the v2 API. [`Member`](crate::Member) passes its calls on to this type.
+/// Serves requests of the v2 API. [`Member`](crate::Member) passes its calls on to this type.
 pub struct V2Handler {
     pub rt: Rt,
     pub reader: StoreReader,
@@ -52,7 +52,7 @@ pub struct V2Handler {
 }
 
 impl V2Handler {
-    /// Answers a write or a quorum read; see [`Member::v2_do`](crate::Member::v2_do).
+    /// Responds to a write or a quorum read; see [`Member::v2_do`](crate::Member::v2_do).
     pub async fn apply(&self, request: Request) -> Result<v2::Event, V2Error> {
         let is_read = match request.method.as_str() {
             "PUT" | "POST" | "DELETE" => false,

@@ -3,7 +3,7 @@
 //! Members of etcd 3.6 and later skip such an entry (the transport wraps it for them). So no such entry may enter the log
 //! while there is a member that is not known to apply them.
 //!
-//! To find out, this member asks for the other member's report (`peers::report`). Members that have answered are
+//! To find out, this member asks for the other member's report (`peers::report`). Members that have responded are
 //! written into the replicated state after the next write. So each member is asked only once, and the death of a known
 //! member does not stop writes. A member that has not started yet does stop writes, because it could be an etcd.
 //!
@@ -35,9 +35,9 @@ pub struct V2Readers {
     own: MemberId,
     reader: StoreReader,
     transport: Arc<Transport>,
-    /// How long another member may take to answer.
+    /// How long another member may take to respond.
     limit: Duration,
-    /// Members that have answered since this member started.
+    /// Members that have responded since this member started.
     known: Mutex<BTreeSet<MemberId>>,
     /// The last error, and when it was found. Locked while members are asked, so that requests do not ask one by one.
     refusal: sync::Mutex<Option<(MonoTime, v2::Error)>>,

@@ -4,7 +4,7 @@
 //! log. The leader asks every member for its server's version (`GET /version` at the peer port) when it begins to lead,
 //! when the members change, and every four seconds. Then it decides:
 //!
-//! - While a member does not answer, the version stays. Exception: a new cluster, which has no version yet, gets the
+//! - While a member does not respond, the version stays. Exception: a new cluster, which has no version yet, gets the
 //!   oldest version (3.0), so that it can begin.
 //! - Otherwise the cluster's version rises to the lowest version of all members. It never falls by itself, because the
 //!   log may have entries that only members of the present version can read.
@@ -34,11 +34,11 @@ use crate::versions::downgrade::Downgrades;
 /// The longest time between two rounds of questions.
 const LOOK_INTERVAL: Duration = Duration::from_secs(4);
 
-/// The version of a new cluster while a member does not answer.
+/// The version of a new cluster while a member does not respond.
 pub(crate) const OLDEST: Version = Version { major: 3, minor: 0 };
 
 /// The cluster's next version; `None` if it stays. `lowest` is the lowest version of all members, and `None` while a
-/// member does not answer. `down_to` is the target of a downgrade.
+/// member does not respond. `down_to` is the target of a downgrade.
 fn decide(current: Option<Version>, lowest: Option<Version>, down_to: Option<Version>) -> Option<Version> {
     match (current, lowest, down_to) {
         (None, lowest, _) => Some(lowest.unwrap_or(OLDEST)),
@@ -136,7 +136,7 @@ impl VersionMonitor {
             == (old.cluster_version(), old.downgrade_target(), ids(old))
     }
 
-    /// The versions of all members' servers; `None` if a member does not answer.
+    /// The versions of all members' servers; `None` if a member does not respond.
     async fn versions(&self, members: &[StoredMember]) -> Option<Vec<Version>> {
         let asking = members.iter().map(async |member| match member.id == self.own {
             true => Some(Version::of_release(self.server_version)),
@@ -200,7 +200,7 @@ mod tests {
             |current: &str, lowest: &str| decide(version(current), version(lowest), None).map(Version::in_the_log);
         assert_eq!(decided("", "3.7.1").as_deref(), Some("3.7.0"));
         assert_eq!(decided("", "3.6.12").as_deref(), Some("3.6.0"));
-        // A member does not answer: a new cluster gets a version all the same, and another cluster keeps its version.
+        // A member does not respond: a new cluster gets a version all the same, and another cluster keeps its version.
         assert_eq!(decided("", "").as_deref(), Some("3.0.0"));
         assert_eq!(decided("3.6.0", ""), None);
         assert_eq!(decided("3.0.0", "3.7.1").as_deref(), Some("3.7.0"));
@@ -219,7 +219,7 @@ mod tests {
         // The version is lowered already, and some members have the older version.
         assert_eq!(decided("3.6.0", "3.7.1", "3.6.0"), None);
         assert_eq!(decided("3.6.0", "3.6.4", "3.6.0"), None);
-        // A member does not answer, or is too old, or the target is two versions below.
+        // A member does not respond, or is too old, or the target is two versions below.
         assert_eq!(decided("3.7.0", "", "3.6.0"), None);
         assert_eq!(decided("3.7.0", "3.6.0", "3.6.0"), None);
         assert_eq!(decided("3.7.0", "3.7.0", "3.5.0"), None);

@@ -27,7 +27,7 @@ async fn start(rt: &Rt, endpoints: Vec<SrvRecord>, retry_delay: Duration) -> Add
     Address::Tcp(address)
 }
 
-/// Answers each connection with `name` and everything that it has received, once the client has sent its last byte.
+/// Responds to each connection with `name` and everything that it has received, once the client has sent its last byte.
 async fn echo(rt: Rt, mut listener: Box<dyn Listener>, name: u8) {
     loop {
         let mut stream = listener.accept().await.unwrap().into_stream().unwrap();

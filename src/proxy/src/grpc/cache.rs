@@ -1,8 +1,8 @@
-//! Remembers the answers to reads, for later serializable reads.
+//! Remembers the responses to reads, for later serializable reads.
 //!
-//! A serializable read may return an outdated state, so an answer can be used again. It is forgotten as soon as a write
-//! through this proxy has changed one of its keys. The proxy does not see writes that bypass it, so an answer is used
-//! for at most [`AGE_MAX`].
+//! A serializable read may return an outdated state, so a response can be used again. It is forgotten as soon as a
+//! write through this proxy has changed one of its keys. The proxy does not see writes that bypass it, so a response is
+//! used for at most [`AGE_MAX`].
 //!
 //! Compactions, revoked leases and Auth.AuthEnable clear it.
 
@@ -12,13 +12,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_runtime::clock::MonoTime;
 
-/// How long an answer is used.
+/// How long a response is used.
 const AGE_MAX: Duration = Duration::from_secs(5);
 
-/// The most answers in the cache, as in etcd.
+/// The most responses in the cache, as in etcd.
 const RESPONSES_MAX: usize = 2048;
 
-/// The most bytes of all answers together, and of a single answer.
+/// The most bytes of all responses together, and of a single response.
 const BYTES_MAX: usize = 64 << 20;
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
@@ -67,11 +67,11 @@ struct CachedResponse {
     message: Bytes,
     range: KeyRange,
     added_at: MonoTime,
-    /// The key of this answer in `order`.
+    /// The key of this response in `order`.
     turn: u64,
 }
 
-/// The answers, by their requests.
+/// The responses, by their requests.
 #[derive(Default)]
 pub struct Cache {
     responses: BTreeMap<Bytes, CachedResponse>,
@@ -85,7 +85,7 @@ pub struct Cache {
 }
 
 impl Cache {
-    /// The answer to `request`, if it is known.
+    /// The response to `request`, if it is known.
     pub fn get(&mut self, request: &Bytes, now: MonoTime) -> Option<Bytes> {
         let response = self.responses.get_mut(request)?;
         if now.since(response.added_at) > AGE_MAX {
@@ -104,9 +104,9 @@ impl Cache {
         WriteCount(self.write_count)
     }
 
-    /// Remembers the answer to `request`, which reads `range`.
+    /// Remembers the response to `request`, which reads `range`.
     ///
-    /// A write may have changed the range after the member has read it. So the answer is not stored if there was a
+    /// A write may have changed the range after the member has read it. So the response is not stored if there was a
     /// write to the range since `asked_at`, or if the cache does not remember all writes since then.
     pub fn add(&mut self, request: Bytes, message: Bytes, range: KeyRange, asked_at: WriteCount, now: MonoTime) {
         let writes = usize::try_from(self.write_count - asked_at.0).unwrap_or(usize::MAX);
@@ -127,7 +127,7 @@ impl Cache {
         }
     }
 
-    /// Forgets all answers with keys of `range`. Call it when a write has been answered.
+    /// Forgets all responses with keys of `range`. Call it when a write has got its response.
     pub fn invalidate(&mut self, range: KeyRange) {
         let outdated: Vec<Bytes> = self
             .responses
@@ -148,7 +148,7 @@ impl Cache {
         self.invalidate(KeyRange { key: Bytes::new(), end: Bytes::from_static(&[0]) });
     }
 
-    /// The number of answers.
+    /// The number of responses.
     pub fn len(&self) -> usize {
         self.responses.len()
     }

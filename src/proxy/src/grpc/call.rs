@@ -1,7 +1,7 @@
 //! Calls members in the name of a client. Each call carries the client's token, so the members check its rights.
 //!
 //! `service` passes most calls through the proxy as they are ([`forward`]): their messages are not decoded, and the
-//! answer has the member's status. For the remaining calls, a handler makes calls with one request and one answer
+//! response has the member's status. For the remaining calls, a handler makes calls with one request and one response
 //! ([`Upstream::ask`]).
 
 use std::fmt::Display;
@@ -86,7 +86,7 @@ fn chosen(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
 pub enum Repeats {
     /// The call is idempotent. If a member is not available, another one is asked.
     Yes,
-    /// The call must not be repeated: a member may have executed it although its answer was lost.
+    /// The call must not be repeated: a member may have executed it although its response was lost.
     No,
 }
 
@@ -97,12 +97,12 @@ pub struct Upstream {
     pub members: Arc<Members>,
     /// The largest request that is sent to a member.
     pub request_bytes_max: usize,
-    /// The largest answer that is accepted from a member.
+    /// The largest response that is accepted from a member.
     pub response_bytes_max: usize,
 }
 
 impl Upstream {
-    /// Calls a method with one request and takes its first answer, which has its gRPC prefix.
+    /// Calls a method with one request and takes its first response, which has its gRPC prefix.
     pub async fn ask(
         &self,
         method: Method,
@@ -145,7 +145,7 @@ impl Upstream {
         first_message(response, self.response_bytes_max).await
     }
 
-    /// Calls a method with a message, and decodes the answer.
+    /// Calls a method with a message, and decodes the response.
     pub async fn ask_for<A: Message + Default + 'static>(
         &self,
         method: Method,
@@ -178,7 +178,7 @@ impl Upstream {
         connection.call(request).await
     }
 
-    /// Passes on a call as it is. The members answer it.
+    /// Passes on a call as it is. The members serve it.
     pub async fn forward<B>(&self, request: Request<B>) -> Response<Body>
     where
         B: http_body::Body<Data = Bytes, Error: Display> + Send + 'static,

@@ -1,5 +1,5 @@
-//! Answers Cluster.MemberList with the proxies in place of the members. So clients that take their endpoints from this
-//! list keep using the proxies.
+//! Responds to Cluster.MemberList with the proxies in place of the members. So clients that take their endpoints from
+//! this list keep using the proxies.
 
 use std::sync::Arc;
 

@@ -21,7 +21,7 @@ use super::namespace::Namespace;
 use super::state::Proxy;
 
 impl Proxy {
-    /// Answers a call of a lock or an election. `None` for other methods, and for Election.Observe.
+    /// Responds to a call of a lock or an election. `None` for other methods, and for Election.Observe.
     pub(crate) async fn lock_or_elect(
         self: Arc<Self>,
         method: Method,
@@ -65,7 +65,7 @@ impl Proxy {
     }
 
     /// Passes a call on. `wrap` adds the prefix to the keys of the request, and `unwrap` removes it from those of the
-    /// answer.
+    /// response.
     async fn relay<Q: Message + Default + 'static, A: Message + Default + 'static>(
         &self,
         method: Method,

@@ -24,7 +24,7 @@ use super::call::{Caller, Repeats};
 use super::revision::RevisionOrder;
 use super::state::{Proxy, status};
 
-/// Decodes only the header of any answer.
+/// Decodes only the header of any response.
 #[derive(Clone, PartialEq, prost::Message)]
 struct OnlyHeader {
     #[prost(message, optional, tag = "1")]
@@ -59,13 +59,13 @@ impl Proxy {
         Ok(response)
     }
 
-    /// Reads from a member. The answer has its gRPC prefix.
+    /// Reads from a member. The response has its gRPC prefix.
     pub async fn read(&self, caller: &Caller, mut range: RangeRequest) -> Result<Bytes, Status> {
         self.namespace.wrap_key(&mut range.key).map_err(status)?;
         self.namespace.wrap_end(&mut range.range_end);
         let mut response = self.upstream.ask(Method::Range, caller, range.encode_to_vec().into(), Repeats::Yes).await?;
         if range.serializable && self.keeps_order && self.note_revision(&response) == RevisionOrder::Older {
-            // The member that answered is behind a member that answered earlier. A linearizable read is never behind,
+            // The member that responded is behind a member that responded earlier. A linearizable read is never behind,
             // so the read is repeated as one.
             range.serializable = false;
             response = self.upstream.ask(Method::Range, caller, range.encode_to_vec().into(), Repeats::Yes).await?;
@@ -135,7 +135,7 @@ impl Proxy {
         self.translate(response, |response: &mut TxnResponse| self.namespace.unwrap_txn(response))
     }
 
-    /// KV.Compact. Afterwards the members refuse reads of older revisions, so no cached answer may be used for them.
+    /// KV.Compact. Afterwards the members refuse reads of older revisions, so no cached response may be used for them.
     pub async fn compact(self: Arc<Self>, caller: Caller, request: Bytes) -> Result<Bytes, Status> {
         let _: CompactionRequest = frame::decode(request.clone())?;
         let response = self.upstream.ask(Method::Compact, &caller, request, Repeats::No).await;
@@ -157,7 +157,7 @@ impl Proxy {
         Ok(request.encode_to_vec().into())
     }
 
-    /// Changes the keys in an answer if there is a namespace.
+    /// Changes the keys in a response if there is a namespace.
     fn translate<A: Message + Default + 'static>(
         &self,
         response: Bytes,
@@ -171,7 +171,7 @@ impl Proxy {
         frame::encode(&decoded)
     }
 
-    /// Remembers the revision in the header of an answer.
+    /// Remembers the revision in the header of a response.
     fn note_revision(&self, response: &Bytes) -> RevisionOrder {
         let decoded = OnlyHeader::decode(response.slice(PREFIX_BYTES..)).unwrap_or_default();
         self.revision.see(decoded.header.unwrap_or_default().revision, self.upstream.rt.mono_now())
@@ -182,8 +182,8 @@ impl Proxy {
         self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns a guard for a write of `keys`. The cache forgets these keys when the guard is dropped: after the answer,
-    /// or when the client gives up.
+    /// Returns a guard for a write of `keys`. The cache forgets these keys when the guard is dropped: after the
+    /// response, or when the client gives up.
     fn writes(self: &Arc<Self>, keys: Vec<KeyRange>) -> WriteInFlight {
         WriteInFlight { proxy: Arc::clone(self), keys }
     }
@@ -217,7 +217,7 @@ fn written_keys(txn: &TxnRequest, keys: &mut Vec<KeyRange>) {
     }
 }
 
-/// The answer to KV.RangeStream, which etcd's proxy does not pass on either.
+/// The response to KV.RangeStream, which etcd's proxy does not pass on either.
 pub fn refuse_range_stream() -> Status {
     Status::unimplemented("RangeStream is not supported by the gRPC proxy")
 }

@@ -17,7 +17,7 @@ use tonic::Status;
 use super::call::{Caller, Repeats};
 use super::state::Proxy;
 
-/// How many requests of a stream are answered at the same time.
+/// How many requests of a stream are served at the same time.
 const RENEWALS_AT_ONCE: usize = 1024;
 
 impl Proxy {
@@ -42,7 +42,7 @@ impl Proxy {
         frame::encode(&decoded)
     }
 
-    /// Lease.LeaseKeepAlive. Requests are answered in their order.
+    /// Lease.LeaseKeepAlive. Requests get responses in their order.
     pub fn keep_alive<B>(
         self: Arc<Self>,
         caller: Caller,

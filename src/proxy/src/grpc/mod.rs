@@ -5,7 +5,7 @@
 //! - `service` finds the handler of a call. Calls without a handler go to a member unchanged (`call`).
 //! - `kv` reads and writes keys, with a `cache` for serializable reads.
 //! - `watch` lets the watches of many clients share one watch at a member.
-//! - `leasing` lets the proxy own keys, so that it can answer linearizable reads by itself.
+//! - `leasing` lets the proxy own keys, so that it can serve linearizable reads by itself.
 //! - `lease` has the Lease service, and `renewals` lets many clients share one renewal.
 //! - `cluster` shows the proxies in place of the members, and `registration` makes this proxy known to the others.
 //! - `concurrency` has locks and elections, for a proxy with a `namespace`.

@@ -1,4 +1,4 @@
-//! Adds a prefix to the keys in requests, and removes it from the keys in answers (`--namespace`).
+//! Adds a prefix to the keys in requests, and removes it from the keys in responses (`--namespace`).
 //!
 //! Clients of the proxy then see only the keys with this prefix, and cannot reach others.
 
@@ -114,7 +114,7 @@ impl Namespace {
         Ok(())
     }
 
-    /// Takes the prefix off all keys in the answer to a transaction.
+    /// Takes the prefix off all keys in the response to a transaction.
     pub fn unwrap_txn(&self, txn: &mut TxnResponse) {
         for ResponseOp { response } in &mut txn.responses {
             match response {

@@ -30,7 +30,7 @@ const METRICS_BYTES_MAX: usize = 64 << 20;
 /// The key that health checks read. It need not exist.
 const CHECKED_KEY: &[u8] = b"a";
 
-/// Answers a request for a page.
+/// Responds to a request for a page.
 pub async fn handle(proxy: &Arc<Proxy>, method: &Method, uri: &Uri, headers: &HeaderMap) -> Response<Body> {
     match uri.path() {
         "/health" | "/proxy/health" if method != Method::GET => refuse_method(),

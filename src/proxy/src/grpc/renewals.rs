@@ -3,8 +3,8 @@
 //! Many clients may keep the same lease alive. A renewal also serves the clients of the same user that ask within a
 //! second after it began. So a lease is renewed about once a second, however many clients it has.
 //!
-//! A client counts the TTL from the moment when it gets the answer. So a client that gets a reused answer is told a TTL
-//! that is a second shorter. Answers with short TTLs are not reused.
+//! A client counts the TTL from the moment when it gets the response. So a client that gets a reused response is told a
+//! TTL that is a second shorter. Responses with short TTLs are not reused.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,7 +27,7 @@ use super::state::Proxy;
 /// A renewal is shared for this long after it began.
 const SHARED_FOR: Duration = Duration::from_secs(1);
 
-/// An answer is reused only if its TTL is at least this many seconds.
+/// A response is reused only if its TTL is at least this many seconds.
 const TTL_SHARED_MIN: i64 = 10;
 
 /// Old renewals are removed only when at least this many are stored.
@@ -65,7 +65,7 @@ fn is_shared(began_at: MonoTime, renewal: &Renewal, now: MonoTime) -> bool {
 }
 
 impl Proxy {
-    /// Renews a lease, or takes the answer to a recent renewal.
+    /// Renews a lease, or takes the response to a recent renewal.
     pub async fn renew(self: Arc<Self>, caller: Caller, id: i64) -> Result<LeaseKeepAliveResponse, Status> {
         let (renewal, was_served) = self.renewal(caller, id);
         let mut response = renewal.await?;
@@ -73,7 +73,7 @@ impl Proxy {
         Ok(response)
     }
 
-    /// Returns a recent renewal of the lease or a new one, and whether it has its answer already.
+    /// Returns a recent renewal of the lease or a new one, and whether it has its response already.
     fn renewal(self: &Arc<Self>, caller: Caller, id: i64) -> (Renewal, bool) {
         let (key, now) = ((id, self.identities.of(&caller)), self.upstream.rt.mono_now());
         let mut known = self.renewals.known();

@@ -1,7 +1,7 @@
 //! The newest revision that clients of the proxy may have seen.
 //!
 //! One member can lag behind another. So a new watch must not begin with the revision of the member that happens to
-//! answer, or it could show writes that its client knows already.
+//! respond, or it could show writes that its client knows already.
 //!
 //! A revision is remembered for a minute or two. If the cluster is restored from a backup, its revisions are lower than
 //! before, and new watches must not wait for the higher revisions from before the restore.
@@ -23,7 +23,7 @@ pub enum RevisionOrder {
     Newest,
 }
 
-/// The highest revision in recent answers.
+/// The highest revision in recent responses.
 #[derive(Default)]
 pub struct NewestRevision(Mutex<Windows>);
 

@@ -36,12 +36,12 @@ use super::{kv, pages, watch};
 /// The largest request that a client may send: the limit of gRPC's Go server, which etcd's proxy does not change.
 const REQUEST_BYTES_MAX: usize = 4 << 20;
 
-/// How long the proxy waits for the end of a request that it has answered, and how many more bytes it reads. Some
+/// How long the proxy waits for the end of a request that it has responded to, and how many more bytes it reads. Some
 /// clients end the request in a separate frame after the message.
 const END_WAIT_MAX: Duration = Duration::from_secs(10);
 const REST_BYTES_MAX: usize = 1 << 20;
 
-/// Which requests a listener answers.
+/// Which requests a listener serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Traffic {
     /// gRPC and pages.
@@ -191,7 +191,7 @@ fn is_handled(proxy: &Proxy, method: Method) -> bool {
     }
 }
 
-/// Answers a call with one request.
+/// Responds to a call with one request.
 async fn handle_message(proxy: Arc<Proxy>, method: Method, caller: Caller, message: Bytes) -> Response<Body> {
     unary(match method {
         Method::Range => proxy.range(caller, message).await,
@@ -233,13 +233,13 @@ async fn authenticate(proxy: &Proxy, caller: Caller, message: Bytes) -> Result<B
     Ok(response)
 }
 
-/// Reads the rest of a request body after its call was answered. If the body were dropped unread, the HTTP library
+/// Reads the rest of a request body after its call got a response. If the body were dropped unread, the HTTP library
 /// would treat its last frame as an error, and would close the connection after many such errors.
 async fn read_to_end<B>(rt: Rt, body: Pin<Box<B>>)
 where
     B: http_body::Body<Data = Bytes, Error: Display> + Send + 'static,
 {
     let rest = Limited::new(body.map_err(|error| error.to_string()), REST_BYTES_MAX).collect();
-    // The call is answered already, so the result does not matter.
+    // The call has its response already, so the result does not matter.
     let _ = timeout(&*rt, END_WAIT_MAX, rest).await;
 }

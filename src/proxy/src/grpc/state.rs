@@ -36,7 +36,7 @@ pub struct ProxyOptions {
     pub registry: Option<(String, i64)>,
     /// The largest request that is sent to a member (`--max-send-bytes`).
     pub request_bytes_max: usize,
-    /// The largest answer that is accepted from a member (`--max-recv-bytes`).
+    /// The largest response that is accepted from a member (`--max-recv-bytes`).
     pub response_bytes_max: usize,
     /// Whether serializable reads never return an older state than an earlier read
     /// (`--experimental-serializable-ordering`).

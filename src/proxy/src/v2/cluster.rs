@@ -86,7 +86,7 @@ impl Cluster {
         rt.exists(&dir.join(FILE)).unwrap_or(false)
     }
 
-    /// The URLs of all members for clients. Empty if no member answers.
+    /// The URLs of all members for clients. Empty if no member responds.
     pub(crate) async fn client_urls(&mut self, rt: &Rt) -> Vec<String> {
         for peer in self.peer_urls.clone() {
             match timeout(&**rt, LIST_LIMIT, self.list(&peer)).await.unwrap_or_else(|_| Err("no answer in time".into()))

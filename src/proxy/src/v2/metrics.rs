@@ -9,9 +9,9 @@ use prometheus::{HistogramOpts, HistogramVec, IntCounterVec, Opts, Registry, exp
 #[derive(Clone, Copy, Debug)]
 pub enum DropReason {
     ZeroEndpoints,
-    /// One endpoint did not answer. Others may.
+    /// One endpoint did not respond. Others may.
     FailedSendingRequest,
-    /// No endpoint has answered.
+    /// No endpoint has responded.
     FailedGettingResponse,
 }
 
@@ -64,7 +64,7 @@ impl Metrics {
         self.received.with_label_values(&[name(method)]).inc();
     }
 
-    /// Counts a request that a member has answered, and records its duration.
+    /// Counts a request that a member has responded to, and records its duration.
     pub fn handled(&self, method: &Method, status: StatusCode, took: Duration) {
         self.handled.with_label_values(&[name(method), status.as_str()]).inc();
         self.seconds.with_label_values(&[name(method)]).observe(took.as_secs_f64());

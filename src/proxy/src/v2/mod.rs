@@ -5,7 +5,7 @@
 //! - `endpoints` has the members' URLs for clients, and sets aside those that fail.
 //! - [`transport`] keeps connections to them.
 //!
-//! A request goes to one endpoint after the other until one answers. Errors, headers and metrics are etcd's.
+//! A request goes to one endpoint after the other until one responds. Errors, headers and metrics are etcd's.
 
 pub mod cluster;
 mod endpoints;
@@ -38,7 +38,7 @@ use endpoints::V2Endpoints;
 use metrics::{DropReason, Metrics};
 use transport::Transport;
 
-/// The largest body of a request. It is kept in memory until an endpoint has answered.
+/// The largest body of a request. It is kept in memory until an endpoint has responded.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 
 /// How often the list of members is requested while no endpoint is known. This applies only if the operator's refresh
@@ -157,7 +157,7 @@ impl V2Proxy {
         response
     }
 
-    /// Passes a request on to the first endpoint that answers.
+    /// Passes a request on to the first endpoint that responds.
     async fn forward<B>(&self, client: &Address, request: Request<B>) -> Response<Body>
     where
         B: http_body::Body<Data = Bytes, Error: Display> + Send + 'static,

@@ -179,7 +179,7 @@ fn a_call_that_a_learner_refuses_goes_to_a_voter() {
     printed(run(ctl(dir.path(), &voter).args(["member", "add", "b", "--learner", "--peer-urls=unix://b"])));
     let mut second = member("b", "a=unix://a,b=unix://b", "existing");
     let learner = serving(&mut second);
-    // The endpoint that answers first is used, so the learner gets several chances.
+    // The endpoint that responds first is used, so the learner gets several chances.
     let endpoints = format!("{learner},{learner},{learner},nonsense,{voter},");
     for login in ["--user=", "--user=root:pw"].repeat(3) {
         assert_eq!(printed(run(ctl(dir.path(), &endpoints).args(["put", "a", "1", login]))), "OK\n");

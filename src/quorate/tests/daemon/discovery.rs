@@ -146,7 +146,7 @@ fn a_domain_without_records_is_named() {
     std::thread::spawn(move || {
         let mut packet = [0; 512];
         while let Ok((len, client)) = dns.recv_from(&mut packet) {
-            // The query becomes an answer: there is no such name.
+            // The query becomes a response: there is no such name.
             (packet[2], packet[3]) = (0x81, 0x83);
             dns.send_to(&packet[..len], client).unwrap();
         }

@@ -132,7 +132,7 @@ go_sched_gomaxprocs_threads gauge
 go_threads gauge
 ";
 
-/// Further metrics of a member with peers. Those that need answers of peers (round trips, snapshots in flight) are
+/// Further metrics of a member with peers. Those that need responses of peers (round trips, snapshots in flight) are
 /// tested in `src/member/src/metrics/peers.rs`.
 const WITH_OTHERS: &str = "
 etcd_network_active_peers gauge Local,Remote
@@ -143,7 +143,7 @@ etcd_network_peer_sent_bytes_total counter To
 etcd_network_peer_sent_failures_total counter To
 ";
 
-/// The answer to a request for `/metrics`.
+/// The response to a request for `/metrics`.
 struct Scrape(String);
 
 impl Scrape {
@@ -153,7 +153,7 @@ impl Scrape {
         Self(body)
     }
 
-    /// Repeats the request until the answer has all these lines. A line that ends with `{` is a prefix. Some metrics
+    /// Repeats the request until the response has all these lines. A line that ends with `{` is a prefix. Some metrics
     /// are only updated periodically.
     fn until(address: &str, wanted: &[&str]) -> Self {
         let start = Instant::now();

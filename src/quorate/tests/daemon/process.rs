@@ -165,23 +165,23 @@ pub fn serving(daemon: &mut Daemon) -> String {
     line["address"].as_str().unwrap().to_owned()
 }
 
-/// Sends a GET request; returns the head and the body of the answer.
+/// Sends a GET request; returns the head and the body of the response.
 pub fn get(address: &str, path: &str) -> (String, String) {
     send(address, "GET", path, "")
 }
 
-/// Sends a request; returns the head and the body of the answer.
+/// Sends a request; returns the head and the body of the response.
 pub fn send(address: &str, method: &str, path: &str, body: &str) -> (String, String) {
     let (head, body) = send_for_bytes(address, method, path, body);
     (head, String::from_utf8(body).unwrap())
 }
 
-/// Sends a request; returns the head of the answer, and the body as bytes.
+/// Sends a request; returns the head of the response, and the body as bytes.
 pub fn send_for_bytes(address: &str, method: &str, path: &str, body: &str) -> (String, Vec<u8>) {
     send_with(address, method, path, "", body)
 }
 
-/// Sends a request with further headers, each with its line end. Returns the head of the answer, and the body as bytes.
+/// Sends a request with further headers, each with its line end. Returns the response's head, and its body as bytes.
 pub fn send_with(address: &str, method: &str, path: &str, headers: &str, body: &str) -> (String, Vec<u8>) {
     let mut stream = TcpStream::connect(address).unwrap();
     let length = body.len();

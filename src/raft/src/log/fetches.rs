@@ -1,10 +1,10 @@
 //! Entries that a follower needs and that are no longer in memory: requests for them, and chunks that were read.
 //!
-//! raft-rs calls [`raft::Storage::entries`]. If no chunk has the first entry, the log answers that the entries are
+//! raft-rs calls [`raft::Storage::entries`]. If no chunk has the first entry, the log reports that the entries are
 //! temporarily unavailable, and keeps the request. The member reads a chunk from the log's files in the background.
 //! Then [`raft::RawNode::on_entries_fetched`] makes raft-rs repeat the request.
 //!
-//! A chunk is larger than one message, so most requests after the first are answered at once. A chunk is dropped when
+//! A chunk is larger than one message, so most requests after the first are served at once. A chunk is dropped when
 //! its last entry has been handed out. Some followers stop asking, so the number of chunks is limited.
 //!
 //! The in-memory log (`log`) owns the requests and the chunks.

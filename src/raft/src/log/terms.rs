@@ -3,7 +3,7 @@
 //! Raft compares terms at any position of the log, even where it reads no entries. The term changes only with the
 //! leader, so the terms of millions of entries are a handful of runs.
 //!
-//! The in-memory log (`log`) adds the term of each entry that leaves memory, and uses the runs to answer raft-rs's
+//! The in-memory log (`log`) adds the term of each entry that leaves memory, and uses the runs to respond to raft-rs's
 //! queries for terms.
 
 use std::collections::VecDeque;

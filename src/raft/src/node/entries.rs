@@ -75,7 +75,7 @@ impl Node {
     }
 
     /// The term of the entry at `index`. The term of the last entry that was given up is still known. For earlier
-    /// entries, and for those that do not exist, raft-rs answers term 0, not `None`.
+    /// entries, and for those that do not exist, raft-rs reports term 0, not `None`.
     pub fn term_of(&self, index: LogIndex) -> Option<Term> {
         self.raw.raft.raft_log.term(index.0).ok().map(Term)
     }

@@ -1,11 +1,11 @@
 //! Replaces a lost leader sooner than Raft's random timer would.
 //!
 //! A follower *doubts* its leader when the leader's process is gone, or when the leader has been silent for too long
-//! (`silence`). It forgets the leader and asks for pre-votes at once. The others answer only if they have lost the
+//! (`silence`). It forgets the leader and asks for pre-votes at once. The others respond only if they have lost the
 //! leader too, so a hiccup that one follower sees changes nothing.
 //!
-//! Followers doubt at nearly the same moment, and would split the vote. So they have an order: the best log first, then
-//! the highest [`Rank`], and then the lowest id. A member withdraws when a better rival asks, and answers a lesser rival with its own request.
+//! Followers doubt at nearly the same moment, and would split the vote. So they have an order: the best log first, then the highest [`Rank`],
+//! and then the lowest id. A member withdraws when a better rival asks, and responds to a lesser rival with its own request.
 //!
 //! All of this only decides when to ask for pre-votes, which is always safe. Raft's own timer keeps running, and is alone
 //! again after two election timeouts.
@@ -212,7 +212,7 @@ impl Node {
         }
     }
 
-    /// Decides which of two members goes on asking for pre-votes. Returns false if the rival gets no answer.
+    /// Decides which of two members goes on asking for pre-votes. Returns false if the rival gets no response.
     fn meet_rival(&mut self, request: &Message) -> bool {
         let election_ticks = self.election_ticks;
         let doubt = self.followed().and_then(|followed| followed.doubt);

@@ -212,7 +212,7 @@ fn a_sole_voter_leads_once_its_log_is_on_disk() {
     assert_eq!((node.status().term, node.raw.raft.state), (Term(6), StateRole::Leader));
 }
 
-/// etcd asks a follower whose answers were lost with the same empty append after each heartbeat.
+/// etcd asks a follower whose responses were lost with the same empty append after each heartbeat.
 #[test]
 fn only_the_append_that_commits_confirmed_entries_gets_no_response() {
     const LEADER: u64 = 7;

@@ -20,7 +20,7 @@ use quorate_types::GoDuration;
 use super::request_body::RequestBody;
 use super::url::{PeerAddress, PeerUrl};
 
-/// A request could not be sent, or was not answered as expected.
+/// A request could not be sent, or got an unexpected response.
 #[derive(Debug, thiserror::Error)]
 pub enum CallError {
     /// The peer's URL cannot be used at all.
@@ -37,16 +37,16 @@ pub enum CallError {
     /// The HTTP connection failed.
     #[error("{}", http1::error_text(.0))]
     Http(#[from] hyper::Error),
-    /// The answer did not come in time.
+    /// The response did not come in time.
     #[error("no answer within {}", GoDuration::from(*.0))]
     Timeout(Duration),
-    /// The peer has refused the request, or given an unexpected answer.
+    /// The peer has refused the request, or given an unexpected response.
     #[error("{0}")]
     Refused(String),
 }
 
 impl CallError {
-    /// True if the connection or the answer did not come in time.
+    /// True if the connection or the response did not come in time.
     pub fn is_timeout(&self) -> bool {
         match self {
             Self::Connect { source, .. } => source.kind() == io::ErrorKind::TimedOut,
@@ -84,12 +84,12 @@ impl Connection {
         self.http.drive(work).await
     }
 
-    /// Sends `request`, and waits for the head of the answer without a limit.
+    /// Sends `request`, and waits for the head of the response without a limit.
     pub async fn call_patiently(&mut self, request: Request<RequestBody>) -> Result<Response<Incoming>, CallError> {
         Ok(self.http.send(request).await?)
     }
 
-    /// Sends `request`, and waits at most `limit` for the head of the answer.
+    /// Sends `request`, and waits at most `limit` for the head of the response.
     pub async fn call(
         &mut self,
         rt: &Rt,

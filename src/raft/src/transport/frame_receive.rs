@@ -31,7 +31,7 @@ impl Transport {
         if frame.to != local.config.id {
             return Err(Refusal::NotForUs);
         }
-        // A member that starts without a log knows no other member, but still has to answer. So it remembers the URLs
+        // A member that starts without a log knows no other member, but still has to respond. So it remembers the URLs
         // of an unknown sender.
         let peer = self.peer(frame.from).or_else(|| {
             self.add_remote(frame.from, frame.from_urls.to_vec());

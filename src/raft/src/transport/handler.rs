@@ -1,4 +1,4 @@
-//! Answers the requests of peers, all under `/raft`.
+//! Serves the requests of peers, all under `/raft`.
 //!
 //! | path | method | what |
 //! |---|---|---|
@@ -32,7 +32,7 @@ const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const NO_SNIFF: HeaderName = HeaderName::from_static("x-content-type-options");
 
 impl Transport {
-    /// Answers a request under `/raft`; any other path gets 404.
+    /// Responds to a request under `/raft`; any other path gets 404.
     ///
     /// The HTTP/1.1 server of the peer listener calls this. That server should set no read timeout. It should write
     /// through [`WriteLimit`](quorate_http::WriteLimit), close connections that are idle for
@@ -74,7 +74,7 @@ fn wrong_method(allowed: &'static str) -> Response<ResponseBody> {
     response
 }
 
-/// Remembers the URLs of an unknown sender, so that this member can answer it.
+/// Remembers the URLs of an unknown sender, so that this member can respond to it.
 fn learn_sender(transport: &Transport, headers: &HeaderMap) {
     if let Some(from) = headers::text(headers, &headers::FROM).and_then(headers::parse_member_id) {
         learn(transport, headers, from);
@@ -116,7 +116,7 @@ fn attach(transport: &Transport, headers: &HeaderMap, rest: &str) -> Result<Stre
     let not_found = (StatusCode::NOT_FOUND, "error sender not found");
     let Some(peer) = transport.member(from) else {
         learn(transport, headers, from);
-        // A connection that has waited while this member started is answered before the transport has its peers.
+        // A connection that has waited while this member started gets a response before the transport has its peers.
         if from == local.config.id || local.inbox.is_stranger(from) {
             tracing::warn!(remote_peer_id_from = %from, cluster_id = %local.config.cluster_id, "failed to find remote peer in cluster");
         }

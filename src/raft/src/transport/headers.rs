@@ -36,7 +36,7 @@ pub(super) const HISTORY: HeaderName = HeaderName::from_static("x-quorate-histor
 const READS_RAISES: HeaderName = HeaderName::from_static("x-quorate-reads-raises");
 
 /// The header with which a member asks at `/version` whether another one can read entries about v2 keys. If it can, its
-/// answer has the same header.
+/// response has the same header.
 pub const READS_V2: &str = "x-quorate-reads-v2";
 
 /// The oldest etcd that this member works with. Older ones stop at the entry with which this member publishes its name.
@@ -49,7 +49,7 @@ pub const INCOMPATIBLE_VERSION: &str = "incompatible version";
 /// The text of a refusal with status 412, if the clusters differ. Peers match this exact text.
 pub const CLUSTER_ID_MISMATCH: &str = "cluster ID mismatch";
 
-/// True if an answer says that this member was removed from the cluster, which makes the member stop for good.
+/// True if a response says that this member was removed from the cluster, which makes the member stop for good.
 ///
 /// The status (403 or 410) is not enough. A member of etcd uses the same status to refuse a message that is addressed
 /// to the previous owner of its URL. And a proxy between the members may use that status for anything. So the text
@@ -197,12 +197,12 @@ impl OwnHeaders {
         }
     }
 
-    /// The id of this member's cluster, for answers.
+    /// The id of this member's cluster, for responses.
     pub fn cluster(&self) -> HeaderValue {
         self.cluster.clone()
     }
 
-    /// The version of this member, for answers.
+    /// The version of this member, for responses.
     pub fn version(&self) -> HeaderValue {
         self.version.clone()
     }
@@ -284,7 +284,7 @@ mod tests {
 
     #[test]
     fn only_the_text_about_a_removed_member_means_removal() {
-        // The texts that etcd answers to posts (`Process` in `server/etcdserver/server.go`) and to requests for
+        // The texts of etcd's responses to posts (`Process` in `server/etcdserver/server.go`) and to requests for
         // streams.
         let says = |status: u16, text: &str| tells_removal(StatusCode::from_u16(status).unwrap(), text);
         assert!(says(403, r#"{"message":"cannot process message from removed member"}"#));

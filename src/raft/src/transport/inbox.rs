@@ -100,7 +100,7 @@ pub trait Inbox: Send + Sync + 'static {
     /// Reports that the peer `by` says that this member was removed from the cluster. May be called many times.
     fn removed(&self, by: MemberId);
 
-    /// Reports the smoothed round-trip time to `peer`. Called periodically once the peer has answered a probe.
+    /// Reports the smoothed round-trip time to `peer`. Called periodically once the peer has responded to a probe.
     fn probed(&self, peer: MemberId, smoothed: Duration);
 
     /// True if the member `id` was removed from the cluster for good.

@@ -66,7 +66,7 @@ impl LocalMember {
         DIAL_LIMIT + self.config.election_timeout
     }
 
-    /// The longest wait for an answer or for more bytes from a peer.
+    /// The longest wait for a response or for more bytes from a peer.
     pub(super) fn read_limit(&self) -> Duration {
         self.config.limits.wait.read
     }

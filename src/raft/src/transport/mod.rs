@@ -1,7 +1,7 @@
 //! The transport: carries Raft's messages between members, with the protocol of etcd's rafthttp.
 //!
 //! Each pair of members has four long-lived HTTP streams. Each member dials two of them, and *the member that dials
-//! reads*. So a message to a peer travels in the body of an answer to that peer's GET.
+//! reads*. So a message to a peer travels in the body of a response to that peer's GET.
 //!
 //! The way of a message:
 //!
@@ -19,7 +19,7 @@
 //! - Snapshots have connections of their own (`snapshot_send`, `snapshot_receive`).
 //! - `probe` measures round trips and the difference of clocks.
 //! - `old_form` wraps the entries that a member of etcd cannot read.
-//! - `handler` answers everything that peers ask of this member.
+//! - `handler` responds to everything that peers ask of this member.
 //! - Instead of streams, a [`Carrier`] can deliver the messages (`frames`).
 //!
 //! A stream that has nothing to send sends a link heartbeat three times in 5 s. So a stream that is silent for the read
@@ -85,7 +85,7 @@ use codec::StreamKind;
 use local::LocalMember;
 use peer::Peer;
 
-/// The largest number of unknown senders whose URLs are remembered, so that they can be answered.
+/// The largest number of unknown senders whose URLs are remembered, so that they can get a response.
 const REMOTES_MAX: usize = 64;
 
 /// The transport of one member.

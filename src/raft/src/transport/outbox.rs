@@ -1,6 +1,6 @@
 //! The queue of messages for one stream that a peer reads.
 //!
-//! A peer reads a stream as the body of the answer to its GET. The raft loop puts messages into the queue
+//! A peer reads a stream as the body of the response to its GET. The raft loop puts messages into the queue
 //! ([`Outbox::push`]), and the connection takes them out through a [`StreamBody`](super::response_body::StreamBody).
 //!
 //! The queue is used only while a body is attached. Without a body, `peer` tries the other stream or posts the message.

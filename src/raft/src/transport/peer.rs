@@ -50,7 +50,7 @@ pub struct PeerStatus {
     pub round_trips: RoundTrips,
     /// This member's clock minus the peer's, in nanoseconds, from probing.
     pub clock_difference_ns: Option<i128>,
-    /// The last probe was answered.
+    /// The last probe got a response.
     pub probe_ok: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Reads the answers of peers to requests of this member, and keeps only a bounded part of each.
+//! Reads the responses of peers to requests of this member, and keeps only a bounded part of each.
 
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -8,14 +8,14 @@ use super::connection::{CallError, Connection};
 use super::headers;
 use super::peer::Peer;
 
-/// The longest answer that is kept. Answers are one line; the rest of a longer one is dropped.
+/// The longest response that is kept. Responses are one line; the rest of a longer one is dropped.
 const RESPONSE_BYTES_MAX: usize = 4 << 10;
 
-/// Reads the answer to a POST to its end, so that the connection can be used again.
+/// Reads the response to a POST to its end, so that the connection can be used again.
 ///
 /// # Errors
-/// The status is not 204, or the answer does not arrive in time. If the peer says that this member was removed from the
-/// cluster, the [`Inbox`](super::Inbox) is told.
+/// The status is not 204, or the response does not arrive in time. If the peer says that this member was removed from
+/// the cluster, the [`Inbox`](super::Inbox) is told.
 pub async fn check_response(
     peer: &Peer,
     connection: &mut Connection,

@@ -1,10 +1,10 @@
-//! Probes a peer: whether it answers, how long a round trip takes, and how far the two clocks differ.
+//! Probes a peer: whether it responds, how long a round trip takes, and how far the two clocks differ.
 //!
 //! `Transport` starts a task for each other member. The task sends a GET of `/raft/probing` at least every 4 s on a
 //! connection that it keeps. The interval is below 5 s, after which the peer's listener closes an idle connection. The
 //! round-trip time is smoothed as in TCP.
 //!
-//! The difference of the clocks (this member's minus the peer's) is computed as if the answer had taken half a round
+//! The difference of the clocks (this member's minus the peer's) is computed as if the response had taken half a round
 //! trip. If this member's clock is more than a second ahead, a warning is logged. So if the clocks of two members
 //! differ by that much, exactly one of them warns. The results serve only logs and metrics.
 
@@ -24,9 +24,9 @@ use super::settings::PATH_PROBING;
 
 /// Time between two probes.
 const INTERVAL: Duration = Duration::from_secs(4);
-/// Time until the first report, and between reports while the peer does not answer.
+/// Time until the first report, and between reports while the peer does not respond.
 const LOOK_SOON: Duration = Duration::from_secs(5);
-/// Time between reports while the peer answers.
+/// Time between reports while the peer responds.
 const LOOK_LATER: Duration = Duration::from_secs(30);
 /// A larger difference of the clocks gives a warning.
 const DIFFERENCE_MAX_NS: i128 = 1_000_000_000;
@@ -137,7 +137,7 @@ fn clock_warning(peer: quorate_types::MemberId, difference_ns: Option<i128>) -> 
     Some(format!("the clock difference against peer {peer} is too high [{shown} > 1s]"))
 }
 
-/// Makes this member's answer to a probe: JSON with the time on its wall clock.
+/// Makes this member's response to a probe: JSON with the time on its wall clock.
 pub fn response(rt: &Rt) -> String {
     let now = i128::from(rt.wall_now().unix_nanos());
     // The conversion cannot fail: nanoseconds in a u64 end in the year 2554, and jiff can represent years up to 9999.
@@ -145,8 +145,8 @@ pub fn response(rt: &Rt) -> String {
     format!("{{\"OK\":true,\"Now\":\"{now}\"}}\n")
 }
 
-/// Reads the peer's clock from its answer, in nanoseconds since 1970. `None` if the answer is malformed, or its field
-/// `OK` is not true.
+/// Reads the peer's clock from its response, in nanoseconds since 1970. `None` if the response is malformed, or its
+/// field `OK` is not true.
 fn parse_response(text: &str) -> Option<i128> {
     let response: serde_json::Value = serde_json::from_str(text).ok()?;
     if response.get("OK")?.as_bool()? {

@@ -10,7 +10,7 @@ pub struct RoundTrips {
     count: u64,
     sum_ns: u128,
     squares_ns: u128,
-    /// The round-trip time of the last answered probe.
+    /// The round-trip time of the last successful probe.
     pub last: Duration,
     /// The shortest round-trip time.
     pub shortest: Duration,
@@ -29,7 +29,7 @@ impl RoundTrips {
         self.squares_ns = self.squares_ns.saturating_add(ns.saturating_mul(ns));
     }
 
-    /// The average and the standard deviation, in nanoseconds. Both are 0 before the first answer.
+    /// The average and the standard deviation, in nanoseconds. Both are 0 before the first response.
     pub fn average_and_deviation_ns(&self) -> (f64, f64) {
         let count = self.count.max(1) as f64;
         let average = self.sum_ns as f64 / count;
@@ -47,7 +47,7 @@ pub struct ProbeResults {
 }
 
 impl ProbeResults {
-    /// The smoothed round-trip time; `None` before the first answer.
+    /// The smoothed round-trip time; `None` before the first response.
     pub fn smoothed(&self) -> Option<Duration> {
         self.smoothed
     }
@@ -57,17 +57,17 @@ impl ProbeResults {
         self.round_trips
     }
 
-    /// This member's clock minus the peer's; `None` before the first answer.
+    /// This member's clock minus the peer's; `None` before the first response.
     pub fn clock_difference_ns(&self) -> Option<i128> {
         self.clock_difference_ns
     }
 
-    /// The error of the last probe; `None` if it was answered, or if no probe was sent yet.
+    /// The error of the last probe; `None` if it got a response, or if no probe was sent yet.
     pub fn error(&self) -> Option<&str> {
         self.error.as_deref()
     }
 
-    /// True if the last probe was answered.
+    /// True if the last probe got a response.
     pub fn is_ok(&self) -> bool {
         self.smoothed.is_some() && self.error.is_none()
     }
@@ -77,7 +77,7 @@ impl ProbeResults {
         self.error = Some(error);
     }
 
-    /// Records an answer that came at `received`. The peer wrote it when its own clock showed `theirs_ns`, in
+    /// Records a response that came at `received`. The peer wrote it when its own clock showed `theirs_ns`, in
     /// nanoseconds since 1970.
     pub fn record(&mut self, round_trip: Duration, theirs_ns: i128, received: WallTime) {
         let smoothed = self.smoothed.map_or(round_trip, |before| before * 7 / 8 + round_trip / 8);

@@ -1,4 +1,4 @@
-//! Bodies of this member's answers to peers: a short text, or a stream of messages without end.
+//! Bodies of this member's responses to peers: a short text, or a stream of messages without end.
 //!
 //! The body of a stream takes its messages from `outbox`. If the connection breaks, the body reports the peer as
 //! unreachable.
@@ -23,7 +23,7 @@ use super::settings::LINK_HEARTBEAT_INTERVAL;
 /// peer is still reading, so a slow connection does not count as a stuck one.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// The body of an answer under `/raft`.
+/// The body of a response under `/raft`.
 pub struct ResponseBody(ResponseContent);
 
 enum ResponseContent {
@@ -79,7 +79,7 @@ impl fmt::Debug for ResponseBody {
     }
 }
 
-/// The body of an answer to a peer's GET: frames without end, until the peer dials again or is removed.
+/// The body of a response to a peer's GET: frames without end, until the peer dials again or is removed.
 pub struct StreamBody {
     peer: Arc<Peer>,
     kind: StreamKind,

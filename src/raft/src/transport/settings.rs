@@ -28,8 +28,8 @@ pub struct TransportConfig {
     pub id: MemberId,
     /// The id of this member's cluster.
     pub cluster_id: ClusterId,
-    /// The peer URLs that this member advertises. A peer that does not know this member yet sends its answers to these
-    /// URLs.
+    /// The peer URLs that this member advertises. A peer that does not know this member yet sends its responses to
+    /// these URLs.
     pub peer_urls: Vec<String>,
     /// The etcd release that this member claims to be, for example `3.7.1`.
     pub server_version: &'static str,
@@ -47,7 +47,7 @@ pub(crate) const QUEUED_BYTES_DEFAULT: u64 = 64 << 20;
 /// The timeouts of reads from a peer and of writes to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerLimits {
-    /// The longest silence of a stream, and the longest wait for an answer.
+    /// The longest silence of a stream, and the longest wait for a response.
     pub read: Duration,
     /// The longest wait of a write to a peer that does not read.
     pub write: Duration,

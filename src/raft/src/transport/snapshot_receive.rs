@@ -50,11 +50,11 @@ const READY_LIMIT: Duration = Duration::from_secs(25);
 /// The suffix in the name of each received file.
 pub const RECEIVED_SUFFIX: &str = ".snap.db";
 
-/// The answer to a sender whose snapshot was refused.
+/// The response to a sender whose snapshot was refused.
 pub struct HttpRefusal {
-    /// The status of the answer.
+    /// The status of the response.
     pub status: StatusCode,
-    /// The text of the answer, one line.
+    /// The text of the response, one line.
     pub text: String,
 }
 

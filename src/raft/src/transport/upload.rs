@@ -16,7 +16,7 @@ use quorate_runtime::{BoxFuture, Rt, tunable};
 
 /// The transfer fails if the connection takes no chunk for this long.
 const STALL_LIMIT: Duration = Duration::from_secs(30);
-/// The longest time between the last chunk and the answer. Meanwhile the peer syncs the file.
+/// The longest time between the last chunk and the response. Meanwhile the peer syncs the file.
 const RESPONSE_LIMIT: Duration = Duration::from_secs(300);
 
 /// The database of a snapshot, which is read in chunks.

@@ -151,7 +151,7 @@ fn only_etcds_words_about_a_removed_member_mean_removal() {
             ("410 Gone", "removed member\n", true),
         ] {
             let one = TestMember::start(&rt, 1).await;
-            // Another server now has the peer's URL, and gives every request the same answer.
+            // Another server now has the peer's URL, and gives every request the same response.
             let any = Address::Tcp("127.0.0.1:0".parse().unwrap());
             let mut listener = rt.listen(any, ListenOptions::default()).await.unwrap();
             one.transport.add_peer(MemberId(5), vec![format!("http://{}", listener.local_address())]);
@@ -173,8 +173,8 @@ fn only_etcds_words_about_a_removed_member_mean_removal() {
             if is_removed {
                 one.until("that it was removed", |told| told.removed_by.pop()).await;
             } else {
-                // A stream is dialed again only after its last answer was read. So of seven answers, some from each of
-                // the two streams were read.
+                // A stream is dialed again only after its last response was read. So of seven responses, some from each
+                // of the two streams were read.
                 responses_count.wait_for(|count| *count >= 7).await.unwrap();
                 assert_eq!(one.told(|told| told.removed_by.clone()), [], "{status}: {text}");
             }

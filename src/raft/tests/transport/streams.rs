@@ -111,7 +111,7 @@ fn messages_to_unknown_members_are_dropped() {
 fn an_unknown_sender_gets_responses_by_post() {
     TokioRuntime::run(1, |rt| async move {
         let (leader, joiner) = (TestMember::start(&rt, 1).await, TestMember::start(&rt, 2).await);
-        // The joiner knows no other member. It answers the leader's dials with 404, so the leader posts.
+        // The joiner knows no other member. It responds to the leader's dials with 404, so the leader posts.
         leader.knows(&joiner);
         let sent = append(&leader, &joiner, 7, &Bytes::from_static(b"data"));
         leader.transport.send(vec![sent.clone()]);

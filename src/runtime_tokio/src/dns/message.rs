@@ -1,7 +1,7 @@
-//! DNS messages (RFC 1035): queries for service records and for the names of an address, and their answers.
+//! DNS messages (RFC 1035): queries for service records and for the names of an address, and their responses.
 //!
-//! `simple_dns` reads and writes them. An answer may come from any host that can send a packet to this machine, so
-//! [`read_answer`] ignores one that is damaged or answers something else.
+//! `simple_dns` reads and writes them. A response may come from any host that can send a packet to this machine, so
+//! [`read_response`] ignores one that is damaged or belongs to another query.
 
 use std::net::IpAddr;
 
@@ -9,10 +9,10 @@ use quorate_runtime::net::SrvRecord;
 use simple_dns::rdata::{OPT, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, QTYPE, Question, RCODE, TYPE, header_buffer};
 
-/// The longest answer that a query with EDNS (RFC 6891) asks for. Without it, servers send at most 512 bytes.
+/// The longest response that a query with EDNS (RFC 6891) asks for. Without it, servers send at most 512 bytes.
 const ROOM_BYTES: u16 = 1232;
 
-/// A DNS server's answer to a query.
+/// A DNS server's response to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DnsResponse {
     /// The records, in the order of the message. There is at least one.
@@ -21,11 +21,11 @@ pub enum DnsResponse {
     Names(Vec<String>),
     /// The name does not exist, or has no records of the wanted type.
     NoSuchName,
-    /// The answer is too long for a packet. It has to be asked for over TCP.
+    /// The response is too long for a packet. It has to be asked for over TCP.
     Truncated,
     /// The server is not responsible for the name, and asks no other. Another one may.
     Referral,
-    /// The server cannot answer. Another one may.
+    /// The server cannot respond. Another one may.
     Failed,
 }
 
@@ -50,14 +50,14 @@ fn write(id: u16, name: &str, kind: TYPE) -> Option<Vec<u8>> {
     query.build_bytes_vec().ok()
 }
 
-/// Adds to `query` that its answer may have [`ROOM_BYTES`].
+/// Adds to `query` that its response may have [`ROOM_BYTES`].
 pub fn with_room(query: &[u8]) -> Vec<u8> {
     let mut query = Packet::parse(query).expect("it was written here");
     *query.opt_mut() = Some(OPT { opt_codes: Vec::new(), udp_packet_size: ROOM_BYTES, version: 0, flags: 0 });
     query.build_bytes_vec().expect("it was written before")
 }
 
-/// Reads a packet as [`read_answer`] does. It may be cut off at any byte, if its header says so.
+/// Reads a packet as [`read_response`] does. It may be cut off at any byte, if its header says so.
 pub fn read_packet(query: &[u8], packet: &[u8]) -> Option<DnsResponse> {
     let is_cut = header_buffer::has_flags(packet, PacketFlag::RESPONSE | PacketFlag::TRUNCATION).ok()?;
     if is_cut && header_buffer::id(packet) == header_buffer::id(query) {
@@ -66,7 +66,7 @@ pub fn read_packet(query: &[u8], packet: &[u8]) -> Option<DnsResponse> {
     read_response(query, packet)
 }
 
-/// Reads the whole answer to `query`. `None` if `message` is damaged, or answers something else.
+/// Reads the whole response to `query`. `None` if `message` is damaged, or belongs to another query.
 pub fn read_response(query: &[u8], message: &[u8]) -> Option<DnsResponse> {
     let (query, response) = (Packet::parse(query).ok()?, Packet::parse(message).ok()?);
     let ([asked], [repeated]) = (&query.questions[..], &response.questions[..]) else { return None };
@@ -122,7 +122,7 @@ pub(super) mod tests {
 
     pub const NAME: &str = "_etcd-server._tcp.example.org";
 
-    /// An answer to `query`, with these records after the question. `flags` are added to those of an answer.
+    /// A response to `query`, with these records after the question. `flags` are added to those of a response.
     pub fn response(query: &[u8], flags: u16, records: &[&[u8]]) -> Vec<u8> {
         let mut message = query.to_vec();
         message[2..4].copy_from_slice(&(IS_RESPONSE | OFFERS_RECURSION | flags).to_be_bytes());

@@ -3,7 +3,7 @@
 //! because hickory-resolver would add 38 crates for these two rare kinds of queries.
 //!
 //! The rules are those of Go's resolver, which etcd uses. The servers of `/etc/resolv.conf` are asked in turn, over
-//! UDP, and over TCP or with EDNS if the answer is too long for a packet.
+//! UDP, and over TCP or with EDNS if the response is too long for a packet.
 //!
 //! The variable `QUORATE_RESOLV_CONF` can name another file
 //! in the same format; there a server may have a port, as in `nameserver [127.0.0.1]:5353`.
@@ -93,7 +93,7 @@ async fn lookup(settings: &DnsSettings, name: &str, random: &impl Fn() -> u64) -
     Err(failure)
 }
 
-/// Asks the servers about `name` until one knows the answer, and returns an answer with records. The error is that of
+/// Asks the servers about `name` until one knows it, and returns a response with records. The error is that of
 /// the last server that was asked.
 async fn ask_all(settings: &DnsSettings, query: &[u8], name: &str) -> io::Result<DnsResponse> {
     let mut failure = None;
@@ -110,7 +110,7 @@ async fn ask_all(settings: &DnsSettings, query: &[u8], name: &str) -> io::Result
     Err(failure.expect("there is a server, and it was asked"))
 }
 
-/// Asks one server, in the ways that the length of its answer needs.
+/// Asks one server, in the ways that the length of its response needs.
 async fn ask(settings: &DnsSettings, server: SocketAddr, query: &[u8]) -> io::Result<DnsResponse> {
     let too_late = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout"));
     if !settings.uses_tcp {
@@ -136,7 +136,7 @@ async fn ask(settings: &DnsSettings, server: SocketAddr, query: &[u8]) -> io::Re
     }
 }
 
-/// Sends `sent`, a form of `query`, to `server`, and waits for the answer without a limit.
+/// Sends `sent`, a form of `query`, to `server`, and waits for the response without a limit.
 async fn ask_over_udp(server: SocketAddr, query: &[u8], sent: &[u8]) -> io::Result<DnsResponse> {
     let any = if server.is_ipv4() { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
     let socket = UdpSocket::bind((any, 0)).await?;
@@ -146,7 +146,7 @@ async fn ask_over_udp(server: SocketAddr, query: &[u8], sent: &[u8]) -> io::Resu
     loop {
         let len_bytes = socket.recv(&mut packet).await?;
         match read_packet(query, &packet[..len_bytes]) {
-            // A stray packet, or an attempt to forge an answer.
+            // A stray packet, or an attempt to forge a response.
             None => {}
             Some(response) => return Ok(response),
         }
@@ -160,7 +160,7 @@ async fn ask_over_tcp(server: SocketAddr, query: &[u8]) -> io::Result<DnsRespons
     stream.write_all(&[&len_bytes.to_be_bytes(), query].concat()).await?;
     let mut message = vec![0; usize::from(stream.read_u16().await?)];
     stream.read_exact(&mut message).await?;
-    // Some servers say over TCP too that the answer is cut off. As in Go, that is ignored.
+    // Some servers say over TCP too that the response is cut off. As in Go, that is ignored.
     read_response(query, &message).ok_or_else(|| io::Error::other("cannot unmarshal DNS message"))
 }
 
@@ -210,7 +210,7 @@ mod tests {
         });
     }
 
-    /// Answers one query with the messages that `answers` makes of it.
+    /// Responds to one query with the messages that `respond` makes of it.
     async fn serve_once(socket: &UdpSocket, respond: impl Fn(&[u8]) -> Vec<Vec<u8>>) {
         let mut packet = [0; 512];
         let (len_bytes, client) = socket.recv_from(&mut packet).await.unwrap();

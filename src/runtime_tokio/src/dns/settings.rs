@@ -19,7 +19,7 @@ pub struct DnsSettings {
     search: Vec<String>,
     /// A name with fewer dots than this is short: it is tried with the search domains first.
     dots: usize,
-    /// The longest wait for an answer.
+    /// The longest wait for a response.
     pub patience: Duration,
     /// How often each server is asked.
     pub attempts: usize,

@@ -39,8 +39,8 @@ pub fn total_bytes(received: &[u8], limit_bytes: usize) -> Result<Option<(bool, 
     }
 }
 
-/// The length of the first message in `answers`, including its prefix. This server must have encoded `answers`, because
-/// the prefix is not validated. `None` if the prefix is incomplete.
+/// The length of the first message in `responses`, including its prefix. This server must have encoded `responses`,
+/// because the prefix is not validated. `None` if the prefix is incomplete.
 #[inline]
 pub fn framed_bytes(responses: &[u8]) -> Option<usize> {
     let [_, length @ ..] = *responses.first_chunk::<PREFIX_BYTES>()?;
@@ -55,7 +55,7 @@ pub fn decode<M: Message + Default + 'static>(message: Bytes) -> Result<M, Statu
     })
 }
 
-/// Decodes a message that prost has refused with `error`, if it is a transaction or an answer with many levels.
+/// Decodes a message that prost has refused with `error`, if it is a transaction or a response with many levels.
 fn decode_deep(into: &mut dyn Any, message: Bytes, error: DecodeError) -> Result<(), Status> {
     let merged = if !is_too_deep(&error) {
         Err(NestedError::Invalid(error))

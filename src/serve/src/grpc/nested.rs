@@ -1,4 +1,4 @@
-//! Decodes transactions and their answers that are nested deeper than prost's limit of 100 messages.
+//! Decodes transactions and their responses that are nested deeper than prost's limit of 100 messages.
 //!
 //! This module follows the nesting, and leaves all other fields to prost. So the rules are the same at any depth.
 
@@ -17,7 +17,7 @@ pub const TXN_DEPTH_MAX: usize = 256;
 /// The most levels of messages in a request: a transaction and an operation for each level, and the last one's content.
 pub const MESSAGE_DEPTH_MAX: usize = 2 * TXN_DEPTH_MAX + 1;
 
-/// The field of an operation, or of its answer, that has a transaction.
+/// The field of an operation, or of its response, that has a transaction.
 const NESTED_FIELD: u32 = 4;
 
 /// A message with operations that can contain a message of its own type.

@@ -39,7 +39,7 @@ const INDEX: &str = "<!DOCTYPE html>\n<html><head><title>/debug/pprof/</title></
     <li><a href=\"cmdline\">cmdline</a>: the command line</li>\n\
     <li>symbol: the functions at addresses</li>\n</ul>\n</body></html>\n";
 
-/// Answers a request whose path begins with [`PREFIX`]. A CPU profile ends early when `stopping` completes.
+/// Responds to a request whose path begins with [`PREFIX`]. A CPU profile ends early when `stopping` completes.
 pub async fn handle<B>(
     rt: &Rt,
     process: &Process,
@@ -115,8 +115,8 @@ async fn cpu(
     on_thread(rt, move || samples.finish()).await
 }
 
-/// Answers `symbol`: one line with the function's name for each given address that lies in a function. `go tool pprof`
-/// sends the addresses in a POST; they may also be the query of a GET, for `curl`.
+/// Responds to `symbol`: one line with the function's name for each given address that lies in a function.
+/// `go tool pprof` sends the addresses in a POST; they may also be the query of a GET, for `curl`.
 async fn functions<B>(rt: &Rt, profiler: Arc<dyn Profiler>, parts: &Parts, body: B) -> Response<Bytes>
 where
     B: Body<Data = Bytes, Error: Display>,

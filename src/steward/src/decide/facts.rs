@@ -110,7 +110,7 @@ pub enum Seat {
 /// The process that peers reach when they call this member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Resident {
-    /// It was not asked, or nobody has answered as this member.
+    /// It was not asked, or nobody has responded as this member.
     #[default]
     Unknown,
     /// This process.
@@ -119,7 +119,7 @@ pub enum Resident {
     Original,
 }
 
-/// Another address, and what answers there.
+/// Another address, and what responds there.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Peer {
     /// `--initial-cluster` has the address.
@@ -132,7 +132,7 @@ pub struct Peer {
     pub was_in_the_way: bool,
     /// That history and this member's began with one bootstrap or restore.
     pub was_related: bool,
-    /// Its answer.
+    /// Its response.
     pub response: PeerResponse,
 }
 
@@ -226,14 +226,14 @@ pub enum Archive {
 pub enum Phase {
     /// It has not run Raft.
     Starting {
-        /// It has waited as long as peers that start with it need to answer.
+        /// It has waited as long as peers that start with it need to respond.
         has_waited: bool,
         /// A member of some cluster has called lately, or the process has not listened for long enough to tell.
         may_be_called: bool,
     },
     /// It runs Raft.
     Running {
-        /// It answers clients.
+        /// It serves clients.
         is_ready: bool,
         /// It has had a leader lately.
         has_leader: bool,

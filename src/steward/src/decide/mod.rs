@@ -130,9 +130,9 @@ pub enum Reason {
     Outvoted(usize),
     /// The peer is not proven to have this member's data.
     NotContained(usize),
-    /// A quorum may still answer, and would make a forced start needless.
+    /// A quorum may still respond, and would make a forced start needless.
     AwaitsQuorum,
-    /// A quorum answers, but may be that of this member's original.
+    /// A quorum responds, but may be that of this member's original.
     Unreached,
     /// The peer is to force a new cluster too.
     SecondSurvivor(usize),

@@ -89,7 +89,7 @@ pub fn another_lineage_may_return(facts: &Facts<'_>) -> Option<Action> {
 /// "Its peers were bootstrapped again, restored or rolled back".
 pub fn peers_have_another_lineage(facts: &Facts<'_>) -> Option<Action> {
     let peer = facts.find(|told| match facts.phase {
-        // It starts again, answers no client, and can still find the other members of its own lineage.
+        // It starts again, serves no client, and can still find the other members of its own lineage.
         Phase::Running { is_ready: true, has_leader: false } => told.conflicts && told.is_serving() && told.lists_id,
         Phase::Running { .. } => false,
         Phase::Starting { .. } => told.lacks_data && told.activity == Activity::Serves,
@@ -112,13 +112,13 @@ pub fn is_forced_as_only_voter(facts: &Facts<'_>) -> Option<Action> {
     (facts.asked.forces && cluster.voters == 1 && cluster.seat == Seat::Voter).then_some(Action::Force)
 }
 
-/// "It has `--force-new-cluster`, and a quorum answers": the flag has no effect, unless that is the quorum of an original.
+/// "It has `--force-new-cluster`, and a quorum responds": the flag has no effect, unless that is an original's quorum.
 pub fn is_forced_beside_a_quorum(facts: &Facts<'_>) -> Option<Action> {
     let cluster = cluster_to_force(facts).filter(|cluster| has_quorum(facts, *cluster))?;
     (facts.asked.forces && cluster.at_own_address != Resident::This).then_some(Action::Wait(Reason::Unreached))
 }
 
-/// "It has that flag, and no quorum answers". `continueFrom` has the same effect on a voter.
+/// "It has that flag, and no quorum responds". `continueFrom` has the same effect on a voter.
 pub fn is_forced_without_a_quorum(facts: &Facts<'_>) -> Option<Action> {
     let cluster = cluster_to_force(facts).filter(|cluster| !has_quorum(facts, *cluster))?;
     Some(match facts.find(|told| told.activity == Activity::Waits { forces: true } && told.has_that_seat) {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use quorate_store::Member;
 
-/// The member to remove so that `members` get nearer to `names`. `running` has the ids of those that answer.
+/// The member to remove so that `members` get nearer to `names`. `running` has the ids of those that respond.
 pub fn surplus<'a>(members: &'a [Member], names: &[String], running: &[u64]) -> Result<Option<&'a Member>, String> {
     let (kept, others): (Vec<_>, Vec<_>) = members.iter().partition(|member| names.contains(&member.name));
     let runs = |member: &Member| running.contains(&member.id.0);

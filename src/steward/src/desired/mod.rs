@@ -1,7 +1,7 @@
 //! Brings a running cluster to its desired state. `decide` has the rules for `restore` and `continueFrom`.
 //!
-//! A platform changes the members' files one by one, so any file may be outdated. Therefore members and users are changed
-//! only while all members that answer want the same (`poll`); `passwords` has the rule for those. Each step can be repeated, and any member may take it.
+//! A platform changes the members' files one by one, so any file may be outdated. Therefore members and users are changed only while all members that
+//! respond want the same (`poll`); `passwords` has the rule for those. Each step can be repeated, and any member may take it.
 
 mod members;
 mod passwords;

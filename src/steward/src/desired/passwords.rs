@@ -2,7 +2,7 @@
 //!
 //! Files have no order, so the members supply it. A password needs a majority of the voters, and the members that have
 //! missed that change are never one. The replicated state also keeps the bcrypt hashes of the passwords that were replaced.
-//! Going back to one of them needs every member that answers.
+//! Going back to one of them needs every member that responds.
 //!
 //! Members compare a password by its *fingerprint*, which is derived from a bcrypt hash. So a guess costs as much as with
 //! the stored hash. The salt comes from the hash in force, if there is one, so that a guess also needs the database.

@@ -22,7 +22,7 @@ fn digest(value: &impl serde::Serialize) -> u64 {
     u64::from_be_bytes(Sha256::digest(json)[..8].try_into().expect("eight bytes")) | 1
 }
 
-/// The answers of the members.
+/// The responses of the members.
 pub struct Poll {
     own: u64,
     digests: (u64, u64),

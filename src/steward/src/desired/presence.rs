@@ -8,7 +8,7 @@ use quorate_runtime::clock;
 use crate::parts::Parts;
 use crate::wire::{self, Presence, Running};
 
-/// The time that a peer has to answer.
+/// The time that a peer has to respond.
 pub(super) const RESPONSE_LIMIT: Duration = Duration::from_secs(2);
 /// A member that is to stop serves for at least this time. Load balancers drop it meanwhile, and each peer that has not seen
 /// its notice has decided.
@@ -16,7 +16,7 @@ const NOTICE: Duration = Duration::from_secs(3);
 /// And for at most this time. A kubelet needs up to 90 s to bring a shorter list of members to the others.
 const STAYS_MAX: Duration = Duration::from_secs(150);
 
-/// The other members that answer.
+/// The other members that respond.
 pub async fn running_peers(parts: &Parts) -> Vec<Running> {
     let core = &parts.core;
     let urls = Vec::from_iter(ask::peers_of(&core.reader.view(), core.own).into_iter().flat_map(|peer| peer.urls));

@@ -1,4 +1,4 @@
-//! Asks the processes at all addresses that a member knows what they are, and puts their answers into `decide`'s terms.
+//! Asks the processes at all addresses that a member knows what they are, and puts that into `decide`'s terms.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use super::{Own, overlap, seat_of, voters};
 use crate::decide::{Activity, Peer, PeerResponse, Reason, Resident, Seat, Told};
 use crate::wire::{self, Refusal, Response, Running, Standing};
 
-/// The answers of one round. Both lists have the same order.
+/// The responses of one round. Both lists have the same order.
 #[derive(Default)]
 pub struct Around {
     pub peers: Vec<Peer>,
-    /// The URL at which each peer has answered, or its first one.
+    /// The URL at which each peer has responded, or its first one.
     pub responses: Vec<(String, Response)>,
 }
 

@@ -23,7 +23,7 @@ impl Starting<'_> {
         Ok(())
     }
 
-    /// Answers on the member's ports from now on.
+    /// Responds on the member's ports from now on.
     pub(super) fn show(&self) {
         let standing = self.own().response(self.volume.files, self.waits_for, self.process);
         self.mender.lobby.show(Some(("joining", wire::encode(&standing))));
@@ -43,7 +43,7 @@ impl Starting<'_> {
         if is_in_doubt || self.lock.is_some() {
             self.show();
         }
-        // Members that restart together do not answer each other yet, so their wait is short.
+        // Members that restart together do not respond to each other yet, so their wait is short.
         let is_in_a_hurry = self.volume.opened.is_some() && self.desired.is_none();
         let limit = if is_in_a_hurry { config.election_timeout() / 2 } else { config.peer_dial_timeout() };
         let callers = Vec::from_iter(mender.lobby.callers().into_keys());

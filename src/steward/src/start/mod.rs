@@ -152,7 +152,7 @@ struct Starting<'a> {
     volume: Volume,
     /// As it was when the volume was read.
     is_told_to_force: bool,
-    /// The answers of this round.
+    /// The responses of this round.
     around: Option<Around>,
     at_own_address: Resident,
     /// When the archive was asked, and what to restore or why nothing may be bootstrapped.
@@ -163,7 +163,7 @@ struct Starting<'a> {
     waits_for: Option<Reason>,
     rounds: Rounds,
     began_at: MonoTime,
-    /// Lets this process recognise its own answer.
+    /// Lets this process recognise its own response.
     process: u64,
 }
 
@@ -309,7 +309,7 @@ impl Starting<'_> {
         Ok(())
     }
 
-    /// Pauses before the next round. `refusals` are the answers to requests to join.
+    /// Pauses before the next round. `refusals` are the responses to requests to join.
     async fn wait(&mut self, reason: Reason, mut refusals: Vec<(String, Refusal)>) -> Result<Step, Failure> {
         self.hold_directory().await?;
         self.note_peer_in_the_way(reason).await?;

@@ -236,7 +236,7 @@ fn alone(host: usize, data: Data) -> Data {
     Data { members: std::array::from_fn(|at| if at == host { data.id } else { 0 }), learners: 0, unstarted: 0, ..data }
 }
 
-/// True if enough voters with whole files answer `host`, and have no other reason to wait.
+/// True if enough voters with whole files respond to `host`, and have no other reason to wait.
 fn has_quorum_at_hand(world: &World, host: usize) -> bool {
     let Volume { data: Some(own), record } = world.hosts[host].volume else { return false };
     let votes = |peer: &usize| {

@@ -167,7 +167,7 @@ impl Volume {
 pub enum Process {
     /// The machine is off, perhaps for ever.
     Down,
-    /// It answers nobody. A process that has ended is in this state, because its supervisor starts it again.
+    /// It does not respond. A process that has ended is in this state, because its supervisor starts it again.
     Starting,
     Waiting(Reason),
     Running {

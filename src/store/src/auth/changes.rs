@@ -1,4 +1,4 @@
-//! How log entries change users and roles, and what they answer.
+//! How log entries change users and roles, and their outcomes.
 //!
 //! Requests that only read users and roles go through the log, too, as in etcd. Most requests need the role `root`.
 //! Every user may read their own user record and their own roles.
@@ -19,7 +19,7 @@ use super::rights::info_of;
 use super::{Auth, AuthInfo, ROOT, has_no_password, permission_order};
 use crate::sync::Arc;
 
-/// The answer to an entry about users and roles.
+/// The response to an entry about users and roles.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AuthOutcome {
     /// The change was made, or there was nothing to change.

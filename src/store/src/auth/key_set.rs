@@ -10,7 +10,7 @@ pub(super) const OPEN_END: &[u8] = &[0];
 /// A set of keys, made of ranges.
 ///
 /// Clients may send a range that ends before it begins. Such a range has no keys, so both "covered" and "not covered"
-/// would be correct. But all members must give the same answer, because the answer decides whether the other operations
+/// would be correct. But all members must get the same result, because it decides whether the other operations
 /// of the same transaction are applied. etcd searches a red-black tree, and for such a range the result depends on the
 /// tree's shape. So this is the same tree (Cormen et al., *Introduction to Algorithms*, chapters 13.3 and 14.3), and
 /// the ranges must be added in etcd's order.

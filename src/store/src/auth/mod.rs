@@ -6,7 +6,7 @@
 //! refuse the request.
 //!
 //! - `changes` applies the entries about users and roles.
-//! - `rights` decides who may do what. Members ask it when they apply an entry, and before they answer a read.
+//! - `rights` decides who may do what. Members ask it when they apply an entry, and before they serve a read.
 //! - `key_set` is a set of keys that consists of ranges.
 //! - `permission_order` keeps the permissions of a role in etcd's order.
 //! - `record` is the form in the database.

@@ -1,6 +1,6 @@
 //! Decides which requests a user may make.
 //!
-//! The checks and their order are etcd's. A member makes them in two places: before it answers a read, and when it
+//! The checks and their order are etcd's. A member makes them in two places: before it serves a read, and when it
 //! applies an entry. When an entry is applied, the state is the same on all members, and so is the result.
 
 use std::ops::Bound;

@@ -1,4 +1,4 @@
-//! Limits what one read of keys may take: memory for its answer, and on a reactor also the disk and the processor.
+//! Limits what one read of keys may take: memory for its response, and on a reactor also the disk and the processor.
 
 use std::cell::Cell;
 
@@ -22,7 +22,7 @@ pub(crate) struct ReadLimits {
 }
 
 impl ReadLimits {
-    /// For a thread that may block: only the rows of the answer are limited.
+    /// For a thread that may block: only the rows of the response are limited.
     pub(crate) fn of_room(room_bytes: usize) -> Self {
         Self {
             room_bytes: Cell::new(room_bytes),

@@ -9,8 +9,8 @@
 //! - **Read.** `range` finds the rows in the index, and reads them from memory or from the database.
 //! - **Nobody waits for the disk on a reactor.** A read is first tried with what is in memory (`limits`), and repeated on
 //!   a worker if that is not enough. An entry has a worker read what decides its effect (`lookahead`), and leaves what
-//!   only its answer needs to its caller (`unread`).
-//! - **A large answer is never whole.** The worker only lists its rows (`row_list`), and they are read as they are sent.
+//!   only its response needs to its caller (`unread`).
+//! - **A large response is never whole.** The worker only lists its rows (`row_list`), and each is read as it is sent.
 //! - **Compaction.** Reads below the compacted revision are refused at once. The rows that no read can reach any more
 //!   are deleted later, in slices (`compact`).
 
@@ -54,8 +54,8 @@ impl<'a> KeySnapshot<'a> {
         Self { index, rows, revision, compacted, limits: None }
     }
 
-    /// Calls `read` with these keys. `None` if it has exceeded `limits`: it has stopped early then, so neither its answer
-    /// nor its error means anything.
+    /// Calls `read` with these keys. `None` if it has exceeded `limits`: it has stopped early then, so neither its
+    /// response nor its error means anything.
     pub(crate) fn within<A, E>(
         self,
         limits: ReadLimits,
@@ -71,7 +71,7 @@ impl<'a> KeySnapshot<'a> {
         KeptKeys { index: index.clone(), rows: rows.clone(), revision, compacted }
     }
 
-    /// Reserves room for one row of an answer. False if the limits are exceeded.
+    /// Reserves room for one row of a response. False if the limits are exceeded.
     fn take_room(&self, row_bytes: usize) -> bool {
         self.limits.is_none_or(|limits| limits.take_room(row_bytes))
     }

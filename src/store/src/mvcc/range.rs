@@ -1,4 +1,4 @@
-//! Answers range requests.
+//! Serves range requests.
 //!
 //! The order of the steps is etcd's, because clients can notice it:
 //!
@@ -33,7 +33,7 @@ use super::revision::RowRevision;
 use super::row_list::{ListCost, RowList};
 use crate::error::{ReadError, StoreError};
 
-/// Answers a range request. The header contains only the current revision.
+/// Responds to a range request. The header contains only the current revision.
 pub(crate) fn range(snapshot: &KeySnapshot<'_>, request: &RangeRequest) -> Result<RangeResponse, ReadError> {
     if request.revision > snapshot.revision {
         return Err(Error::FutureRev.into());
@@ -97,7 +97,7 @@ pub(crate) fn cost(snapshot: &KeySnapshot<'_>, request: &RangeRequest) -> ListCo
     ListCost::of(if request.count_only { 0 } else { count.min(RangePlan::of(request).take_max) })
 }
 
-/// What [`list`] takes besides its [`cost`]: keys without values stand in the answer itself. Walks the index.
+/// What [`list`] takes besides its [`cost`]: keys without values stand in the response itself. Walks the index.
 pub(crate) fn key_bytes(snapshot: &KeySnapshot<'_>, request: &RangeRequest) -> usize {
     /// The revisions and the version of a key, as they are encoded and allocated.
     const FIELDS_BYTES: usize = 32;
@@ -112,7 +112,7 @@ pub(crate) fn key_bytes(snapshot: &KeySnapshot<'_>, request: &RangeRequest) -> u
     bytes
 }
 
-/// Answers as [`range`] does, but adds rows with values to `list` instead of the answer. Holds two values at most.
+/// Responds as [`range`] does, but adds rows with values to `list` instead of the response. Holds two values at most.
 pub(crate) fn list(
     snapshot: &KeySnapshot<'_>,
     request: &RangeRequest,
@@ -319,7 +319,7 @@ impl RangePlan {
     }
 }
 
-/// Collects the rows of an answer.
+/// Collects the rows of a response.
 struct RangeCollector<'a> {
     snapshot: &'a KeySnapshot<'a>,
     plan: &'a RangePlan,

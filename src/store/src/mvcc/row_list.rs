@@ -1,7 +1,7 @@
-//! The rows of an answer that are chosen and measured, but not read yet.
+//! The rows of a response that are chosen and measured, but not read yet.
 //!
-//! A list takes 16 bytes for a row of any size. So the API can tell a client the length of an answer, and then read its
-//! rows piece by piece as the client takes them. A list holds no key index.
+//! A list takes 16 bytes for a row of any size. So the API can tell a client the length of a response, and then read
+//! its rows piece by piece as the client takes them. A list holds no key index.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -16,7 +16,7 @@ use crate::response::Response;
 use crate::row_reader::{ListShape, RowReader};
 use crate::rows::Rows;
 
-/// Rows in the order in which an answer has them.
+/// Rows in the order in which a response has them.
 pub struct RowList {
     rows: Rows,
     /// A compaction up to this revision deletes none of the listed rows.
@@ -156,7 +156,7 @@ impl RowList {
         self.listed.iter().map(move |row| reader.get(row.revision(), row.len as usize))
     }
 
-    /// Reads all rows into the answer for which they were listed. Blocks on the disk.
+    /// Reads all rows into the response for which they were listed. Blocks on the disk.
     pub fn fill(&self, response: &mut impl KeyResponse) -> Result<(), StoreError> {
         self.fill_from(&mut 0, &mut self.read().collect::<Result<Vec<_>, _>>()?.into_iter(), response.as_response());
         Ok(())
@@ -177,26 +177,26 @@ impl RowList {
     }
 }
 
-/// An answer that may have rows.
+/// A response that may have rows.
 pub enum ResponseMut<'a> {
-    /// The answer to a range.
+    /// The response to a range.
     Range(&'a mut RangeResponse),
-    /// The answer to a put.
+    /// The response to a put.
     Put(&'a mut PutResponse),
-    /// The answer to a delete.
+    /// The response to a delete.
     Delete(&'a mut DeleteRangeResponse),
-    /// The answer to a transaction.
+    /// The response to a transaction.
     Txn(&'a mut TxnResponse),
 }
 
 impl<'a> ResponseMut<'a> {
-    /// The answers to the operations of a transaction.
+    /// The responses to the operations of a transaction.
     pub(super) fn of_txn(txn: &'a mut TxnResponse) -> impl Iterator<Item = Self> {
         txn.responses.iter_mut().filter_map(|op| op.response.as_mut()).map(KeyResponse::as_response)
     }
 }
 
-/// The answer to a range, a put, a delete or a transaction.
+/// The response to a range, a put, a delete or a transaction.
 pub trait KeyResponse {
     /// Tells which of them it is.
     fn as_response(&mut self) -> ResponseMut<'_>;
@@ -225,7 +225,7 @@ impl KeyResponse for OpResponse {
     }
 }
 
-/// Only for the answer to an entry that has left something unread.
+/// Only for the response to an entry that has left something unread.
 impl KeyResponse for Response {
     fn as_response(&mut self) -> ResponseMut<'_> {
         match self {

@@ -166,12 +166,12 @@ fn check_along(state: &StoreState, request: &TxnRequest, path: &mut BranchPath) 
     Ok(())
 }
 
-/// Answers a read-only transaction.
+/// Serves a read-only transaction.
 pub(crate) fn read(snapshot: &KeySnapshot<'_>, request: &TxnRequest) -> Result<TxnResponse, ReadError> {
     read_with(snapshot, request, |_, request| range(snapshot, request))
 }
 
-/// Answers a read-only transaction. `range` answers each of its ranges, and gets its number.
+/// Serves a read-only transaction. `range` responds to each of its ranges, and gets its number.
 pub(crate) fn read_with(
     snapshot: &KeySnapshot<'_>,
     request: &TxnRequest,
@@ -198,7 +198,7 @@ pub(crate) fn ranges_of(ops: &[RequestOp]) -> impl Iterator<Item = &RangeRequest
     })
 }
 
-/// A transaction or a nested transaction that is being executed, with its remaining operations and its answer so far.
+/// A transaction or a nested transaction that is being executed, with its remaining operations and its response so far.
 struct TxnLevel {
     ops: vec::IntoIter<RequestOp>,
     response: TxnResponse,
@@ -244,13 +244,13 @@ impl TxnExecution {
         let succeeded = self.path.next();
         let ops = if succeeded { request.success } else { request.failure };
         let responses = Vec::with_capacity(ops.len());
-        // The header of a nested answer stays empty. That of the outermost answer gets its revision at the end.
+        // The header of a nested response stays empty. That of the outermost response gets its revision at the end.
         let header = Some(ResponseHeader::default());
         self.levels.push(TxnLevel { ops: ops.into_iter(), response: TxnResponse { header, succeeded, responses } });
     }
 
-    /// Executes operations until deletes and ranges have used up `budget_rows`. Returns the answer once all operations
-    /// are done.
+    /// Executes operations until deletes and ranges have used up `budget_rows`. Returns the response once all
+    /// operations are done.
     pub(crate) fn step(
         &mut self,
         state: &mut StoreState,

@@ -1,4 +1,4 @@
-//! The parts of a write's answer that were not in memory, or are large: previous values, and the ranges of a transaction.
+//! The parts of a write's response that were not in memory, or are large: previous values, and a transaction's ranges.
 //!
 //! They change no state, so the entry does not wait for them. Only the member whose client has asked reads them, on a
 //! worker. Each part keeps the keys as they were at its place in the entry.
@@ -16,13 +16,13 @@ use crate::error::{ReadError, StoreError};
 use crate::response::Response;
 use crate::rows::Rows;
 
-/// What the answer to one operation lacks.
+/// What the response to one operation lacks.
 pub(crate) enum UnreadPart {
     Previous(Rows, Vec<RowRevision>),
     Range(KeptKeys, Box<RangeRequest>),
 }
 
-/// What the answer to an entry lacks; see [`Store::take_unread`](crate::Store::take_unread).
+/// What the response to an entry lacks; see [`Store::take_unread`](crate::Store::take_unread).
 #[derive(Default)]
 pub struct UnreadResponse {
     /// Each part with the number of its operation. Ranges, puts and deletes are numbered as they are executed.
@@ -55,7 +55,7 @@ impl UnreadResponse {
         })
     }
 
-    /// What [`UnreadAnswer::list`] takes.
+    /// What [`UnreadResponse::list`] takes.
     pub fn cost(&self) -> ListCost {
         let cost = |(_, part): &(u32, UnreadPart)| match part {
             UnreadPart::Previous(_, revisions) => ListCost::of(revisions.len()),
@@ -64,7 +64,7 @@ impl UnreadResponse {
         self.parts.iter().map(cost).sum()
     }
 
-    /// What [`UnreadAnswer::list`] takes besides, for keys without values. Walks the index.
+    /// What [`UnreadResponse::list`] takes besides, for keys without values. Walks the index.
     pub fn key_bytes(&self) -> usize {
         let key_bytes = |(_, part): &(u32, UnreadPart)| match part {
             UnreadPart::Previous(..) => 0,
@@ -73,12 +73,12 @@ impl UnreadResponse {
         self.parts.iter().map(key_bytes).sum()
     }
 
-    /// Completes `response`, which is the entry's answer. Blocks on the disk.
+    /// Completes `response`, which is the entry's response. Blocks on the disk.
     pub fn fill(self, response: &mut Response) -> Result<(), StoreError> {
         self.list(response)?.fill(response)
     }
 
-    /// Completes `response`, which is the entry's answer, except for the rows in the returned list. Blocks on the disk.
+    /// Completes `response`, which belongs to the entry, except for the rows in the returned list. Blocks on the disk.
     pub fn list(&self, response: &mut impl KeyResponse) -> Result<RowList, StoreError> {
         mark!("answer_read_after_its_entry");
         let mut ranges = Vec::new();
@@ -107,7 +107,7 @@ impl UnreadResponse {
     }
 }
 
-/// Adds an element for each operation: its answer if it is a range.
+/// Adds an element for each operation: its response if it is a range.
 fn flatten<'a>(response: ResponseMut<'a>, ranges: &mut Vec<Option<&'a mut RangeResponse>>) {
     match response {
         ResponseMut::Range(range) => ranges.push(Some(range)),

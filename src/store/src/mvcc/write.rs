@@ -37,7 +37,7 @@ pub(crate) struct EntryWrites {
     count: u32,
     /// The operations that the entry has done.
     done: Operations,
-    /// The number of ranges, puts and deletes that are answered.
+    /// The number of ranges, puts and deletes that have their responses.
     served: u32,
     kept: KeptRows,
 }
@@ -48,7 +48,7 @@ impl EntryWrites {
         Self { begin: state.revision, count: 0, done: Operations::default(), served: 0, kept }
     }
 
-    /// The revision for reads inside the entry and for its answers.
+    /// The revision for reads inside the entry and for its responses.
     pub(crate) fn revision(&self) -> i64 {
         if self.count == 0 { self.begin } else { self.begin + 1 }
     }
@@ -71,7 +71,7 @@ impl EntryWrites {
         row
     }
 
-    /// Notes that an operation is answered, and what its answer lacks.
+    /// Notes that an operation has its response, and what that lacks.
     fn respond(&mut self, state: &mut StoreState, unread: Option<UnreadPart>) {
         if let Some(part) = unread {
             state.unread.add(self.begin, self.served, part);
@@ -79,7 +79,7 @@ impl EntryWrites {
         self.served += 1;
     }
 
-    /// Answers a range whose revision was checked. Also returns the number of keys that it may have looked at.
+    /// Responds to a range whose revision was checked. Also returns the number of keys that it may have looked at.
     pub(crate) fn range(
         &mut self,
         state: &mut StoreState,
@@ -95,8 +95,8 @@ impl EntryWrites {
         Ok((read.unwrap_or_default(), looked_at))
     }
 
-    /// Answers a put or a delete with the previous values in `rows`. Returns the value if there is only one, and it is in
-    /// memory. Otherwise they stay unread.
+    /// Responds to a put or a delete with the previous values in `rows`. Returns the value if there is only one, and it
+    /// is in memory. Otherwise they stay unread.
     fn respond_with_previous(&mut self, state: &mut StoreState, rows: &[RowRevision]) -> Option<Bytes> {
         let kv = if let [row] = rows { state.rows.in_memory(*row) } else { None };
         let is_unread = kv.is_none() && !rows.is_empty();
@@ -211,7 +211,7 @@ pub(crate) struct RangeDelete {
     /// The key at which the next slice begins; `None` for the start of the range.
     next_key: Option<Vec<u8>>,
     deleted: i64,
-    /// The rows of the deleted keys, if the answer has their values.
+    /// The rows of the deleted keys, if the response has their values.
     previous: Vec<RowRevision>,
 }
 
@@ -226,7 +226,7 @@ impl RangeDelete {
         !self.request.range_end.is_empty()
     }
 
-    /// Deletes up to `budget_rows` keys. Returns the answer once all keys of the range are deleted.
+    /// Deletes up to `budget_rows` keys. Returns the response once all keys of the range are deleted.
     pub(crate) fn step(
         &mut self,
         state: &mut StoreState,

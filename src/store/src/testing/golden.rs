@@ -1,4 +1,4 @@
-//! Runs the golden scripts in `golden`, except those for watches. They show entries, answers, and the bytes in the
+//! Runs the golden scripts in `golden`, except those for watches. They show entries, responses, and the bytes in the
 //! database.
 //!
 //! | command | does |

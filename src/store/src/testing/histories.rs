@@ -1,5 +1,5 @@
 //! Random histories: puts, deletes, compactions, jobs, crashes and restarts in any order. After each step the store
-//! must answer as the model does.
+//! must respond as the model does.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -380,7 +380,7 @@ impl ComparedStore {
         self.recover(TestBench { disk, options, store, now });
     }
 
-    /// Replays the log from the entry after which the file ends. The answers must be the same as before.
+    /// Replays the log from the entry after which the file ends. The responses must be the same as before.
     fn recover(&mut self, bench: TestBench) {
         self.bench = Some(bench);
         let applied = self.bench().store.applied().0;

@@ -1,4 +1,4 @@
-//! Exports views as snapshots, imports them into other stores, and compares the answers.
+//! Exports views as snapshots, imports them into other stores, and compares the responses.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -88,7 +88,7 @@ fn hash(view: &View, revision: i64) -> Result<HashKv, quorate_types::Error> {
     })
 }
 
-/// Compares all answers of two views, except the hashes that compactions have left.
+/// Compares all responses of two views, except the hashes that compactions have left.
 fn check_alike(copy: &View, original: &View) {
     assert_eq!(copy.applied(), original.applied());
     assert_eq!(copy.revision(), original.revision());

@@ -1,4 +1,4 @@
-//! Keys of the v2 API: the answers of etcd, restarts, snapshots, expirations and watches.
+//! Keys of the v2 API: the responses of etcd, restarts, snapshots, expirations and watches.
 
 use std::io::{BufRead as _, BufReader};
 use std::pin::pin;

@@ -1,5 +1,5 @@
 //! The state that is checked before each request of the v2 API is served: whether clients must log in, and which
-//! members can read v2 entries. [`StoreReader`](crate::StoreReader) answers from it.
+//! members can read v2 entries. [`StoreReader`](crate::StoreReader) responds from it.
 //!
 //! The store publishes this state separately from views, and only when it changes. So a request neither waits for the
 //! writer's lock nor makes a view.

@@ -24,14 +24,14 @@ pub const READERS_PATH: &str = "/0/v2_readers";
 /// dates.
 const FIRST_EXPIRATION: i64 = 946_684_800_000_000_000;
 
-/// The answer to an entry about v2 keys.
+/// The response to an entry about v2 keys.
 #[derive(Clone, Debug, PartialEq)]
 pub enum V2Outcome {
     /// The event that describes the change.
     Event(Box<Event>),
     /// The request was refused, and has changed nothing.
     Refused(Error),
-    /// The entry has no answer of its own. For a read, the caller reads the published state.
+    /// The entry has no response of its own. For a read, the caller reads the published state.
     Done,
 }
 

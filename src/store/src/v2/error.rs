@@ -1,5 +1,5 @@
 //! The errors of the v2 API. The v2 store refuses requests with them, and the API (`v2::error` in `src/api`) turns them
-//! into HTTP answers.
+//! into HTTP responses.
 
 use std::fmt;
 
@@ -80,7 +80,7 @@ error_codes! {
     RefreshValue = 211, "Value provided on refresh";
     /// A refresh needs a time to live.
     RefreshTtlRequired = 212, "A TTL must be provided on refresh";
-    /// The cluster has not answered, or has refused the request.
+    /// The cluster has not responded, or has refused the request.
     RaftInternal = 300, "Raft Internal Error";
     /// There is no leader.
     LeaderElect = 301, "During Leader Election";

@@ -84,7 +84,7 @@ pub struct Node {
     pub created_index: u64,
 }
 
-/// The answer to a successful request. A watcher gets the same event.
+/// The response to a successful request. A watcher gets the same event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
     /// The kind of the operation.

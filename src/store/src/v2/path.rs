@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-/// The maximum number of names in a path. Answers nest as deep as paths do, and a program that parses an answer needs
-/// stack space for each level.
+/// The maximum number of names in a path. Responses nest as deep as paths do, and a program that parses a response
+/// needs stack space for each level.
 pub const LEVELS_MAX: usize = 500;
 
 /// The longest path. A snapshot file cannot hold a longer one.

@@ -57,7 +57,7 @@ impl Removal {
         Self { current: Some(NodeRemoval::new(state, action, path, record, index, now)), expired_at: None }
     }
 
-    /// Removes the next nodes. Returns the answer once all are removed.
+    /// Removes the next nodes. Returns the response once all are removed.
     pub(super) fn step(&mut self, state: &mut V2State) -> Result<Option<V2Outcome>, StoreError> {
         let mut budget = tunable!("apply-slice-rows", SLICE_ROWS, 1..=50);
         loop {

@@ -1,7 +1,7 @@
 //! Counts requests, for `/v2/stats/store`. `apply` and `removal` count writes, and `state` and `admission` count reads.
 //!
 //! The counts are this member's own. They begin at 0 when it starts. A write counts on every member that applies it.
-//! A read, and a write that is refused before it enters the log, count only on the member that answers.
+//! A read, and a write that is refused before it enters the log, count only on the member that responds.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

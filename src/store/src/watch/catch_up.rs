@@ -3,7 +3,7 @@
 //!
 //! A *cursor* reads the history once for a group of watchers that need it from about the same revision on. Each turn of
 //! a cursor reads a few rows from the newest state, and then drops that state. So no old view of the database is kept,
-//! however long the history is. The events for each watcher are collected in its batch. A batch becomes an answer when
+//! however long the history is. The events for each watcher are collected in its batch. A batch becomes a response when
 //! it has 1000 revisions (etcd's number), when it has enough bytes, or when the cursor has reached the current
 //! revision. Then the group is in step.
 //!
@@ -32,7 +32,7 @@ const LONG_CURSORS_MAX: usize = 3;
 /// Watchers whose next revisions differ by less than this number share a cursor.
 const NEAR_REVISIONS: i64 = if cfg!(test) { 20 } else { 10_000 };
 
-/// The events collected for the next answer to a watcher.
+/// The events collected for the next response to a watcher.
 #[derive(Debug, Default)]
 struct EventBatch {
     events: Vec<Arc<Event>>,
@@ -259,7 +259,7 @@ impl WatchHub {
         }
     }
 
-    /// Queues the batch of a watcher as an answer. False if its stream has no room. Then the watcher has left the
+    /// Queues the batch of a watcher as a response. False if its stream has no room. Then the watcher has left the
     /// cursor without these events, and is stalled.
     fn tell_batch(&mut self, cursor: &mut HistoryCursor, watcher: usize) -> bool {
         let batch = std::mem::take(cursor.watchers.get_mut(&watcher).expect("the watcher is on this cursor"));

@@ -113,7 +113,7 @@ impl Events {
         Self(events.into())
     }
 
-    /// The approximate size of these events in an answer.
+    /// The approximate size of these events in a response.
     pub(super) fn bytes(&self, with_previous: bool) -> usize {
         self.iter().map(|event| event.kv.len() + if with_previous { event.prev_kv.len() } else { 0 }).sum()
     }

@@ -2,7 +2,7 @@
 //!
 //! Pending rows come from memory, and others from the database. The rows for watchers in step are usually pending. Rows
 //! that no watcher wants are not copied. A revision is always read completely, because a watcher gets all events of a
-//! revision in one answer.
+//! revision in one response.
 //!
 //! The previous values are looked up in the writer's own index, under its lock, and once for all writes of a step. A
 //! view would work too, but after each view the writer must copy the parts of the index that it changes next.
@@ -221,8 +221,8 @@ fn previous_of(
 }
 
 impl StoreReader {
-    /// Lists the previous values that `answers` lack. Also returns a length for each of
-    /// [their events](WatchAnswer::lacking_previous). As in etcd, a value that is compacted by now is left out: its length
+    /// Lists the previous values that `responses` lack. Also returns a length for each of
+    /// [their events](HubResponse::lacking_previous). As in etcd, a value that is compacted by now is left out: its length
     /// is 0. Blocks on the disk.
     pub fn list_previous(&self, responses: &[HubResponse]) -> Result<(Vec<usize>, RowList), StoreError> {
         mark!("stream_reads_previous_values");

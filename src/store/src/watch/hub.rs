@@ -40,7 +40,7 @@ pub struct NewWatch {
     pub with_previous: bool,
     /// Send progress notifications when the watch has had no events for some time.
     pub progress_notify: bool,
-    /// The client accepts a large answer in fragments.
+    /// The client accepts a large response in fragments.
     pub fragment: bool,
     /// The watch must be refused with this error, because the client may not watch these keys.
     pub forbidden: Option<Error>,
@@ -169,7 +169,7 @@ impl WatchHub {
         self.progress_due.retain(|(due, _)| *due != stream);
     }
 
-    /// Creates a watch. The queued answer says whether it was created or refused.
+    /// Creates a watch. The queued response says whether it was created or refused.
     pub fn create(&mut self, reader: &StoreReader, stream: StreamId, asked: NewWatch) -> Result<(), StoreError> {
         let recent = reader.recent();
         self.advance(reader, &recent)?;
@@ -224,7 +224,7 @@ impl WatchHub {
         Ok(())
     }
 
-    /// Ends a watch. An unknown `watch_id` gets no answer.
+    /// Ends a watch. An unknown `watch_id` gets no response.
     pub fn cancel(&mut self, reader: &StoreReader, stream: StreamId, watch_id: i64) {
         if let Some(watcher) = self.streams[stream.0].watchers.remove(&watch_id) {
             self.remove(watcher);
@@ -233,8 +233,8 @@ impl WatchHub {
         }
     }
 
-    /// Answers a client that asks for the progress of all its watches together. There is an answer only if all of them
-    /// are in step and have started.
+    /// Responds to a client that asks for the progress of all its watches together. There is a response only if all of
+    /// them are in step and have started.
     pub fn request_progress(&mut self, reader: &StoreReader, stream: StreamId) -> Result<(), StoreError> {
         let recent = reader.recent();
         self.advance(reader, &recent)?;
@@ -298,7 +298,7 @@ impl WatchHub {
         }
     }
 
-    /// Moves answers from the queue of a stream to `taken`, until `taken` has `answers_max` answers or `bytes_max`
+    /// Moves responses from the queue of a stream to `taken`, until `taken` has `responses_max` responses or `bytes_max`
     /// bytes of events were moved. Call it again once they are sent, until it moves nothing. Stalled watchers may continue
     /// then, so call [`WatchHub::has_work`] afterwards.
     pub fn take(&mut self, stream: StreamId, responses_max: usize, bytes_max: usize, taken: &mut Vec<HubResponse>) {
@@ -348,7 +348,7 @@ impl WatchHub {
         std::mem::take(&mut self.woken)
     }
 
-    /// The size of all events that still exist: in queues, in batches, and in answers that were taken and not yet
+    /// The size of all events that still exist: in queues, in batches, and in responses that were taken and not yet
     /// dropped.
     pub fn held_bytes(&self) -> usize {
         self.held.bytes()
@@ -468,7 +468,7 @@ impl WatchHub {
         }
     }
 
-    /// Queues an answer with the events that pass the watcher's filters. Does nothing if none passes. False if the
+    /// Queues a response with the events that pass the watcher's filters. Does nothing if none passes. False if the
     /// stream has no room.
     pub(super) fn tell(&mut self, watcher: usize, events: Events, revision: i64) -> bool {
         let to = &self.watchers[watcher];
@@ -485,13 +485,13 @@ impl WatchHub {
         true
     }
 
-    /// True if the watcher's stream can take another answer.
+    /// True if the watcher's stream can take another response.
     pub(super) fn has_room(&self, watcher: usize) -> bool {
         self.takes_events(self.watchers[watcher].stream, self.room())
     }
 
     /// True if the stream's queue is within `room`. While the hub is full, the stream must also have sent all that it
-    /// took. Otherwise each stream whose client has stopped would keep one more answer.
+    /// took. Otherwise each stream whose client has stopped would keep one more response.
     fn takes_events(&self, stream: StreamId, room: QueueRoom) -> bool {
         let stream = &self.streams[stream.0];
         stream.has_room(room) && !(stream.is_sending && self.is_full())
@@ -509,7 +509,7 @@ impl WatchHub {
         QueueRoom { responses: self.limits.stream_responses_max, bytes: self.limits.stream_bytes_max }
     }
 
-    /// Queues an answer without checking for room, and records the stream as woken if its queue was empty.
+    /// Queues a response without checking for room, and records the stream as woken if its queue was empty.
     pub(super) fn push(&mut self, stream: StreamId, response: HubResponse) {
         if self.streams[stream.0].push(response) {
             self.woken.push(stream);
@@ -535,8 +535,8 @@ impl WatchHub {
         self.streams[self.watchers[watcher].stream.0].stalled.insert(watcher);
     }
 
-    /// Ends a watcher because its next revision is compacted. If its stream has no room for that answer, the watcher is
-    /// stalled instead.
+    /// Ends a watcher because its next revision is compacted. If its stream has no room for that response, the watcher
+    /// is stalled instead.
     pub(super) fn end_compacted(&mut self, watcher: usize, compact_revision: i64) {
         if bug!("slow-watcher-skips-what-was-compacted") {
             self.watchers[watcher].next_revision = self.revision + 1;

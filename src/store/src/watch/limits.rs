@@ -3,16 +3,16 @@
 /// Limits for the memory of a hub, and for the work of one step.
 #[derive(Clone, Copy, Debug)]
 pub struct WatchLimits {
-    /// The number of answers that may wait on a stream. A watcher that needs one more stalls.
+    /// The number of responses that may wait on a stream. A watcher that needs one more stalls.
     pub stream_responses_max: usize,
     /// The size of the events that may wait on a stream, in bytes.
     pub stream_bytes_max: usize,
     /// The limit for all events of the hub and its siblings that still exist, in bytes. Above it, a stream gets a new
-    /// answer only if its queue is empty and its last take got nothing.
+    /// response only if its queue is empty and its last take got nothing.
     pub held_bytes_max: usize,
-    /// The maximum number of revisions in one answer to a watcher that catches up. This is etcd's number.
+    /// The maximum number of revisions in one response to a watcher that catches up. This is etcd's number.
     pub response_revisions_max: usize,
-    /// An answer to a watcher that catches up ends with the revision in which its events reach this size in bytes.
+    /// A response to a watcher that catches up ends with the revision in which its events reach this size in bytes.
     pub response_bytes_max: usize,
     /// The number of watchers that share a cursor.
     pub cursor_watchers_max: usize,

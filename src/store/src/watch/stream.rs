@@ -1,5 +1,5 @@
-//! One stream of a hub: its watches by id, and the queue of answers. `hub` fills the queue, and the member takes the
-//! answers from it in the same order.
+//! One stream of a hub: its watches by id, and the queue of responses. `hub` fills the queue, and the member takes the
+//! responses from it in the same order.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -7,7 +7,7 @@ use quorate_types::Error;
 
 use super::event::{Event, Events};
 
-/// An answer on a stream.
+/// A response on a stream.
 #[derive(Clone, Debug)]
 pub enum HubResponse {
     /// A watch was created.
@@ -56,13 +56,13 @@ pub enum HubResponse {
         events: Events,
         /// Send the previous key-value with each event.
         with_previous: bool,
-        /// The client accepts a large answer in fragments.
+        /// The client accepts a large response in fragments.
         fragment: bool,
     },
 }
 
 impl HubResponse {
-    /// The number of events in this answer.
+    /// The number of events in this response.
     pub fn events(&self) -> usize {
         match self {
             HubResponse::Events { events, .. } => events.len(),
@@ -107,7 +107,7 @@ pub(super) struct QueueRoom {
     pub(super) bytes: usize,
 }
 
-/// One watch stream of a client: its watchers, and the queue of its answers.
+/// One watch stream of a client: its watchers, and the queue of its responses.
 #[derive(Debug, Default)]
 pub(super) struct HubStream {
     /// The watchers by the id that the client knows.
@@ -116,7 +116,7 @@ pub(super) struct HubStream {
     next_id: i64,
     /// The watchers that are stalled because this queue is full.
     pub(super) stalled: BTreeSet<usize>,
-    /// True from a take that got answers until a take that got none. The client may have stopped reading then.
+    /// True from a take that got responses until a take that got none. The client may have stopped reading then.
     pub(super) is_sending: bool,
     queue: VecDeque<HubResponse>,
     queued_bytes: usize,
@@ -142,7 +142,7 @@ impl HubStream {
         self.queue.is_empty() || (self.queue.len() < room.responses && self.queued_bytes < room.bytes)
     }
 
-    /// Queues an answer. True if the queue was empty before.
+    /// Queues a response. True if the queue was empty before.
     pub(super) fn push(&mut self, response: HubResponse) -> bool {
         let was_empty = self.queue.is_empty();
         self.queued_events += response.events();
@@ -151,7 +151,7 @@ impl HubStream {
         was_empty
     }
 
-    /// Takes the oldest answer from the queue.
+    /// Takes the oldest response from the queue.
     pub(super) fn pop(&mut self) -> Option<HubResponse> {
         let response = self.queue.pop_front()?;
         self.queued_events -= response.events();

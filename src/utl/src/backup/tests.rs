@@ -86,7 +86,7 @@ fn a_member_that_dies_during_the_backup_leaves_no_copy_and_no_request() {
     run(|rt| async move {
         write_member(&rt, &from, MemberHistory::default()).await;
         let (before, lock) = (files_in(&from), offline::lock(&rt, &from).unwrap());
-        // The second branch runs when the first one waits for the answer.
+        // The second branch runs when the first one waits for the response.
         let error = select! {
             biased;
             copied = copy(&rt, &from, &to) => copied.unwrap_err(),

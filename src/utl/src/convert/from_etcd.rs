@@ -345,7 +345,7 @@ impl Source for EtcdMember {
         if leaves_others || self.members().iter().all(|member| member.id != self.identity.member) {
             return None;
         }
-        // A new cluster has version 3.0 until all its members have answered.
+        // A new cluster has version 3.0 until all its members have responded.
         let version = self.newest_membership.cluster_version().and_then(Release::of).filter(|of| *of != Release(3, 0));
         match version {
             Some(version) if version < OLDEST_ETCD => Some(Incompatible::Etcd(format!(

@@ -15,7 +15,7 @@ use quorate_types::MemberId;
 use crate::failure::{Failure, Outcome};
 use crate::migrate::Release;
 
-/// How long a member may take to answer.
+/// How long a member may take to respond.
 const ASK_LIMIT: Duration = Duration::from_secs(2);
 
 /// The oldest etcd that can be in one cluster with Quorate.

@@ -2,7 +2,7 @@
 //! they were acknowledged.
 //!
 //! All entries count, because the commit index in the WAL may lag too. One that was not committed has a client that got no
-//! answer.
+//! response.
 
 use std::path::Path;
 

@@ -109,7 +109,7 @@ pub enum End {
     #[default]
     Open,
     Served,
-    /// The write took effect, and the incident dropped its answer.
+    /// The write took effect, and the incident dropped its response.
     ResponseLost,
     /// The member or the connection has ended it.
     Failed(String),
@@ -137,14 +137,14 @@ pub struct Call {
     pub otherwise: Effect,
     pub comparison_failed: bool,
     pub watched: Option<Keys>,
-    /// The revision in the request, and the one in the header of the first answer.
+    /// The revision in the request, and the one in the header of the first response.
     pub asked_revision: i64,
     pub told_revision: i64,
     /// When the watch got its last event.
     pub event_at: Option<Duration>,
     pub is_serializable: bool,
     pub requires_leader: bool,
-    /// The lease that it grants, renews or revokes, and the seconds that the answer gives it.
+    /// The lease that it grants, renews or revokes, and the seconds that the response gives it.
     pub lease: i64,
     pub ttl: i64,
 }
@@ -176,7 +176,7 @@ struct Stream {
     requires_leader: bool,
     deadline: Option<Duration>,
     resumes: bool,
-    /// The requests without an answer, in order.
+    /// The requests without a response, in order.
     waiting: VecDeque<usize>,
     /// The watches that were created, by their ids.
     watches: BTreeMap<i64, usize>,
@@ -201,7 +201,7 @@ pub struct Journal {
     pub calls: Vec<Call>,
     /// Why some calls are missing here.
     pub gap: Option<String>,
-    /// True while the answer to the next write is to be lost.
+    /// True while the response to the next write is to be lost.
     pub loses_response: bool,
     /// When the program was disconnected.
     pub disconnections: Vec<Duration>,
@@ -217,7 +217,7 @@ pub struct Journal {
 }
 
 impl Journal {
-    /// Notes a step. False if it is an answer that must not arrive.
+    /// Notes a step. False if it is a response that must not arrive.
     pub fn note(&mut self, streams: &mut Streams, (number, step): (u32, Step), now: Duration) -> bool {
         if self.calls.len() >= CALLS_MAX {
             self.gap.get_or_insert_with(|| format!("it made more than {CALLS_MAX} calls"));
@@ -338,13 +338,13 @@ impl Journal {
                 std::mem::swap(&mut call.effect, &mut call.otherwise);
             }
             "LeaseGrant" | "LeaseKeepAlive" => {
-                // Both answers begin with the same fields.
+                // Both responses begin with the same fields.
                 let response: pb::LeaseKeepAliveResponse = decoded(bytes.clone());
                 (call.lease, call.ttl) = (response.id, response.ttl);
             }
             _ => {}
         }
-        // This answer has only the header, with which all others begin.
+        // This response has only the header, with which all others begin.
         call.told_revision = revision_of(decoded::<pb::CompactionResponse>(bytes).header.as_ref());
         let is_lost = call.effect.writes() && std::mem::take(&mut self.loses_response);
         call.close(if is_lost { End::ResponseLost } else { End::Served }, now);

@@ -116,7 +116,7 @@ impl Journal {
         self.calls.iter().filter_map(|call| Some((call, call.watched.as_ref()?)))
     }
 
-    /// The answered calls from this time on that read some of `keys`.
+    /// The served calls from this time on that read some of `keys`.
     pub(super) fn reads_since(&self, at: Duration, keys: &Keys) -> impl Iterator<Item = &Call> {
         let reads = |call: &&Call| call.end == End::Served && call.effect.reads.iter().any(|read| read.overlap(keys));
         self.calls.iter().filter(move |call| call.ended_at >= at).filter(reads)
@@ -290,7 +290,7 @@ fn dead_lease(journal: &Journal) -> Option<(Duration, String)> {
         };
         let is_revoked =
             journal.calls.iter().any(|call| call.method == "LeaseRevoke" && call.lease == lease && call.at < died);
-        // A program that waits for a lock has no answer yet.
+        // A program that waits for a lock has no response yet.
         let goes_on = journal
             .since(good.at)
             .iter()

@@ -173,7 +173,7 @@ impl Guest {
                 lock(tapped).closed_by.get_or_insert(side);
                 read?;
                 sink.shutdown().await?;
-                // Nothing is answered after the member's end.
+                // Nothing is served after the member's end.
                 return if side == Side::Member { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) };
             };
             if !self.may_pass(side, &buffer[..count], &mut lock(tapped)) {

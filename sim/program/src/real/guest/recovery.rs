@@ -162,7 +162,7 @@ fn activities(journal: &Journal, began: Duration) -> BTreeMap<Activity<'_>, Vec<
     activities
 }
 
-/// True if these calls were answered regularly until the incident, and not after it. Their failure need not show: a
+/// True if these calls were served regularly until the incident, and not after it. Their failure need not show: a
 /// client that cannot connect makes no call.
 fn has_stopped(journal: &Journal, began: Duration, calls: &[&Call]) -> bool {
     let served = Vec::from_iter(calls.iter().filter(|call| call.end == End::Served));
@@ -173,7 +173,7 @@ fn has_stopped(journal: &Journal, began: Duration, calls: &[&Call]) -> bool {
     is_regular && was_due && first.at < began && served.iter().all(|call| call.ended_at < journal.healed_at)
 }
 
-/// Judges all other calls. Each activity that was regular must go on, and each failure needs a later answer.
+/// Judges all other calls. Each activity that was regular must go on, and each failure needs a later response.
 fn calls(journal: &Journal, began: Duration) -> Recovery {
     // These wait for other clients, for any time.
     let queues = |call: &Call| ["Lock", "Campaign", "Observe"].contains(&&*call.method);

@@ -1,6 +1,6 @@
 //! Reads a copy of the bytes of one connection, and tells the calls in them: gRPC, or JSON over HTTP/1.
 //!
-//! A proxy that answered HTTP itself would also answer pings for a frozen member, and the program would behave otherwise.
+//! A proxy that spoke HTTP itself would also respond to pings for a frozen member, and so mislead the program.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -70,7 +70,7 @@ pub type Steps = Vec<(u32, Step)>;
 pub struct Wire {
     is_http2: Option<bool>,
     halves: [Half; 2],
-    /// HTTP/1: the method of each call that is judged, until its answer has ended.
+    /// HTTP/1: the method of each call that is judged, until its response has ended.
     methods: BTreeMap<u32, MethodDescriptor>,
 }
 

@@ -19,7 +19,7 @@ pub const PATH: &str = "/debug/requests";
 const ERRORS: &str = "errors";
 
 impl RecentCalls {
-    /// Answers a request for the page.
+    /// Responds to a request for the page.
     pub fn handle(&self, uri: &Uri) -> Response<ApiBody> {
         let wanted = query::values(uri, "fam").next().zip(query::values(uri, "b").next());
         let column = wanted.and_then(|(family, column)| Some((family, column.parse::<i64>().ok()?)));

@@ -41,8 +41,8 @@ use crate::state::Api;
 /// The TTL of the lease that a caller without a lease gets.
 const SESSION_TTL_SECS: i64 = 60;
 
-/// The limits for one batch of answers from the store's watch hub. The batch ends with the answer that reaches either
-/// limit.
+/// The limits for one batch of responses from the store's watch hub. The batch ends with the response that reaches
+/// either limit.
 const RESPONSES_PER_TURN: usize = 64;
 const BYTES_PER_TURN: usize = 64 << 10;
 
@@ -168,7 +168,7 @@ impl Api {
 
 /// An event of a watched key.
 enum KeyEvent {
-    /// The key was put. `revision` is the revision of the watch answer that contained the event.
+    /// The key was put. `revision` is the revision of the watch response that contained the event.
     Put { revision: i64, mod_revision: i64, kv: Bytes },
     /// The key was deleted.
     Deleted,

@@ -140,7 +140,7 @@ async fn ask_others(api: &Api, key: LeaderKey) -> bool {
     false
 }
 
-/// Answers a request at [`LEAVE_PATH`].
+/// Responds to a request at [`LEAVE_PATH`].
 pub async fn handle_leave(api: Arc<Api>, request: Request<RequestBody>) -> Response<ApiBody> {
     let api = api.for_call(request.headers());
     let body = whole_body::read(request.into_body(), api.message_bytes_max).await;

@@ -1,4 +1,4 @@
-//! Encodes the answers of a watch stream as gRPC messages.
+//! Encodes the responses of a watch stream as gRPC messages.
 //!
 //! A message consists of a few small fields (header, id, flags) and its events. This module only writes the tags and
 //! lengths of events. Their key-values were encoded when the write was applied; all watchers share these bytes, and
@@ -43,7 +43,7 @@ const TYPE_DELETE: u8 = 1;
 const KV_TAG: u8 = 2 << 3 | 2;
 const PREV_KV_TAG: u8 = 3 << 3 | 2;
 
-/// The header fields that are the same for all answers that are encoded together.
+/// The header fields that are the same for all responses that are encoded together.
 #[derive(Clone, Copy, Debug)]
 pub struct HeaderIds {
     pub cluster_id: u64,
@@ -51,7 +51,7 @@ pub struct HeaderIds {
     pub raft_term: u64,
 }
 
-/// Encodes answers and gives out the bytes in chunks.
+/// Encodes responses and gives out the bytes in chunks.
 pub struct WatchEncoder {
     /// Fragments are smaller than this.
     fragment_bytes_max: usize,
@@ -59,7 +59,7 @@ pub struct WatchEncoder {
     /// The chunk that is being filled.
     open: BytesMut,
     open_messages: u64,
-    /// The lengths of the unread previous values in the answers that will be pushed.
+    /// The lengths of the unread previous values in the responses that will be pushed.
     unread_lengths: std::vec::IntoIter<usize>,
     /// For each unread previous value, the number of chunks before it.
     places: Vec<usize>,
@@ -86,7 +86,7 @@ impl WatchEncoder {
         }
     }
 
-    /// Tells the lengths of the previous values that the next answers lack. Use [`WatchEncoder::take_parts`] then.
+    /// Tells the lengths of the previous values that the next responses lack. Use [`WatchEncoder::take_parts`] then.
     pub fn expect_unread(&mut self, lengths: Vec<usize>) {
         self.unread_lengths = lengths.into_iter();
     }
@@ -121,7 +121,7 @@ impl WatchEncoder {
         }
     }
 
-    /// Encodes an answer.
+    /// Encodes a response.
     pub fn push(&mut self, response: &HubResponse, identity: HeaderIds) {
         let (head, with_previous) = head(response, identity);
         let HubResponse::Events { events, fragment, .. } = response else { return self.message(&head, &[]) };

@@ -2,9 +2,9 @@
 //!
 //! A call has no task of its own: all work happens when the connection polls the response body for more data. The body
 //! then reads a few requests, passes them to the watch hub of its reactor ([`quorate_member::WatchStream`]), and sends
-//! the hub's answers. While the connection cannot send, the call reads no requests either. The hub then stops queueing
-//! events for it, and its watches catch up later. So a client that does not read costs a limited amount of memory, and
-//! does not delay others. If many such clients hold too much together, their calls end (`stream_pieces`).
+//! the hub's responses. While the connection cannot send, the call reads no requests either. The hub then stops
+//! queueing events for it, and its watches catch up later. So a client that does not read costs a limited amount of
+//! memory, and does not delay others. If many such clients hold too much together, their calls end (`stream_pieces`).
 //!
 //! A call ends when its client leaves, when the client requires a leader and there is none ([`crate::calls::leader_watch`]),
 //! when the server drains, or when the cluster goes on without this member ([`elsewhere`]). In the last case each watch
@@ -50,10 +50,10 @@ use crate::limits::unread::Listed;
 use crate::services::listing::GUESSED_ROW_BYTES;
 use crate::state::Api;
 
-/// The most requests that are read before the call takes the hub's next answers.
+/// The most requests that are read before the call takes the hub's next responses.
 const REQUESTS_PER_TURN: usize = 16;
 
-/// The most answers that are taken from the hub at once. Taking also stops once their events reach `BYTES_PER_TURN`.
+/// The most responses that are taken from the hub at once. Taking also stops once their events reach `BYTES_PER_TURN`.
 const RESPONSES_PER_TURN: usize = 256;
 const BYTES_PER_TURN: usize = 64 << 10;
 

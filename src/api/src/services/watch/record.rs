@@ -19,7 +19,7 @@ const WATCH: &str = "watch";
 pub struct WatchRecord {
     remote: ClientAddress,
     stream: RecordedStream,
-    /// The watches that the hub has not answered yet. It creates or refuses them in this order.
+    /// The watches that the hub has not responded to yet. It creates or refuses them in this order.
     asked: VecDeque<(Watched, Option<Span>)>,
     /// If the call is traced, the span of each watch.
     spans: BTreeMap<i64, Span>,
@@ -43,7 +43,7 @@ impl WatchRecord {
         api.count(&self.remote, "progress", None, Counts::call(0, 0, Duration::ZERO));
     }
 
-    /// Records the answers that the client gets.
+    /// Records the responses that the client gets.
     pub fn on_responses(&mut self, api: &Api, responses: &[HubResponse]) {
         let (is_viewed, mut watches) = (api.top.is_viewed(), self.stream.watches());
         for response in responses {

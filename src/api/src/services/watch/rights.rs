@@ -23,7 +23,7 @@ pub struct WatchRights {
     allowed_at: Option<(bool, u64)>,
     /// Watches that are being cancelled because the user has lost a right.
     forbidden: BTreeSet<i64>,
-    /// Those whose cancellation is among the answers that were reviewed last.
+    /// Those whose cancellation is among the responses that were reviewed last.
     ended: BTreeSet<i64>,
 }
 
@@ -44,7 +44,7 @@ impl WatchRights {
         Ok(())
     }
 
-    /// Removes answers with keys that the user may not read any more, and calls `cancel` for their watches.
+    /// Removes responses with keys that the user may not read any more, and calls `cancel` for their watches.
     ///
     /// Until such a watch is cancelled, no progress may be told: its client would resume behind the removed events.
     /// Returns how many requests for progress must be made again.

@@ -29,7 +29,7 @@ use crate::state::Api;
 /// The largest request body with a user or a role.
 const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Answers a request for `path`, which is the part after `/v2/auth`. `None` if there is no such page.
+/// Responds to a request for `path`, which is the part after `/v2/auth`. `None` if there is no such page.
 pub async fn handle(api: &Api, head: &RequestHead, path: &str, body: RequestBody) -> Option<Response<ApiBody>> {
     if path == "/enable" {
         return Some(enable(api, head).await);
@@ -45,7 +45,7 @@ pub async fn handle(api: &Api, head: &RequestHead, path: &str, body: RequestBody
     })
 }
 
-/// Answers `/v2/auth/enable`.
+/// Responds to `/v2/auth/enable`.
 async fn enable(api: &Api, head: &RequestHead) -> Response<ApiBody> {
     let method = &head.parts.method;
     if let Some(refused) = refuse_method(method, &[Method::GET, Method::PUT, Method::DELETE]) {
@@ -63,7 +63,7 @@ async fn enable(api: &Api, head: &RequestHead) -> Response<ApiBody> {
     show(api, StatusCode::OK, response)
 }
 
-/// Answers a request for all users or all roles.
+/// Responds to a request for all users or all roles.
 async fn list(api: &Api, head: &RequestHead, all: impl Future<Output = Result<String, ApiError>>) -> Response<ApiBody> {
     if let Some(refused) = refuse_method(&head.parts.method, &[Method::GET]) {
         return refused;
@@ -118,7 +118,7 @@ fn write_user(json: &mut Json, name: &str, roles: &[Role]) {
     json.raw("}");
 }
 
-/// Answers a request for one user.
+/// Responds to a request for one user.
 async fn user(api: &Api, head: &RequestHead, name: &str, body: RequestBody) -> Response<ApiBody> {
     if let Some(refused) = refuse_method(&head.parts.method, &[Method::GET, Method::PUT, Method::DELETE]) {
         return refused;
@@ -173,7 +173,7 @@ async fn put_user(directory: &Directory<'_>, name: &str, body: RequestBody) -> R
     }
 }
 
-/// Answers a request for one role.
+/// Responds to a request for one role.
 async fn role(api: &Api, head: &RequestHead, name: &str, body: RequestBody) -> Response<ApiBody> {
     if let Some(refused) = refuse_method(&head.parts.method, &[Method::GET, Method::PUT, Method::DELETE]) {
         return refused;

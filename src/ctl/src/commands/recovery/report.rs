@@ -276,7 +276,7 @@ impl Report<'_> {
     }
 
     /// The commands that make room, and keep the history in `file` meanwhile. Each runs only if the one before has
-    /// succeeded, and a second run does not replace the file by one without the history. `url` is a member that answers.
+    /// succeeded, and a second run does not replace the file by one without the history. `url` is a live member.
     pub fn rescue(&self, file: &str, url: &str) -> String {
         let (save, reclaim) = (self.request.snapshot_command(file, url), self.request.plain_command("reclaim --yes"));
         format!(

@@ -75,7 +75,7 @@ pub enum Trouble {
     Other(String),
 }
 
-/// The answer of one member.
+/// The response of one member.
 pub struct MemberCounts {
     pub name: String,
     pub page: Result<Page, Trouble>,
@@ -116,7 +116,7 @@ impl<'a> Members<'a> {
 
     async fn list(&mut self) -> Result<(), CallError> {
         self.listed_at = self.rt.mono_now();
-        // A member without a quorum answers this, too.
+        // A member without a quorum responds to this, too.
         let request = MemberListRequest { linearizable: false };
         let listed = self.cluster.read(async |link| link.cluster().member_list(request).await).await;
         let login = self.cluster.token().map_or(LoginMethod::Anonymous, LoginMethod::Token);

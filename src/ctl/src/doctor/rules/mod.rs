@@ -39,7 +39,7 @@ pub fn judge(facts: &Facts) -> Vec<Finding> {
     found
 }
 
-/// The command that shows the end of a member's log. A member that does not answer is taken to be like the others.
+/// The command that shows the end of a member's log. A member that does not respond is taken to be like the others.
 fn log_of(facts: &Facts, member: &MemberFacts) -> NextCommand {
     let look = member.look().or_else(|| facts.responding().map(|(_, look)| look).next());
     let units = match look.and_then(Look::is_quorate) {

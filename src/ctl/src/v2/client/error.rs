@@ -13,7 +13,7 @@ use quorate_types::io_error_text;
 pub struct FailedAttempt {
     /// The text for people.
     pub text: String,
-    /// True if the server could not be reached, or did not answer.
+    /// True if the server could not be reached, or did not respond.
     pub is_connection: bool,
 }
 
@@ -63,15 +63,15 @@ impl From<HttpError> for FailedAttempt {
 /// Why a call has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum V2CallError {
-    /// No server has answered as expected.
+    /// No server has responded as expected.
     Cluster(Vec<FailedAttempt>),
     /// One server has failed, and the request must not be repeated at another one.
     Attempt(FailedAttempt),
-    /// There was no answer within `--total-timeout`.
+    /// There was no response within `--total-timeout`.
     TimedOut,
     /// The members have no URLs for clients.
     NoEndpoints,
-    /// The answer is an error, or not what the v2 API sends.
+    /// The response is an error, or not what the v2 API sends.
     Response(String),
 }
 

@@ -1,4 +1,4 @@
-//! Sends one request to one server over HTTP/1.1, and reads the answer.
+//! Sends one request to one server over HTTP/1.1, and reads the response.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -39,14 +39,14 @@ pub async fn connect(
     Ok(Connection::open(stream).await?)
 }
 
-/// The head of an answer, and the connection on which its body comes.
+/// The head of a response, and the connection on which its body comes.
 pub struct PendingResponse {
     head: http::response::Parts,
     body: Incoming,
     connection: Connection,
 }
 
-/// A server's HTTP answer, with its whole body.
+/// A server's HTTP response, with its whole body.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct V2HttpResponse {
     /// The HTTP status.
@@ -60,7 +60,7 @@ pub struct V2HttpResponse {
 }
 
 impl PendingResponse {
-    /// Sends a request, and waits for the head of the answer. `target` is path and query.
+    /// Sends a request, and waits for the head of the response. `target` is path and query.
     pub async fn to(
         mut connection: Connection,
         endpoint: &ServerUrl,

@@ -1,4 +1,4 @@
-//! Parses answers in JSON.
+//! Parses responses in JSON.
 
 use serde::de::DeserializeOwned;
 

@@ -1,4 +1,4 @@
-//! The v2 client's calls for keys and directories, and their answers. The v2 commands that read, write or watch keys
+//! The v2 client's calls for keys and directories, and their responses. The v2 commands that read, write or watch keys
 //! make them.
 
 use bytes::Bytes;
@@ -47,7 +47,7 @@ pub struct Event {
     pub node: Node,
     /// The state before, if there was one.
     pub prev_node: Option<Node>,
-    /// The index of the store when it answered.
+    /// The index of the store when it responded.
     #[serde(skip)]
     pub index: u64,
 }
@@ -119,7 +119,7 @@ impl V2HttpClient {
         let request = Request { waits: true, ..request };
         loop {
             let response = self.send(&request).await?;
-            // A server that shuts down ends the answer without an event. The request is then repeated.
+            // A server that shuts down ends the response without an event. The request is then repeated.
             if response.status != 200 || !response.body.is_empty() {
                 return read(&response);
             }

@@ -66,7 +66,7 @@ impl V2HttpClient {
     }
 }
 
-/// A member's answer to `/health`. Old versions send a boolean, others a text.
+/// A member's response to `/health`. Old versions send a boolean, others a text.
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 struct Health {
@@ -95,7 +95,7 @@ impl Health {
     }
 }
 
-/// Returns the answer if its HTTP status is one of `statuses`, and an error otherwise.
+/// Returns the response if its HTTP status is one of `statuses`, and an error otherwise.
 pub fn expect(response: V2HttpResponse, statuses: &[u16]) -> Result<V2HttpResponse, V2CallError> {
     match statuses.contains(&response.status) {
         true => Ok(response),

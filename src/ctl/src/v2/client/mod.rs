@@ -2,11 +2,11 @@
 //!
 //! 1. [`V2HttpClient::connect`] asks a server for all members, and uses the URLs that they advertise (`--no-sync`
 //!    prevents it).
-//! 2. [`V2HttpClient::send`] tries the servers in turn, until one answers. A request that deletes a key, or requires
-//!    that a key is new, is sent once (`only_once`), because it may have been executed although its answer was lost.
-//! 3. Each server must begin to answer within `--timeout`, and all together within `--total-timeout`.
+//! 2. [`V2HttpClient::send`] tries the servers in turn, until one responds. A request that deletes a key, or requires
+//!    that a key is new, is sent once (`only_once`), because it may have been executed although its response was lost.
+//! 3. Each server must begin to respond within `--timeout`, and all together within `--total-timeout`.
 //!
-//! [`request`] describes a request, [`exchange`] sends it, [`url`] writes its path, and [`json`] reads the answer.
+//! [`request`] describes a request, [`exchange`] sends it, [`url`] writes its path, and [`json`] reads the response.
 
 pub mod auth;
 pub mod error;
@@ -42,7 +42,7 @@ pub struct V2HttpClient {
     endpoints: Vec<ServerUrl>,
     /// `None` if no endpoint uses TLS and no certificate was given.
     tls: Option<TlsDialer>,
-    /// The position of the server that has answered last.
+    /// The position of the server that has responded last.
     current: usize,
     /// The last connection, with its server. It is reused because etcd 3.4 refuses long URLs in the first request of a
     /// connection, but not in later requests.
@@ -79,8 +79,8 @@ impl V2HttpClient {
                     return Err(reported(V2Exit::Server, &error));
                 }
                 Err(error) if error.is_connection() => return Err(reported(V2Exit::Connection, &error)),
-                // Any other error is ignored: the given servers may still answer the command's request, for example if
-                // they are proxies.
+                // Any other error is ignored: the given servers may still respond to the command's request, for example
+                // if they are proxies.
                 _ => {}
             }
             client.debug(|client| format!("got endpoints({}) after sync", client.names(",")));
@@ -136,7 +136,7 @@ impl V2HttpClient {
         Ok(())
     }
 
-    /// Sends a request to the first server that answers it.
+    /// Sends a request to the first server that responds to it.
     pub async fn send(&mut self, request: &Request) -> Result<V2HttpResponse, V2CallError> {
         let Some(deadline) = self.deadline else { return self.send_patiently(request).await };
         let now = self.rt.mono_now();
@@ -208,7 +208,7 @@ impl V2HttpClient {
         Err(FailedAttempt::other("client: too many redirects"))
     }
 
-    /// Sends a request to one server, and returns the head of its answer. `idle` is an open connection to it.
+    /// Sends a request to one server, and returns the head of its response. `idle` is an open connection to it.
     async fn begin(
         &self,
         mut idle: Option<Connection>,

@@ -34,7 +34,7 @@ pub struct Request {
     pub query: Vec<(&'static str, Vec<u8>)>,
     /// The body: nothing, a form or a JSON object.
     pub body: V2RequestBody,
-    /// True if the answer comes only after the next change of a key.
+    /// True if the response comes only after the next change of a key.
     pub waits: bool,
     /// If true, the request is not sent to another server after a failure, because it may have been executed.
     pub only_once: bool,

@@ -1,4 +1,4 @@
-//! Tests repetitions, time limits and redirections of the v2 client, against servers that answer with a fixed text.
+//! Tests repetitions, time limits and redirections of the v2 client, against servers that respond with a fixed text.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -17,14 +17,14 @@ use crate::options::TlsOptions;
 
 const FOUND: &str = r#"{"action":"get","node":{"key":"/a","value":"1","modifiedIndex":4,"createdIndex":4}}"#;
 
-/// A server that gives a fixed answer, and records the heads of the requests that it receives.
+/// A server that gives a fixed response, and records the heads of the requests that it receives.
 struct FixedServer {
     endpoint: ServerUrl,
     heads: Receiver<String>,
 }
 
 impl FixedServer {
-    /// Answers each request with this status line, these headers and this body. Without a status line it never answers.
+    /// Responds to each request with this status line, these headers and this body. Without a status it never responds.
     fn start(status: &'static str, headers: String, body: &'static str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint = ServerUrl::parse(&listener.local_addr().unwrap().to_string()).unwrap();
@@ -45,7 +45,7 @@ impl FixedServer {
     }
 }
 
-/// Answers all requests on a connection. Returns when the connection ends, which is not an error.
+/// Serves all requests on a connection. Returns when the connection ends, which is not an error.
 fn serve(mut reader: BufReader<TcpStream>, heads: &Sender<String>, response: &[u8]) -> Option<()> {
     loop {
         let mut head = String::new();
@@ -86,7 +86,7 @@ fn a_request_that_changes_something_is_not_repeated() {
     with_client(&[&broken.endpoint, &good.endpoint], async |mut client| {
         let event = client.event(&request("GET", &"a".into())).await.unwrap();
         assert_eq!((event.node.value.as_str(), broken.requests(), good.requests()), ("1", 1, 1));
-        // The client stays at the server that has answered.
+        // The client stays at the server that has responded.
         client.event(&request("GET", &"a".into())).await.unwrap();
         assert_eq!((broken.requests(), good.requests()), (0, 1));
     });

@@ -63,7 +63,7 @@ fn summary(healthy: usize, all: usize) -> &'static str {
     }
 }
 
-/// Asks a member at its first URL that answers, and prints the result.
+/// Asks a member at its first URL that responds, and prints the result.
 async fn is_healthy(client: &V2HttpClient, member: &Member) -> bool {
     let Member { id, client_urls, .. } = member;
     if client_urls.is_empty() {

@@ -80,7 +80,7 @@ fn mk(call: &Call) -> Result<(), Failure> {
     })
 }
 
-/// Stores the value, which comes from the arguments or from standard input, and prints the answer.
+/// Stores the value, which comes from the arguments or from standard input, and prints the response.
 fn write(call: &Call, request: impl FnOnce(&Bytes) -> Request) -> Result<(), Failure> {
     with_client(call, async |mut client| {
         let key = key(call)?;

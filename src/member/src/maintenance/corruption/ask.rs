@@ -18,7 +18,7 @@ use crate::peers::peer_http;
 const PATH: &str = "/members/hashkv";
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
-/// A member's answer: the hash, and what it was made from.
+/// A member's response: the hash, and what it was made from.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default)]
 pub struct HashReport {
@@ -56,7 +56,7 @@ pub enum HashError {
     FutureRevision,
     /// The member belongs to another cluster.
     ClusterIdMismatch,
-    /// The member could not be reached, or its answer could not be understood.
+    /// The member could not be reached, or its response could not be understood.
     Failed(String),
 }
 
@@ -86,8 +86,8 @@ pub fn peers_of(view: &View, own: MemberId) -> Vec<HashSource> {
     others.map(|member| HashSource { id: member.id, urls: member.peer_urls.clone() }).collect()
 }
 
-/// Asks all peers at once for the hash at `revision`. Each URL of a peer has `limit` to answer; the first answer counts.
-/// Members that start together do not answer each other, so asking one by one would add up their limits.
+/// Asks all peers at once for the hash at `revision`. Each URL of a peer has `limit` to respond; the first response
+/// counts. Members that start together do not respond to each other, so asking one by one would add up their limits.
 pub async fn ask_all(
     rt: &Rt,
     cluster: ClusterId,
@@ -132,7 +132,7 @@ async fn ask(
     understand(status, &body)
 }
 
-/// Reads an answer. Errors arrive as texts, in etcd's words.
+/// Reads a response. Errors arrive as texts, in etcd's words.
 fn understand(status: StatusCode, body: &[u8]) -> Result<HashReport, HashError> {
     let text = String::from_utf8_lossy(body);
     let says = |error: Error| text.contains(error.message().trim_start_matches("etcdserver: "));

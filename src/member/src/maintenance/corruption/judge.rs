@@ -26,7 +26,7 @@ pub struct Finding {
 /// The result of a comparison at the newest revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HashFindings {
-    /// How many other members answered.
+    /// How many other members responded.
     pub peers_compared: usize,
     /// The differences, in the order in which the members were asked; those about the leader itself come first.
     pub findings: Vec<Finding>,
@@ -85,7 +85,7 @@ pub enum CompactionVerdict {
 }
 
 /// Compares the members at a compaction. `own` is the hash that the leader kept from that compaction, and `peers` are
-/// the other members' answers for that revision. Two hashes can be compared only if both were made after the same
+/// the other members' responses for that revision. Two hashes can be compared only if both were made after the same
 /// earlier compaction.
 pub fn compaction(leader: MemberId, own: &CompactionHash, peers: &[PeerHash]) -> CompactionVerdict {
     if peers.is_empty() {
@@ -157,7 +157,7 @@ mod tests {
     #[test]
     fn equal_members_are_not_accused_while_writes_go_on() {
         let (first, second) = (hash(10, 7, 3), hash(14, 9, 12));
-        // One peer is behind in compacting, one is ahead of the first hash, and one does not answer.
+        // One peer is behind in compacting, one is ahead of the first hash, and one does not respond.
         let peers = [peer(2, 10, 7, 3), peer(3, 14, 8, 12), silent(4), peer(5, 12, 6, -1)];
         assert_eq!(newest(LEADER, &first, &second, &peers), HashFindings { peers_compared: 3, findings: Vec::new() });
     }

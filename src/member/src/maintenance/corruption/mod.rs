@@ -2,7 +2,7 @@
 //! changed files could cause it. `start` runs the comparison at the start, and `background` spawns the task for the
 //! other comparisons.
 //!
-//! Members compare hashes over their rows ([`View::hash_kv`](quorate_store::View::hash_kv)). Each member answers for
+//! Members compare hashes over their rows ([`View::hash_kv`](quorate_store::View::hash_kv)). Each member responds for
 //! any revision at `/members/hashkv` on its peer port (`ask`). There are three comparisons, as in etcd. All are off by
 //! default:
 //!
@@ -16,8 +16,8 @@
 //! A member that has not reached the revision is compared at its own newest one. etcd leaves such a member out, so it
 //! never finds one that lacks writes for good.
 //!
-//! `judge` decides from the answers which members are wrong. The leader proposes a CORRUPT alarm for them. From then on
-//! no member takes writes, until an operator has replaced the wrong member and disarmed the alarm.
+//! `judge` decides from the responses which members are wrong. The leader proposes a CORRUPT alarm for them. From then
+//! on no member takes writes, until an operator has replaced the wrong member and disarmed the alarm.
 //!
 //! Source: etcd `server/etcdserver/corrupt.go`.
 
@@ -93,8 +93,8 @@ pub async fn initial_check(
 
 /// Asks the peers for their hashes at the revision of `view`, whose own hash is `own_hash`.
 ///
-/// A peer that has compacted at this revision answers with the hash of that compaction. As in etcd, that hash counts other
-/// rows if the revision has deleted the last key. If it is the right one, it is reported as `own_hash`.
+/// A peer that has compacted at this revision responds with the hash of that compaction. As in etcd, that hash counts
+/// other rows if the revision has deleted the last key. If it is the right one, it is reported as `own_hash`.
 async fn ask_at_newest(
     rt: &Rt,
     (own, cluster): (MemberId, ClusterId),

@@ -22,7 +22,7 @@ pub enum Others {
     TooFew,
 }
 
-/// Asks the voters that are not among `without`. Each has `limit` to answer. Returns as soon as the result is clear.
+/// Asks the voters that are not among `without`. Each has `limit` to respond. Returns as soon as the result is clear.
 pub async fn ask(rt: &Rt, without: &[MemberId], members: Vec<StoredMember>, limit: Duration) -> Others {
     let voters = members.iter().filter(|member| !member.is_learner);
     let quorum = voters.clone().count() / 2 + 1;
@@ -48,7 +48,7 @@ pub async fn ask_through(rt: &Rt, own: MemberId, members: &[StoredMember], confi
     join_all(asking).await.iter().flatten().any(|report| report.reply == Reply::Majority)
 }
 
-/// `None` if the member lacks room, or does not answer.
+/// `None` if the member lacks room, or does not respond.
 async fn knows_a_leader(rt: &Rt, member: &StoredMember, limit: Duration) -> Option<bool> {
     let reply = report::ask(rt, &member.peer_urls, &Question::STATE, limit).await?.reply;
     (reply != Reply::NoRoom).then_some(reply == Reply::Enough)

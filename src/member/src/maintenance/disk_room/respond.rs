@@ -1,4 +1,4 @@
-//! Answers the questions that other members put about room (`peers::report`).
+//! Responds to the questions that other members put about room (`peers::report`).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,7 +14,7 @@ use crate::peers::report::{Question, Reply};
 use crate::readers::{ReadLength, Readers};
 use crate::shared::Core;
 
-/// This member's answer. Volumes of one size fill up together, but not at the same moment. If the first member stepped
+/// This member's response. Volumes of one size fill up together, but not at the same moment. If the first member stepped
 /// aside, it would soon be needed again, and have no room for a snapshot. So the others count only with twice the reserve.
 async fn own(core: &Core, readers: &Readers) -> Reply {
     let Core { rt, config, status, .. } = core;
@@ -43,7 +43,7 @@ pub async fn to(core: &Core, readers: &Readers, transport: &Transport, question:
         Question::State { without } if !without.is_empty() && without.iter().all(is_voter) => without,
         _ => return own_response,
     };
-    // Whatever answers at a peer URL, it takes entries from this member only over a Raft connection.
+    // Whatever responds at a peer URL, it takes entries from this member only over a Raft connection.
     let is_unlinked = |id: &MemberId| id != own && transport.active_since(*id).is_none();
     without.extend(members.iter().map(|member| member.id).filter(is_unlinked));
     match ask(rt, &without, members, config.election_timeout() / 2).await {

@@ -1,4 +1,4 @@
-//! Lets the proxy own keys, so that it can answer linearizable reads by itself (`--experimental-leasing-prefix`).
+//! Lets the proxy own keys, so that it can serve linearizable reads by itself (`--experimental-leasing-prefix`).
 //!
 //! It is the protocol of etcd's package `clientv3/leasing`, so both kinds of proxies can be used together:
 //!
@@ -58,7 +58,7 @@ const END_LIMIT: Duration = Duration::from_secs(1);
 pub struct Leasing {
     names: Namespace,
     owned: Mutex<OwnedKeys>,
-    /// The header of the last answer to a transaction.
+    /// The header of the last response to a transaction.
     header: Mutex<ResponseHeader>,
     /// Notified when lease keys have changed.
     news: Notify,
@@ -101,7 +101,7 @@ pub fn begin(proxy: &Arc<Proxy>, prefix: &str) {
     }
 }
 
-/// True if the answer depends only on the newest row of one key.
+/// True if the response depends only on the newest row of one key.
 fn is_simple(range: &RangeRequest) -> bool {
     let RangeRequest { key, limit, sort_order, sort_target, .. } = range.clone();
     *range == RangeRequest { key, limit, sort_order, sort_target, ..RangeRequest::default() }
@@ -129,7 +129,7 @@ fn get(key: Bytes) -> RequestOp {
     op(Request::RequestRange(RangeRequest { key, ..RangeRequest::default() }))
 }
 
-/// The answer to operation number `at` of a transaction.
+/// The response to operation number `at` of a transaction.
 fn take_at(response: &mut TxnResponse, at: usize) -> Option<Response> {
     response.responses.get_mut(at).and_then(|operation| operation.response.take())
 }
@@ -147,7 +147,7 @@ impl Proxy {
         }
     }
 
-    /// Answers a linearizable read of one key, and acquires the key if possible. `None` if the members must answer it.
+    /// Serves a linearizable read of one key, and acquires the key if possible. `None` if the members must serve it.
     pub(super) async fn read_owned(
         self: &Arc<Self>,
         caller: &Caller,
@@ -171,7 +171,7 @@ impl Proxy {
             return Some(frame::encode(&response));
         }
         let lease = leasing.owned().begin_to_acquire(key, now)?;
-        // This task goes on even if the client gives up, because only the member's answer tells whether the proxy is
+        // This task goes on even if the client gives up, because only the member's response tells whether the proxy is
         // the owner now.
         let acquiring = Arc::clone(self).acquire(Arc::clone(leasing), caller.clone(), key.clone(), lease);
         let handled = spawn_with_result(&*self.upstream.rt, acquiring).await;
@@ -374,7 +374,7 @@ impl Proxy {
     }
 }
 
-/// The answer to a write, and the header of its transaction.
+/// The response to a write, and the header of its transaction.
 type WriteResponse = (Response, Option<ResponseHeader>);
 
 /// A write of a key that this proxy owns. If its outcome stays unknown, the proxy gives up the key.

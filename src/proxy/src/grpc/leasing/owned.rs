@@ -1,6 +1,6 @@
 //! The keys that this proxy owns, with their rows (encoded key-values).
 //!
-//! The proxy answers a read from a row only while its lease is certain to be alive, and while no write of that key
+//! The proxy serves a read from a row only while its lease is certain to be alive, and while no write of that key
 //! through this proxy is in flight.
 //!
 //! The handlers in the parent module read and update this state.
@@ -34,7 +34,7 @@ struct OwnedKey {
     /// The row as of the revision `row_at`. Empty if the key does not exist.
     row: Bytes,
     row_at: i64,
-    /// The number of writes through this proxy that have no answer yet.
+    /// The number of writes through this proxy that have no response yet.
     writes: usize,
 }
 

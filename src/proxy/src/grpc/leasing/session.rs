@@ -57,7 +57,7 @@ pub async fn keep(proxy: Arc<Proxy>, leasing: Arc<Leasing>) {
     }
 }
 
-/// True if the members answer only clients with a login. Then the proxy must not answer clients without a login by
+/// True if the members serve only clients with a login. Then the proxy must not serve clients without a login by
 /// itself.
 async fn refuses_strangers(proxy: &Proxy) -> bool {
     let range = RangeRequest { key: Bytes::from_static(&[0]), serializable: true, ..RangeRequest::default() };

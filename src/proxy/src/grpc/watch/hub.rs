@@ -34,7 +34,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// How often a feed that is not the main one requests a progress notification, to learn whether it has caught up.
 const CATCH_UP_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The watch id of a member's answer about all watches of a stream.
+/// The watch id of a member's response about all watches of a stream.
 const ALL_WATCHES: i64 = -1;
 
 /// Replaces the key of a watch request whose key is empty.

@@ -58,7 +58,7 @@ const CHUNK_BYTES: usize = 16 << 10;
 /// Encoded events of at least this size are sent without being copied.
 const SHARED_BYTES_MIN: usize = 4 << 10;
 
-/// Answers a call of Watch.
+/// Responds to a call of Watch.
 pub fn serve<B>(
     proxy: Arc<Proxy>,
     caller: Caller,
@@ -90,7 +90,7 @@ struct WatchCall<B> {
     requests: MessageReader<B>,
     /// False after the client's last request.
     is_asking: bool,
-    /// New watches that a member is checking, in the order of their requests. Clients expect the answers in this order.
+    /// New watches that a member is checking, in the order of their requests. Clients expect responses in this order.
     checks: FuturesOrdered<BoxFuture<'static, CheckedWatch>>,
     watches: BTreeMap<i64, Watch>,
     next_id: i64,
@@ -116,10 +116,10 @@ struct Watch {
     wants_progress: bool,
 }
 
-/// A client's progress request. Its answer is the revision up to which all of the client's watches have received
+/// A client's progress request. Its response is the revision up to which all of the client's watches have received
 /// events.
 struct ProgressRequest {
-    /// Watches whose feeds have not answered.
+    /// Watches whose feeds have not responded.
     waiting: BTreeSet<i64>,
     revision: i64,
 }
@@ -185,7 +185,7 @@ where
         }
     }
 
-    /// Begins a watch, or refuses it, with the answers of etcd's members.
+    /// Begins a watch, or refuses it, with the responses of etcd's members.
     fn begin(&mut self, CheckedWatch { create, checked }: CheckedWatch) {
         let header = match checked {
             Ok(header) => header,
@@ -207,7 +207,7 @@ where
             return self.refuse(header, "mvcc: duplicate watch ID provided on the WatchStream".into());
         }
         let watch_id = if create.watch_id != 0 { create.watch_id } else { self.free_id() };
-        // The member may be behind others that have answered this client before.
+        // The member may be behind others that have responded to this client before.
         let newest = self.proxy.newest_revision().max(header.revision);
         let revision = if create.start_revision > 0 { create.start_revision } else { newest + 1 };
         let subject = FeedSubject {
@@ -332,7 +332,7 @@ where
         }
     }
 
-    /// Notes that a watch has received all events up to `revision`. The client's progress request is answered with the
+    /// Notes that a watch has received all events up to `revision`. The client's progress request gets the
     /// lowest revision of all watches.
     fn has_come_to(&mut self, watch_id: i64, revision: i64) {
         if let Some(progress) = &mut self.progress

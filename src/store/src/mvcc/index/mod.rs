@@ -1,7 +1,7 @@
 //! The key index, which is in memory. For each key it has the current state, and the revisions of its older rows.
 //!
-//! The database stores values by the revision of their row, `(main, sub)`. The index answers what the database cannot
-//! answer quickly: which row a key had at a revision, which keys are in a range, and how many. A write gets the key's
+//! The database stores values by the revision of their row, `(main, sub)`. The index tells what the database cannot
+//! tell quickly: which row a key had at a revision, which keys are in a range, and how many. A write gets the key's
 //! create revision and version from the index, and records its row in it. A read finds rows here, and then fetches
 //! their values. A compaction learns here which rows it may delete.
 //!
@@ -13,7 +13,7 @@
 //! - `key_history`: all rows of one key; `older_rows`: those before the newest one
 //! - `scan`: walks and counts; `compact`: removes rows in slices; `build`: builds the index at the start
 //!
-//! The caller must refuse reads below the compacted revision and above the current one. The index would answer them
+//! The caller must refuse reads below the compacted revision and above the current one. The index would serve them
 //! from the rows that it has.
 
 mod build;

@@ -74,7 +74,7 @@ impl Model {
     }
 }
 
-/// Panics unless the index gives the same answers as the model.
+/// Panics unless the index gives the same responses as the model.
 fn assert_same(index: &KeyIndex, model: &Model, ranges: &[(Vec<u8>, Vec<u8>)]) {
     index.check_invariants();
     let revisions = model.compacted..=model.current + 1;

@@ -1,4 +1,4 @@
-//! Runs the golden scripts in `golden/watch`. They show the requests of clients, and the answers on each stream in
+//! Runs the golden scripts in `golden/watch`. They show the requests of clients, and the responses on each stream in
 //! order.
 //!
 //! | command | does |
@@ -9,7 +9,7 @@
 //! | `cancel S ID`, `close S` | cancels a watch; closes the stream |
 //! | `progress S`, `tick S` | asks for the progress of all watches; sends progress notifications |
 //! | `step [N]` | runs N steps of the hub, or as many as it needs |
-//! | `take S [N]` | prints N answers of stream S, or all; the hub runs as many steps as it needs |
+//! | `take S [N]` | prints N responses of stream S, or all; the hub runs as many steps as it needs |
 //! | `counts` | prints the numbers of streams, watchers and events |
 //!
 //! `END` is `\0` for a range without end. `UPDATE_GOLDENFILES=1` writes the actual output into the scripts: review the

@@ -34,7 +34,7 @@ fn watch_everything(hub: &mut WatchHub, bench: &TestBench) -> Vec<StreamId> {
     streams
 }
 
-/// Reads all answers of a stream. `next` has the next revision of each of its watchers.
+/// Reads all responses of a stream. `next` has the next revision of each of its watchers.
 fn read(hub: &mut WatchHub, stream: StreamId, next: &mut [i64]) {
     let mut taken = Vec::new();
     loop {

@@ -1,5 +1,5 @@
-//! Tests of the hub on a real store: exact answers in golden scripts, random requests against a simple model, and many
-//! watchers.
+//! Tests of the hub on a real store: exact responses in golden scripts, random requests against a simple model, and
+//! many watchers.
 
 mod golden;
 mod load;

@@ -1,7 +1,7 @@
 //! Random writes, compactions and requests against a simple model of the history.
 //!
 //! Each watch must get its events in order, completely, without repetition, and with all events of a revision in one
-//! answer. Previous values and progress notifications must be correct. A watch may end only if its next revision is
+//! response. Previous values and progress notifications must be correct. A watch may end only if its next revision is
 //! compacted.
 //!
 //! The model is a list of all events. What a watch must get follows from a walk through the whole list.
@@ -152,7 +152,7 @@ struct ExpectedWatch {
     start: i64,
     /// The position in the history of the next event to compare.
     next: usize,
-    /// The watch has ended, so no answer may come.
+    /// The watch has ended, so no response may come.
     ended: bool,
 }
 
@@ -180,7 +180,7 @@ impl ExpectedWatch {
 struct TestClient {
     id: StreamId,
     watches: BTreeMap<i64, ExpectedWatch>,
-    /// The requests without an answer, in order.
+    /// The requests without a response, in order.
     asked: Vec<(WatchOptions, i64)>,
     cancels: Vec<i64>,
 }
@@ -427,7 +427,7 @@ impl HubTest {
             while self.hub.step(&reader).unwrap() {}
             for client in 0..self.clients.len() {
                 self.take(client, usize::MAX);
-                // This take gets nothing, and so tells the hub that the answers are sent.
+                // This take gets nothing, and so tells the hub that the responses are sent.
                 self.take(client, usize::MAX);
             }
             if !self.hub.has_work() {

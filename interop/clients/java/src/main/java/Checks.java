@@ -48,7 +48,7 @@ final class Checks {
         check(name, condition.call(), true);
     }
 
-    /** Repeats the call while no server answers. The call must be idempotent. */
+    /** Repeats the call while no server responds. The call must be idempotent. */
     static <T> T persist(Callable<CompletableFuture<T>> call) throws Exception {
         long deadline = System.currentTimeMillis() + PATIENCE_MILLIS;
         while (true) {

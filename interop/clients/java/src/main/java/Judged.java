@@ -15,7 +15,7 @@ import java.util.concurrent.atomic.AtomicReference;
 
 /**
  * Makes the calls of the group {@code judge} with the Java client jetcd. groups/clusters/judge/worker.go describes the
- * orders and the answers.
+ * orders and the responses.
  */
 public final class Judged {
     private static final long LOCK_TTL_SECS = 60;
