@@ -48,9 +48,9 @@ def enter_network(host: Host) -> None:
 
 def call(connection: http.client.HTTPConnection, path: str, body: dict[str, str], token: str | None = None) -> Any:
     connection.request("POST", f"/v3/{path}", json.dumps(body), {"Authorization": token} if token else {})
-    answer = connection.getresponse()
-    text = answer.read()
-    if answer.status != http.HTTPStatus.OK:
+    response = connection.getresponse()
+    text = response.read()
+    if response.status != http.HTTPStatus.OK:
         raise http.client.HTTPException(text)
     return json.loads(text)
 

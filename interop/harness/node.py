@@ -117,7 +117,7 @@ class Node:
         self.run("""kubectl --namespace kube-system patch configmap coredns --patch "$(cat)"
             kubectl --namespace kube-system scale deployment coredns --replicas 1
             kubectl --namespace kube-system delete pod --selector k8s-app=kube-dns --now""", json.dumps({"data": {"Corefile": COREFILE}}))
-        until("the cluster's DNS answers", lambda: self.attempt("getent hosts kubernetes.default.svc")[0])
+        until("the cluster's DNS responds", lambda: self.attempt("getent hosts kubernetes.default.svc")[0])
 
     def add_volumes(self, count: int) -> None:
         """Makes volumes as a storage driver would: they belong to root, and have a lost+found."""
@@ -217,5 +217,5 @@ def booted(root: Path) -> Generator[Node, None, None]:
             raise Problem("node.sh has failed; its errors are above")
         node = Node(root, int(Path(f"/proc/{first.pid}/task/{first.pid}/children").read_text()))
         ending.callback(setattr, node, "pid", 0)
-        until("containerd answers", lambda: node.attempt("ctr version")[0], 60)
+        until("containerd responds", lambda: node.attempt("ctr version")[0], 60)
         yield node

@@ -137,8 +137,8 @@ class Server:
 
     def _cluster_version_decided(self):
         try:
-            with urllib.request.urlopen(self.endpoint + "/version", timeout=2) as answer:
-                return json.load(answer).get("etcdcluster", "not_decided") != "not_decided"
+            with urllib.request.urlopen(self.endpoint + "/version", timeout=2) as response:
+                return json.load(response).get("etcdcluster", "not_decided") != "not_decided"
         except (OSError, ValueError):
             return False
 

@@ -21,10 +21,10 @@ ENDPOINT = urlsplit(os.environ["ETCD_ENDPOINTS"].split(",")[0]).netloc
 def call(path: str, **request: object) -> dict[str, Any]:
     with contextlib.closing(HTTPConnection(ENDPOINT, timeout=2)) as connection:
         connection.request("POST", f"/v3/{path}", json.dumps(request))
-        answer = json.load(connection.getresponse())
-    if "error" in answer or "code" in answer:
-        raise HTTPException(answer)
-    return answer
+        response = json.load(connection.getresponse())
+    if "error" in response or "code" in response:
+        raise HTTPException(response)
+    return response
 
 
 def register() -> str:

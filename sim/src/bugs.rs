@@ -62,7 +62,7 @@ pub const ALL: &[Bug] = bugs! {
     "writes-enter-the-log-at-any-lag", service::OVERLOAD, "found here: by reading":
         "an overloaded member fills its log with writes whose callers give up";
     "ack-before-fsync", "durable_acks", "Raft thesis 3.8":
-        "the log is written but not synced before clients are answered";
+        "the log is written but not synced before clients are served";
     "failed-fsync-ignored", EXPECT, "F-50":
         "a sync that failed counts as done";
     "names-in-the-log-not-synced", "member_health", "F-36":
@@ -82,7 +82,7 @@ pub const ALL: &[Bug] = bugs! {
     "applied-index-behind-the-rows", "durable_acks", "F-31":
         "the applied index that is stored with the rows is one too low, so that a restart applies an entry again";
     "read-contexts-begin-anew", "raft_safety", "F-20":
-        "questions for a read index are numbered from one in each run, so that a late answer to the last run fits one of this";
+        "questions for a read index are numbered from one in each run, so that a late response to the last run fits one of this";
     "any-refusal-is-a-removal", EXPECT, "F-13":
         "a peer that refuses a message is taken to say that this member was removed";
     "read-without-quorum", "linearizable", "Raft thesis 6.4, F-54":
@@ -90,13 +90,13 @@ pub const ALL: &[Bug] = bugs! {
     "read-before-own-term", "linearizable", "F-21":
         "a leader confirms reads before it has committed an entry of its own term";
     "read-context-used-again", "linearizable", "F-20":
-        "every question for a read index has the same name, so that a late answer to an old one confirms a new one";
+        "every question for a read index has the same name, so that a late response to an old one confirms a new one";
     "forwarded-twice", "linearizable", "F-23":
         "a write that a follower passes on is proposed twice";
     "compaction-drops-what-is-visible", "linearizable", "F-44":
         "compaction drops the row that a read at its revision still sees";
     "unwatched-compaction-skipped", "linearizable", "F-45":
-        "a compaction is skipped by members where no client waits for its answer";
+        "a compaction is skipped by members where no client waits for its response";
     "removed-member-forgotten", EXPECT, "F-13", with membership:
         "the ids of removed members are not kept";
     "no-snapshot-to-give-after-a-start", "liveness", "found here: seed 1 --membership", with membership:
@@ -170,7 +170,7 @@ pub const ALL: &[Bug] = bugs! {
     "compaction-drops-its-own-deletion", EXPECT, "F-44":
         "a compaction at the revision of a deletion removes that deletion";
     "unwatched-reads-skipped", "equal_states", "F-45":
-        "the reads of a transaction are skipped by members where no client waits for its answer";
+        "the reads of a transaction are skipped by members where no client waits for its response";
     "entry-refused-by-own-size", "equal_states", "F-49":
         "a member refuses an entry because of its own size, not because of the alarm";
     "defragmentation-blocks-requests", EXPECT, "F-50":
@@ -216,11 +216,11 @@ pub const ALL: &[Bug] = bugs! {
     "lease-renewed-without-quorum", "leases", "F-27":
         "a deposed leader renews leases that its successor lets expire";
     "lead-moved-when-asked", "operators", "folklore":
-        "MoveLeader is answered before the new leader leads";
+        "MoveLeader is served before the new leader leads";
     "members-listed-from-an-old-state", "members", "folklore", with membership:
         "a linearizable list of the members is what the member holds, however far behind it is";
     "silent-members-have-no-version", "versions", "folklore":
-        "the cluster's version is the lowest of those members that answer";
+        "the cluster's version is the lowest of those members that respond";
     "given-up-calls-end-their-connection", "connections", "clients that watch and have no patience":
         "some calls that were given up before the server has seen them end their connection";
     "busy-connection-is-read-to-its-end", "turns", "1,000 clients on 100 connections":
@@ -254,7 +254,7 @@ pub const ALL: &[Bug] = bugs! {
     "tokens-easily-guessed", "secrets", "etcd's warning about simple tokens":
         "only one letter of a simple token is random";
     "v2-quorum-read-without-quorum", "v2", "F-54":
-        "a quorum read of a v2 key is answered from the member's own state";
+        "a quorum read of a v2 key is served from the member's own state";
     "pages-of-an-old-read-stay", AUDIT, "found here: seed 743 with membership changes":
         "pages that a long read has kept are not given back unless a compaction frees others";
     "v2-time-by-the-wall-clock", "v2", "F-55":

@@ -64,7 +64,7 @@ fn a_sweep_in_which_little_happens_has_unmet_demands() {
     assert!(!all.iter().any(|what| what.contains("entry Range")), "{all:?}");
     assert!(!all.iter().any(|what| what.contains("no call of")), "there was no run in full depth");
     tally.by_depth.insert(Depth::Full.name(), (1.0, 1.0));
-    assert!(unmet(&tally).iter().any(|what| what == "no call of /etcdserverpb.Maintenance/Status was answered"));
+    assert!(unmet(&tally).iter().any(|what| what == "no call of /etcdserverpb.Maintenance/Status was served"));
     assert!(unmet(&tally).iter().any(|what| what == "no request has set etcdserverpb.PutRequest.ignore_lease"));
     tally.marks.extend([("+leases: expiries", 1), ("-leases: expiries", 2)]);
     assert!(unmet(&tally).iter().any(|what| what == "only 1 of 3 were judged by leases: expiries"));

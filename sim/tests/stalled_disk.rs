@@ -41,7 +41,7 @@ fn writes_that_wait_for_a_stalled_disk_time_out() {
             };
             let mut kv = kv.clone();
             let rt = &rt;
-            async move { timeout(&**rt, Duration::from_secs(10), kv.put(request)).await.expect("an answer in time") }
+            async move { timeout(&**rt, Duration::from_secs(10), kv.put(request)).await.expect("a response in time") }
         };
         put(0).await.unwrap();
 

@@ -48,7 +48,7 @@ export function unreachable(error) {
 export async function haveLeaderKilled() {
   console.log('kill leader');
   const input = createInterface({ input: process.stdin });
-  const [answer] = await new Promise(resolve => input.once('line', line => resolve([line])));
+  const [response] = await new Promise(resolve => input.once('line', line => resolve([line])));
   input.close();
-  check('the harness kills the leader', answer, 'killed');
+  check('the harness kills the leader', response, 'killed');
 }

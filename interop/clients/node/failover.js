@@ -37,9 +37,9 @@ class Orders {
   async step(next) {
     try {
       const isNext = this.count ? shop.if('orders', 'Value', '==', this.count) : shop.if('orders', 'Version', '==', 0);
-      const answer = await isNext.then(shop.put('orders').value(next)).commit();
-      if (answer.succeeded) {
-        this.acknowledged.set(next, answer.header.revision);
+      const response = await isNext.then(shop.put('orders').value(next)).commit();
+      if (response.succeeded) {
+        this.acknowledged.set(next, response.header.revision);
         this.count = next;
         return;
       }

@@ -89,7 +89,7 @@ class Jobs:
         tx = client.transactions
         compare = tx.value(DONE) == old if self.count else tx.version(DONE) == 0
         try:
-            done, answers = await client.transaction([compare], [tx.put(DONE, new)], [])
+            done, responses = await client.transaction([compare], [tx.put(DONE, new)], [])
         except aetcd.exceptions.ClientError as error:
             if not unreachable(error):
                 raise
@@ -102,7 +102,7 @@ class Jobs:
         if not done:
             raise AssertionError(f"{old} is not the last value")
         self.count = int(new)
-        self.acknowledged[self.count] = answers[0].response_put.header.revision
+        self.acknowledged[self.count] = responses[0].response_put.header.revision
 
 
 class Renewals:
@@ -112,8 +112,8 @@ class Renewals:
     async def run(self):
         while True:
             for lease in self.leases:
-                answer = await self.connection.call(lambda client, lease=lease: client.refresh_lease(lease))
-                if answer.TTL != TTL_SECS:
+                response = await self.connection.call(lambda client, lease=lease: client.refresh_lease(lease))
+                if response.TTL != TTL_SECS:
                     self.lost.append(lease)
             await asyncio.sleep(TTL_SECS / 5)
 

@@ -20,11 +20,11 @@ def check_refused(name, call, code, message):
     except grpc.RpcError as error:
         check(name, (error.code(), error.details()), (code, message))
     else:
-        fail(name, f"answered {found!r}, expected {code}: {message}")
+        fail(name, f"responded with {found!r}, expected {code}: {message}")
 
 
-def pairs(answer):
-    return [(metadata.key, value) for value, metadata in answer]
+def pairs(response):
+    return [(metadata.key, value) for value, metadata in response]
 
 
 def numbers(metadata):
@@ -33,8 +33,8 @@ def numbers(metadata):
 
 def put_and_get(client):
     check("put returns the new revision", client.put("key", "one").header.revision, 2)
-    answer = client.put("key", "two", prev_kv=True)
-    check("put with prev_kv returns the previous value", answer.prev_kv.value, b"one")
+    response = client.put("key", "two", prev_kv=True)
+    check("put with prev_kv returns the previous value", response.prev_kv.value, b"one")
     value, metadata = client.get("key")
     check("get returns the value", value, b"two")
     check("get returns create and mod revision, version and lease", numbers(metadata), (2, 3, 2, 0))
@@ -88,9 +88,9 @@ def ranges(client):
 
 def deletes(client):
     client.put("gone", "soon")
-    answer = client.delete("gone", prev_kv=True, return_response=True)
-    check("delete returns the number of deleted keys", answer.deleted, 1)
-    check("delete returns the previous value", [kv.value for kv in answer.prev_kvs], [b"soon"])
+    response = client.delete("gone", prev_kv=True, return_response=True)
+    check("delete returns the number of deleted keys", response.deleted, 1)
+    check("delete returns the previous value", [kv.value for kv in response.prev_kvs], [b"soon"])
     check("delete of a missing key", client.delete("gone"), False)
     check("a deleted key does not exist", client.get("gone"), (None, None))
     client.put("gone", "again")
@@ -99,18 +99,18 @@ def deletes(client):
     before = metadata.response_header.revision
     for index in range(10):
         client.put(f"many/{index}", "x")
-    answer = client.delete_prefix("many/")
-    check("delete_prefix returns the number of deleted keys", answer.deleted, 10)
-    check("delete_prefix makes one revision", answer.header.revision, before + 11)
-    answer = client.delete_prefix("many/")
-    check("a delete without matching keys makes no revision", (answer.deleted, answer.header.revision), (0, before + 11))
+    response = client.delete_prefix("many/")
+    check("delete_prefix returns the number of deleted keys", response.deleted, 10)
+    check("delete_prefix makes one revision", response.header.revision, before + 11)
+    response = client.delete_prefix("many/")
+    check("a delete without matching keys makes no revision", (response.deleted, response.header.revision), (0, before + 11))
 
 
 def transactions(client):
     tx = client.transactions
     client.put("t", "start")
     _, metadata = client.get("t")
-    succeeded, answers = client.transaction(
+    succeeded, responses = client.transaction(
         compare=[
             tx.value("t") == "start",
             tx.version("t") == 1,
@@ -124,21 +124,21 @@ def transactions(client):
         failure=[tx.get("t")],
     )
     check("a transaction whose compares hold succeeds", succeeded, True)
-    check("it has an answer for each request", len(answers), 4)
-    value, inside = answers[1][0]
+    check("it has a response for each request", len(responses), 4)
+    value, inside = responses[1][0]
     check("a get inside sees the put before it", value, b"changed")
     check("changes of one transaction share a revision", inside.mod_revision, metadata.mod_revision + 1)
-    deleted = answers[3].response_delete_range
+    deleted = responses[3].response_delete_range
     check("a delete inside returns the previous value", [kv.value for kv in deleted.prev_kvs], [b"again"])
-    succeeded, answers = client.transaction(
+    succeeded, responses = client.transaction(
         compare=[tx.value("t") == "start"],
         success=[tx.put("t", "never")],
         failure=[tx.get("t"), tx.get("dir/", "dir0")],
     )
     check("a transaction whose compares do not hold fails", succeeded, False)
-    check("it runs the other branch", [value for value, _ in answers[0]], [b"changed"])
-    check("the other branch may contain ranges", [value for value, _ in answers[1]], [b"A", b"B", b"C", b"D"])
-    succeeded, answers = client.transaction(
+    check("it runs the other branch", [value for value, _ in responses[0]], [b"changed"])
+    check("the other branch may contain ranges", [value for value, _ in responses[1]], [b"A", b"B", b"C", b"D"])
+    succeeded, responses = client.transaction(
         compare=[],
         success=[
             tx.put("outer", "1"),
@@ -148,7 +148,7 @@ def transactions(client):
     )
     # All compares are evaluated before any change, including those of nested transactions.
     check("a nested transaction compares the state before the outer one", client.get("inner")[0], b"no")
-    check("its answer is part of the outer answer", answers[1].response_txn.succeeded, False)
+    check("its response is part of the outer response", responses[1].response_txn.succeeded, False)
     check("put_if_not_exists of a missing key", client.put_if_not_exists("once", "1"), True)
     check("put_if_not_exists of an existing key", client.put_if_not_exists("once", "2"), False)
     check("replace with the right value", client.replace("once", "1", "3"), True)

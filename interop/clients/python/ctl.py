@@ -46,12 +46,12 @@ class Etcdctl:
     def persist(self, *words, stdin=""):
         """Repeats a command until it succeeds. So the command must be idempotent."""
         deadline = time.monotonic() + PATIENCE_SECS
-        while (answer := self.run(*words, stdin=stdin)) is None:
+        while (response := self.run(*words, stdin=stdin)) is None:
             if time.monotonic() > deadline:
                 fail("a repeated command succeeds at last", " ".join(words))
                 sys.exit(1)
             time.sleep(0.1)
-        return answer
+        return response
 
     def row(self, key):
         return next(iter(self.persist("get", key).get("kvs", [])), None)
@@ -100,16 +100,16 @@ class Orders(threading.Thread):
 
     def step(self, old, new):
         compare = f'value("{COUNTER}") = "{old}"' if old else f'version("{COUNTER}") = "0"'
-        answer = self.ctl.run("txn", stdin=f"{compare}\n\nput {COUNTER} {new}\n\n\n")
-        if answer is None:
+        response = self.ctl.run("txn", stdin=f"{compare}\n\nput {COUNTER} {new}\n\n\n")
+        if response is None:
             row = self.ctl.row(COUNTER)
             self.count = int(text(row["value"])) if row else 0
             if self.count not in (old, new):
                 raise AssertionError(f"{self.count} after {old}")
-        elif not answer.get("succeeded"):
+        elif not response.get("succeeded"):
             raise AssertionError(f"{old} is not the last value")
         else:
-            self.count, self.acknowledged[new] = new, answer["header"]["revision"]
+            self.count, self.acknowledged[new] = new, response["header"]["revision"]
 
     def end(self):
         self.go_on = False

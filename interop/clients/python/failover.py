@@ -73,8 +73,8 @@ class Renewals(Worker):
 
     def step(self):
         for lease in self.leases:
-            answers = self.connection.call(lambda client, lease=lease: list(client.refresh_lease(lease)))
-            if answers[0].TTL != TTL_SECS:
+            responses = self.connection.call(lambda client, lease=lease: list(client.refresh_lease(lease)))
+            if responses[0].TTL != TTL_SECS:
                 self.lost.append(lease)
         time.sleep(TTL_SECS / 5)
 
@@ -92,7 +92,7 @@ class Orders(Worker):
         old, new = str(self.count), str(self.count + 1)
         compare = [tx.value(COUNTER) == old] if self.count else [tx.version(COUNTER) == 0]
         try:
-            done, answers = self.connection.client.transaction(compare, [tx.put(COUNTER, new)], [])
+            done, responses = self.connection.client.transaction(compare, [tx.put(COUNTER, new)], [])
         except Exception as error:
             if not unreachable(error):
                 raise
@@ -105,7 +105,7 @@ class Orders(Worker):
             if not done:
                 raise AssertionError(f"{old} is not the last value")
             self.count += 1
-            self.acknowledged[self.count] = answers[0].response_put.header.revision
+            self.acknowledged[self.count] = responses[0].response_put.header.revision
         time.sleep(COUNT_EVERY_SECS)
 
 
@@ -166,8 +166,8 @@ def main(endpoints):
     _, metadata = call(lambda client: client.get(CONFIG))
     replace = {"compare": [tx.mod(CONFIG) == metadata.mod_revision], "success": [tx.put(CONFIG, "v2")], "failure": [tx.get(CONFIG)]}
     check("the configuration can be replaced at its current revision", call(lambda client: client.transaction(**replace))[0], True)
-    done, answers = call(lambda client: client.transaction(**replace))
-    check("the configuration cannot be replaced at an older revision", (done, answers[0][0][0]), (False, b"v2"))
+    done, responses = call(lambda client: client.transaction(**replace))
+    check("the configuration cannot be replaced at an older revision", (done, responses[0][0][0]), (False, b"v2"))
 
     # Two instances of a service. The lease of the second one is not renewed.
     kept, forsaken = (call(lambda client: client.lease(TTL_SECS)).id for _ in range(2))

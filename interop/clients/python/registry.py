@@ -44,14 +44,14 @@ def cache() -> None:
         with contextlib.suppress(Exception):
             if not following or MISTAKE != "compacted-revision":
                 following = client.get_prefix_response("/orders/").header.revision + 1
-            answers: queue.Queue[etcd3.watch.WatchResponse | Exception] = queue.Queue()
-            client.add_watch_prefix_callback("/orders/", answers.put, start_revision=following)
+            responses: queue.Queue[etcd3.watch.WatchResponse | Exception] = queue.Queue()
+            client.add_watch_prefix_callback("/orders/", responses.put, start_revision=following)
             while not went_back.is_set():
                 with contextlib.suppress(queue.Empty):
-                    answer = answers.get(timeout=PAUSE_SECS)
-                    if isinstance(answer, Exception):
+                    response = responses.get(timeout=PAUSE_SECS)
+                    if isinstance(response, Exception):
                         break
-                    following = answer.header.revision + 1
+                    following = response.header.revision + 1
             went_back.clear()
         if MISTAKE == "never-watched-again":
             return

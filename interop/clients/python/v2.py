@@ -17,12 +17,12 @@ def check_refused(name, call, error):
     except error:
         check(name, True, True)
     else:
-        fail(name, f"answered {found!r}, expected {error.__name__}")
+        fail(name, f"responded with {found!r}, expected {error.__name__}")
 
 
 def keys(client):
     written = client.write("/nodes/n1", "one")
-    check("write answers with the action and the value", (written.action, written.value, written.newKey), ("set", "one", True))
+    check("write responds with the action and the value", (written.action, written.value, written.newKey), ("set", "one", True))
     check("read returns the value", client.read("/nodes/n1").value, "one")
     check("a quorum read returns the value", client.read("/nodes/n1", quorum=True).value, "one")
     written.value = "two"

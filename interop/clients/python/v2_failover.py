@@ -27,8 +27,8 @@ NO_LEADER = {300, 301}
 def unreachable(error):
     """True if the call may succeed later or at another server."""
     # The client also raises the plain type if no server tells it the list of members.
-    has_no_answer = type(error) is etcd.EtcdException and not error.payload
-    return has_no_answer or isinstance(error, etcd.EtcdConnectionFailed) or (getattr(error, "payload", None) or {}).get("errorCode") in NO_LEADER
+    has_no_response = type(error) is etcd.EtcdException and not error.payload
+    return has_no_response or isinstance(error, etcd.EtcdConnectionFailed) or (getattr(error, "payload", None) or {}).get("errorCode") in NO_LEADER
 
 
 class Connection:

@@ -89,8 +89,8 @@ def post(server: Server, path: str, body: Json, times: int = 1) -> float:
         for _ in range(times):
             started = time.monotonic()
             connection.request("POST", path, json.dumps(body))
-            answer = connection.getresponse()
-            _ = answer.readline() if path == "/v3/watch" else answer.read()
+            response = connection.getresponse()
+            _ = response.readline() if path == "/v3/watch" else response.read()
             longest = max(longest, time.monotonic() - started)
     return longest
 

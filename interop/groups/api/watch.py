@@ -124,8 +124,8 @@ def run(command, server):
 def wait_for_watchers(server, count):
     deadline = time.monotonic() + LINE_TIMEOUT_SECS
     while True:
-        with urllib.request.urlopen(server.endpoint + "/metrics", timeout=5) as answer:
-            found = WATCHERS.search(answer.read().decode())
+        with urllib.request.urlopen(server.endpoint + "/metrics", timeout=5) as response:
+            found = WATCHERS.search(response.read().decode())
         if found and int(found[1]) >= count:
             return
         if time.monotonic() > deadline:

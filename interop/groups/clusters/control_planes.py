@@ -71,8 +71,8 @@ class Reader:
 
     def page(self, port: str, path: str) -> str:
         try:
-            with LOOPBACK.open(f"http://127.0.0.1:{self.ports[port]}{path}", timeout=10) as answer:
-                return str(answer.read().decode())
+            with LOOPBACK.open(f"http://127.0.0.1:{self.ports[port]}{path}", timeout=10) as response:
+                return str(response.read().decode())
         except OSError:
             return ""
 
@@ -96,8 +96,8 @@ class Reader:
         return server
 
     def query(self, expression: str) -> list[Any]:
-        answer = self.page("9090", "/api/v1/query?" + urllib.parse.urlencode({"query": expression}))
-        return list(json.loads(answer)["data"]["result"]) if answer else []
+        response = self.page("9090", "/api/v1/query?" + urllib.parse.urlencode({"query": expression}))
+        return list(json.loads(response)["data"]["result"]) if response else []
 
 
 @contextmanager

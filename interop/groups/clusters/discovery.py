@@ -91,8 +91,8 @@ def ask(endpoint, words):
 
 def request(url, method="GET", **form):
     body = urllib.parse.urlencode(form).encode() if form else None
-    with urllib.request.urlopen(urllib.request.Request(url, body, method=method), timeout=10) as answer:
-        return answer.read().decode()
+    with urllib.request.urlopen(urllib.request.Request(url, body, method=method), timeout=10) as response:
+        return response.read().decode()
 
 
 def refusal(member):
@@ -234,9 +234,9 @@ class Dns:
     def serve(self):
         while True:
             query, client = self.socket.recvfrom(512)
-            self.socket.sendto(self.answer(query), client)
+            self.socket.sendto(self.respond(query), client)
 
-    def answer(self, query):
+    def respond(self, query):
         labels, at = [], 12
         while query[at]:
             labels.append(query[at + 1 : at + 1 + query[at]].decode())

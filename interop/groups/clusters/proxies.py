@@ -269,8 +269,8 @@ def request(method, url, body):
     """Makes a request, and returns status, headers and body."""
     data = None if body is None else body.encode()
     try:
-        with urllib.request.urlopen(urllib.request.Request(url, data, method=method), timeout=20) as answer:
-            return answer.status, answer.headers, answer.read().decode()
+        with urllib.request.urlopen(urllib.request.Request(url, data, method=method), timeout=20) as response:
+            return response.status, response.headers, response.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.headers, error.read().decode()
 
@@ -278,13 +278,13 @@ def request(method, url, body):
 def check_v2(report, options, work):
     """Compares the proxy for plain HTTP with that of etcd 3.4, in front of the same kind of member."""
     ports, client_port = free_ports(2), free_ports(1)[0]
-    reference = v2_answers(report, install.etcd(), ["--logger=zap"], work / "v2-etcd", ports, client_port)
-    candidate = v2_answers(report, options.server, options.server_flags, work / "v2-quorate", ports, client_port)
+    reference = v2_responses(report, install.etcd(), ["--logger=zap"], work / "v2-etcd", ports, client_port)
+    candidate = v2_responses(report, options.server, options.server_flags, work / "v2-quorate", ports, client_port)
     for (method, path, _), theirs, ours in zip(REQUESTS, reference, candidate, strict=True):
         report.check(f"--proxy on: {method} {path}", theirs == ours, f"etcd:    {theirs}\nquorate: {ours}")
 
 
-def v2_answers(report, binary, flags, work, ports, client_port):
+def v2_responses(report, binary, flags, work, ports, client_port):
     """Starts etcd 3.4 with the v2 API and a proxy in front of it. Returns the responses to all requests."""
     work.mkdir()
     label = f"--proxy of {work.name.removeprefix('v2-')}"
@@ -314,7 +314,7 @@ def v2_answers(report, binary, flags, work, ports, client_port):
         running = proxy("--proxy=on", f"--initial-cluster=m1=http://127.0.0.1:{member.peer_port}", "--proxy-failure-wait=300")
         try:
             until("it finds the member", reads)
-            answers = [v2_answer(*each, endpoint) for each in REQUESTS]
+            responses = [v2_response(*each, endpoint) for each in REQUESTS]
             stored = json.loads((work / "proxy" / "proxy" / "cluster").read_text())
             report.check(f"{label}: the file names the peers", stored == {"PeerURLs": [f"http://127.0.0.1:{member.peer_port}"]}, stored)
             report.check(f"{label}: there is no directory of a member", not (work / "proxy" / "member").exists())
@@ -334,10 +334,10 @@ def v2_answers(report, binary, flags, work, ports, client_port):
         finally:
             running.kill()
             running.wait()
-    return answers
+    return responses
 
 
-def v2_answer(method, path, body, endpoint):
+def v2_response(method, path, body, endpoint):
     """The parts of a response that must be equal: status, body, and the headers except those of Go's server."""
     status, headers, text = request(method, endpoint + path, body)
     kept = sorted((name.lower(), value) for name, value in headers.items() if name.lower() not in ("date", "content-length", "transfer-encoding", "connection"))

@@ -80,7 +80,7 @@ def restart_secs(server, key):
         server.spawn()
         output, errors = waiting.communicate(timeout=STEP_TIMEOUT_SECS)
     except subprocess.TimeoutExpired:
-        raise Problem(f"the restarted server does not answer\n{server.log_tail()}") from None
+        raise Problem(f"the restarted server does not respond\n{server.log_tail()}") from None
     finally:
         waiting.kill()
         waiting.wait()
@@ -128,7 +128,7 @@ def check(report, options, work):
                 json.dumps(result, indent=1),
             )
             report.check(
-                f"kill {number}: answers again after {secs:.2f} s (limit {RESTART_SECS_MAX} s)",
+                f"kill {number}: responds again after {secs:.2f} s (limit {RESTART_SECS_MAX} s)",
                 secs < RESTART_SECS_MAX,
                 server.log_tail(),
             )

@@ -84,14 +84,14 @@ def verdicts(calls):
     found = []
     for number in range(2, PUTS + 1):
         written = next((c for c in writes if is_log(c) and value(number) in c.text), None)
-        answered = next((c for c in writes if not c.target.startswith("/") and value(number - 1) in c.text), None)
-        if written is None or answered is None or written.end is None:
-            raise Problem(f"put {number}: write to the log: {written}; answer: {answered}: the trace lacks one of them")
+        served = next((c for c in writes if not c.target.startswith("/") and value(number - 1) in c.text), None)
+        if written is None or served is None or written.end is None:
+            raise Problem(f"put {number}: write to the log: {written}; response: {served}: the trace lacks one of them")
         synced = next((c for c in syncs if c.begin > written.end and c.target == written.target), None)
         if synced is None:
-            found.append(f"put {number}: answered at line {answered.begin}, its write ({written}) is never synced")
-        elif synced.end >= answered.begin:
-            found.append(f"put {number}: answered at line {answered.begin}, before its sync was done: {synced}")
+            found.append(f"put {number}: responded at line {served.begin}, its write ({written}) is never synced")
+        elif synced.end >= served.begin:
+            found.append(f"put {number}: responded at line {served.begin}, before its sync was done: {synced}")
         else:
             found.append(None)
     return found
@@ -118,7 +118,7 @@ def trace(options, work, name, flags):
 def check(report, options, work):
     found = verdicts(trace(options, work, "synced", []))
     wrong = [each for each in found if each]
-    report.check(f"no answer before the fdatasync that covers it, in {len(found)} puts", not wrong, "\n".join(wrong))
+    report.check(f"no response before the fdatasync that covers it, in {len(found)} puts", not wrong, "\n".join(wrong))
     canary = verdicts(trace(options, work, "unsynced", ["--unsafe-no-fsync"]))
     late = [each for each in canary if each]
     report.check(

@@ -69,8 +69,8 @@ class Node:
     def is_a(self, role):
         """Patroni's page of this name has the status 200 if the server is a `primary` or a `replica`."""
         try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{self.page_port}/{role}", timeout=5) as answer:
-                return answer.status == 200
+            with urllib.request.urlopen(f"http://127.0.0.1:{self.page_port}/{role}", timeout=5) as response:
+                return response.status == 200
         except (urllib.error.URLError, OSError):
             return False
 
@@ -86,11 +86,11 @@ class Node:
         done = subprocess.run(command, capture_output=True, text=True, timeout=30)
         return (done.stdout + done.stderr).strip()
 
-    def wait_for_answer(self, text: str, wanted: str) -> None:
+    def wait_for_response(self, text: str, wanted: str) -> None:
         deadline = time.monotonic() + START_SECS_MAX
         while (found := self.query(text)) != wanted:
             if time.monotonic() > deadline:
-                raise Problem(f"{self.name} answers {found!r} instead of {wanted!r}: {text}")
+                raise Problem(f"{self.name} responds with {found!r} instead of {wanted!r}: {text}")
             time.sleep(0.2)
 
     def kill(self):
@@ -150,12 +150,12 @@ def check_nodes(report, title, cluster, first, second):
     stays = first.is_a("primary") and second.is_a("replica")
     report.check(f"{title}: the primary stays when the leader of quorate dies", stays and first.query(ids) == "1 2", first.query(ids))
     leader.start()
-    second.wait_for_answer(ids, "1 2")
+    second.wait_for_response(ids, "1 2")
 
     first.kill()
     second.wait_for("primary", SUCCESSION_SECS_MAX)
     # Patroni calls a server the primary before PostgreSQL has finished the promotion.
-    second.wait_for_answer("select pg_is_in_recovery()", "f")
+    second.wait_for_response("select pg_is_in_recovery()", "f")
     second.query("insert into orders values (3)")
     report.check(f"{title}: the replica takes over when the primary dies, with all rows", second.query(ids) == "1 2 3", second.query(ids))
     first.start()

@@ -88,10 +88,10 @@ def dependency(release: Release) -> None:
     until("the new password counts", lambda: release.ctl("get a")[0])
 
     release.lose(0, 1, 2, claims=True)
-    answers: list[tuple[bool, str]] = []
+    responses: list[tuple[bool, str]] = []
     release.password = ""
-    until("an empty cluster serves", lambda: answers.append(release.ctl("get a")) or "user name is empty" in answers[-1][1])
-    release.check("after the loss of all claims nobody gets in without the password", not any(passed for passed, _ in answers))
+    until("an empty cluster serves", lambda: responses.append(release.ctl("get a")) or "user name is empty" in responses[-1][1])
+    release.check("after the loss of all claims nobody gets in without the password", not any(passed for passed, _ in responses))
 
 
 def kubeadm(release: Release) -> None:

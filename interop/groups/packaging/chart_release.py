@@ -142,4 +142,4 @@ class Release:
             if found := self.ask("get /shop/ --prefix", f"{member}.{self.name}-members"):
                 return {base64.b64decode(each["key"]).decode(): each["mod_revision"] for each in found.get("kvs", [])}
             time.sleep(2)
-        raise Problem(f"{member} does not answer")
+        raise Problem(f"{member} does not respond")

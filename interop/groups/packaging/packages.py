@@ -211,8 +211,8 @@ def check_cluster(report: Report, image: Image, work: Path, full: bool) -> None:
             member.wait_ready()
         listed = members[0].etcdctl("member", "list")
         report.check("kubernetes: the members of the StatefulSet form a cluster", listed.count("started") == MEMBERS, listed)
-        answers = [member.get(url) for member in members for url in probe_urls(container)]
-        report.check("kubernetes: its probes succeed", set(answers) == {"ok\n"}, answers)
+        responses = [member.get(url) for member in members for url in probe_urls(container)]
+        report.check("kubernetes: its probes succeed", set(responses) == {"ok\n"}, responses)
         check_backup(report, image, members[1], work)
         check_metrics(report, members)
         if not full:
@@ -365,8 +365,8 @@ def check_static_pod(report: Report, image: Image, work: Path) -> None:
         cert, key = authority.issue("client")
         done = member.etcdctl("--endpoints", "https://10.0.0.1:2379", "--cacert", authority.ca, "--cert", cert, "--key", key, "put", "a", "1")
         report.check("kubernetes: the static pod serves a control plane with its certificates", done == "OK\n")
-        answers = [member.get(url) for url in probe_urls(container)]
-        report.check("kubernetes: its probes succeed", set(answers) == {"ok\n"}, answers)
+        responses = [member.get(url) for url in probe_urls(container)]
+        report.check("kubernetes: its probes succeed", set(responses) == {"ok\n"}, responses)
 
 
 def check(report: Report, options: argparse.Namespace, work: Path) -> None:

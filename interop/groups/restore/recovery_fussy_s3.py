@@ -27,7 +27,7 @@ class FussyS3(ThreadingHTTPServer):
         self.objects: dict[str, bytes | None] = {}
         self.requests: Counter[str] = Counter()
         self.page_keys = PAGE_KEYS
-        self.busy_answers = 0
+        self.busy_responses = 0
         self.refuses_puts = False
         self.drops_puts = False
         self.is_locked = False
@@ -45,21 +45,21 @@ class Handler(BaseHTTPRequestHandler):
     def log_message(self, *_: object) -> None:
         pass
 
-    def answer(self, status: int, body: bytes = b"") -> None:
+    def respond(self, status: int, body: bytes = b"") -> None:
         self.send_response(status)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
 
     def refuse(self, status: int, code: str, message: str = "") -> None:
-        self.answer(status, f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode())
+        self.respond(status, f"<Error><Code>{code}</Code><Message>{message}</Message></Error>".encode())
 
     def handle_object(self) -> None:
         url, bucket = urlsplit(self.path), self.server
         key, body = unquote(url.path).removeprefix("/backups/"), self.rfile.read(int(self.headers.get("Content-Length", 0)))
         bucket.requests[self.command if key else "LIST"] += 1
-        if bucket.busy_answers > 0:
-            bucket.busy_answers -= 1
+        if bucket.busy_responses > 0:
+            bucket.busy_responses -= 1
             self.refuse(503, "SlowDown", "Please reduce your request rate.")
         elif bucket.web_token and bucket.sessions.get(parse_qs(url.query).get("X-Amz-Security-Token", [""])[0], 0) < time.time():
             self.refuse(403, "ExpiredToken")
@@ -71,16 +71,16 @@ class Handler(BaseHTTPRequestHandler):
             self.refuse(403, "RetentionPolicyNotMet")
         elif self.command == "GET":
             found = bucket.objects.get(key)
-            self.refuse(404, "NoSuchKey") if found is None else self.answer(200, found)
+            self.refuse(404, "NoSuchKey") if found is None else self.respond(200, found)
         elif self.command == "DELETE":
             bucket.objects[key] = None
-            self.answer(204)
+            self.respond(204)
         elif bucket.refuses_puts or self.headers["Content-MD5"] != base64.b64encode(hashlib.md5(body).digest()).decode():
             self.refuse(400, "InvalidRequest", "This bucket does not want that object")
         else:
             if not bucket.drops_puts:
                 bucket.objects[key] = body
-            self.answer(200)
+            self.respond(200)
 
     do_GET = do_PUT = do_DELETE = handle_object
 
@@ -93,7 +93,7 @@ class Handler(BaseHTTPRequestHandler):
         session, ends = f"a+b/{time.time()}=", time.time() + SESSION_SECS
         self.server.sessions[session] = ends
         fields = {"AccessKeyId": "id", "SecretAccessKey": "key", "SessionToken": session, "Expiration": time.strftime("%FT%TZ", time.gmtime(ends))}
-        self.answer(200, f"<Credentials>{''.join(f'<{tag}>{text}</{tag}>' for tag, text in fields.items())}</Credentials>".encode())
+        self.respond(200, f"<Credentials>{''.join(f'<{tag}>{text}</{tag}>' for tag, text in fields.items())}</Credentials>".encode())
 
     def list_objects(self, query: dict[str, str]) -> None:
         objects, after = dict(self.server.objects), query.get("continuation-token", query.get("start-after", ""))
@@ -105,16 +105,16 @@ class Handler(BaseHTTPRequestHandler):
             folders = sorted({key.removeprefix(query["prefix"]).split("/")[0] for key in listed})
             content = "".join(f"<CommonPrefixes><Prefix>{query['prefix']}{folder}/</Prefix></CommonPrefixes>" for folder in folders)
         more = f"true</IsTruncated><NextContinuationToken>{page[-1]}</NextContinuationToken>" if page != keys else "false</IsTruncated>"
-        self.answer(200, f"<ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'><IsTruncated>{more}{content}</ListBucketResult>".encode())
+        self.respond(200, f"<ListBucketResult xmlns='http://doc.s3.amazonaws.com/2006-03-01'><IsTruncated>{more}{content}</ListBucketResult>".encode())
 
     def do_CONNECT(self) -> None:
         self.server.requests["CONNECT"] += 1
         self.close_connection = True
         if self.path != f"s3.test:{self.server.tunnel_port}":
-            self.answer(403)
+            self.respond(403)
             return
         with socket.create_connection(("127.0.0.1", self.server.tunnel_port)) as far:
-            self.answer(200)
+            self.respond(200)
             other = {far: self.connection, self.connection: far}
             try:
                 while data := (ready := select.select(list(other), [], [])[0][0]).recv(1 << 16):

@@ -347,7 +347,7 @@ def check_habits(report: Report, tools: Tools) -> None:
         bucket.objects |= {f"{key}-removed{at}": None for key in bucket.objects if "/changes/" in key for at in range(5)}
         bucket.page_keys = 2
         report.check("S3: empty pages do not end a listing", restorable(tools, archive) == revision)
-        bucket.busy_answers = 5
+        bucket.busy_responses = 5
         ended = restore(tools, plain, "-w=json", AWS_ENDPOINT_URL=bucket.endpoint)
         report.check("S3: a restore outlasts SlowDown, at AWS_ENDPOINT_URL", ended.status == 0 and ended.json()["revision"] == revision, ended)
         bucket.objects |= {key: None for key in bucket.objects if "/changes/" in key}
@@ -425,10 +425,10 @@ def check_requests(report: Report, tools: Tools) -> None:
             rate = bucket.requests.total() / (time.monotonic() - began)
             report.check(f"three members under light load make {rate:.2f} requests a second: {dict(bucket.requests)}", rate < REQUESTS_PER_SEC_MAX)
             until("all is archived", lambda: all(metric(member, LAG) == 0 for member in cluster.members))
-            bucket.busy_answers = 1 << 30
+            bucket.busy_responses = 1 << 30
             until("the lag of each idle member shows that the bucket is dead", lambda: all(metric(member, LAG) > 0 for member in cluster.members))
             report.ok("a dead bucket shows in the lag of members that have nothing to write")
-            bucket.busy_answers = 0
+            bucket.busy_responses = 0
 
 
 def check_proxy(report: Report, tools: Tools, bucket: Bucket, archive: str) -> None:

@@ -144,8 +144,8 @@ class Three:
 
 
 def metric(member: Server, name: str) -> float:
-    with LOOPBACK.open(f"{member.endpoint}/metrics", timeout=10) as answer:
-        return next(float(line.split()[1]) for line in answer.read().decode().splitlines() if line.startswith(f"{name} "))
+    with LOOPBACK.open(f"{member.endpoint}/metrics", timeout=10) as response:
+        return next(float(line.split()[1]) for line in response.read().decode().splitlines() if line.startswith(f"{name} "))
 
 
 def put(endpoint: str, key: str, value: str) -> None:

@@ -48,8 +48,8 @@ def check(report, tools, work):
 
 def hash_of(tools, server):
     """The revision and its HashKV, as the server reports it."""
-    answer = json.loads(tools.ctl(server, "endpoint", "hashkv", "--command-timeout", "60s", "-w", "json"))[0]["HashKV"]
-    return answer["header"]["revision"], answer["hash"]
+    response = json.loads(tools.ctl(server, "endpoint", "hashkv", "--command-timeout", "60s", "-w", "json"))[0]["HashKV"]
+    return response["header"]["revision"], response["hash"]
 
 
 def on_terminal(command):

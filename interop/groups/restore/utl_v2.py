@@ -158,16 +158,16 @@ def check_cluster(report, tools, work):
 
 
 def values(tools, server):
-    answer = json.loads(tools.ctl(server, "get", "--prefix", "", "-w", "json"))
-    return {base64.b64decode(kv["key"]).decode(): base64.b64decode(kv.get("value", "")).decode() for kv in answer.get("kvs", [])}
+    response = json.loads(tools.ctl(server, "get", "--prefix", "", "-w", "json"))
+    return {base64.b64decode(kv["key"]).decode(): base64.b64decode(kv.get("value", "")).decode() for kv in response.get("kvs", [])}
 
 
 def request(server, method, path, **form):
     body = urllib.parse.urlencode(form).encode() if form else None
     sent = urllib.request.Request(server.endpoint + path, data=body, method=method)
     try:
-        with urllib.request.urlopen(sent, timeout=20) as answer:
-            return answer.headers, json.loads(answer.read() or b"null")
+        with urllib.request.urlopen(sent, timeout=20) as response:
+            return response.headers, json.loads(response.read() or b"null")
     except urllib.error.HTTPError as error:
         return error.headers, json.loads(error.read() or b"null")
 
@@ -208,8 +208,8 @@ def write_keys(tools, server, has_v3=True):
 
 
 def read_keys(server):
-    answers = [request(server, "GET", path) for path in READ_PATHS]
-    found, times = {"index": int(answers[0][0]["X-Etcd-Index"]), "nodes": 0}, {}
+    responses = [request(server, "GET", path) for path in READ_PATHS]
+    found, times = {"index": int(responses[0][0]["X-Etcd-Index"]), "nodes": 0}, {}
 
     def visit(value):
         if isinstance(value, list):
@@ -222,14 +222,14 @@ def read_keys(server):
         # The date changes by the time for which no server ran.
         return {name: visit(one) for name, one in value.items() if name not in ("ttl", "expiration")}
 
-    found["answers"], found["times"] = [visit(body) for _, body in answers], times
+    found["answers"], found["times"] = [visit(body) for _, body in responses], times
     return found
 
 
 def compare(report, title, found, expected, is_restored=False):
     names = ["answers", "nodes"]
     differences = [f"{name}\n  found    {found[name]}\n  expected {expected[name]}" for name in names if found[name] != expected[name]]
-    report.check(f"{title}: the same answers", not differences and found["nodes"] > 100, "\n".join(differences))
+    report.check(f"{title}: the same responses", not differences and found["nodes"] > 100, "\n".join(differences))
     # A member that starts writes its own URLs and the cluster's version, which take an index each.
     rise = found["index"] - expected["index"]
     is_right = 50_000_000 <= rise < 2**31 if is_restored else 0 <= rise <= CHANGES_OF_MEMBERS_MAX

@@ -92,8 +92,8 @@ class SecureServer(Server):
 
     def _cluster_version_decided(self):
         try:
-            with urllib.request.urlopen(self.endpoint + "/version", timeout=2, context=self.context) as answer:
-                return b"not_decided" not in answer.read()
+            with urllib.request.urlopen(self.endpoint + "/version", timeout=2, context=self.context) as response:
+                return b"not_decided" not in response.read()
         except (OSError, ValueError):
             return False
 
@@ -190,8 +190,8 @@ def check_rotation(report, options, work):
     def connect(endpoint):
         while not stop.is_set():
             try:
-                with urllib.request.urlopen(endpoint + "/version", timeout=5, context=context) as answer:
-                    answer.read()
+                with urllib.request.urlopen(endpoint + "/version", timeout=5, context=context) as response:
+                    response.read()
                 count[0] += 1
             except OSError as error:
                 failures.append(str(error))
@@ -503,14 +503,14 @@ def check_switch(report, options, work, authority):
         report.check("tls: all members are connected by https", listed.count("https://") == 6, listed)
 
 
-def expect(answer, wanted, is_part=False):
+def expect(response, wanted, is_part=False):
     """Success and an explanation: the program has succeeded, and its output is as expected."""
-    status, said = answer
+    status, said = response
     found = wanted in said if is_part else wanted == said.strip()
     return status == 0 and found, f"status {status}, expected {wanted!r}:\n{said}"
 
 
-def refused(answer):
+def refused(response):
     """Success and an explanation: the program has failed by itself, not by a signal."""
-    status, said = answer
+    status, said = response
     return status > 0, f"status {status}:\n{said}"

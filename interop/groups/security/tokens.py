@@ -66,7 +66,7 @@ def call(server, method, request, token=None):
     headers = {"Authorization": token} if token else {}
     request = urllib.request.Request(f"{server.endpoint}/v3/{method}", json.dumps(request).encode(), headers)
     try:
-        with urllib.request.urlopen(request, timeout=20) as answer:
-            return answer.status, answer.read().decode()
+        with urllib.request.urlopen(request, timeout=20) as response:
+            return response.status, response.read().decode()
     except urllib.error.HTTPError as error:
         return error.code, error.read().decode()

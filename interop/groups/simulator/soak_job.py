@@ -57,8 +57,8 @@ class Api:
         request = urllib.request.Request(self.url + path, json.dumps(body).encode() if body else None, headers, method=method)
         https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=self.certificate))
         try:
-            with urllib.request.build_opener(urllib.request.ProxyHandler({}), https).open(request, timeout=60) as answer:
-                return json.load(answer)
+            with urllib.request.build_opener(urllib.request.ProxyHandler({}), https).open(request, timeout=60) as response:
+                return json.load(response)
         except urllib.error.HTTPError as error:
             raise Problem(f"{method} {path}: {error.read().decode()}") from None
 

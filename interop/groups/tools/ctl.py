@@ -52,7 +52,7 @@ DIFFERENCES_OLD = {
     "tables have another frame": r"-w table",
     "endpoint status has more columns": r"^endpoint status",
     "healthy endpoints are on standard output": r"^endpoint health  ",
-    "answers about members have no revision": r"^member list -w fields",
+    "responses about members have no revision": r"^member list -w fields",
     "the parts of a transaction have other names in JSON": r"^txn -w json",
 }
 

@@ -52,7 +52,7 @@ SERVER_DIFFERENCES = {
         "etcd 3.4 adds no member while one is away; etcd 3.7 needs only a quorum",
         r"membership: (ID|peerURL) exists\n",
     ),
-    "--no-sync --endpoints {endpoint} member update {new} {free}": ("etcd answers 500 for a removed member", r"No such member: \*\n"),
+    "--no-sync --endpoints {endpoint} member update {new} {free}": ("etcd responds with 500 for a removed member", r"No such member: \*\n"),
 }
 
 # What is not compared: `import` in the list of commands, and messages of the program that etcdctl starts to hide a
@@ -280,8 +280,8 @@ def wait_for_health(member, wanted):
     deadline = time.monotonic() + TIMEOUT_SECS
     while time.monotonic() < deadline:
         try:
-            with urllib.request.urlopen(member.endpoint + "/health", timeout=10) as answer:
-                healthy = str(json.load(answer)["health"]).lower() == "true"
+            with urllib.request.urlopen(member.endpoint + "/health", timeout=10) as response:
+                healthy = str(json.load(response)["health"]).lower() == "true"
         except OSError:
             healthy = False
         if healthy == wanted:

@@ -86,26 +86,26 @@ class Patient:
         done = self.run(*words, "--write-out=json")
         if not done.stdout:
             raise Problem(f"{self.release}: {done}")
-        answer: Json = json.loads(done.stdout) | {"exit": done.returncode}
-        return answer
+        response: Json = json.loads(done.stdout) | {"exit": done.returncode}
+        return response
 
     def finds(self, kind: str, members: list[str], status: int = 1, effects: Sequence[str] = (), words: Sequence[str] = ()) -> Json:
-        def is_right(answer: Json) -> bool:
-            blamed = sorted(name for found in answer["findings"] if found["kind"] == kind for name in found["members"])
-            kinds = {found["kind"] for found in answer["findings"]}
-            return kinds - set(effects) == {kind} and blamed == members and (answer["exit"], answer["status"]) == (status, STATUSES[status])
+        def is_right(response: Json) -> bool:
+            blamed = sorted(name for found in response["findings"] if found["kind"] == kind for name in found["members"])
+            kinds = {found["kind"] for found in response["findings"]}
+            return kinds - set(effects) == {kind} and blamed == members and (response["exit"], response["status"]) == (status, STATUSES[status])
 
         excused = [] if kind == "slow-disk" else [BUSY_MACHINE]
-        answer = until(lambda: self.json("doctor", "--sample=1s", *excused, *words), is_right)
-        self.check(f"doctor finds {kind} {' '.join(members)}", is_right(answer) and bool(answer["next"]), json.dumps(answer, indent=1))
+        response = until(lambda: self.json("doctor", "--sample=1s", *excused, *words), is_right)
+        self.check(f"doctor finds {kind} {' '.join(members)}", is_right(response) and bool(response["next"]), json.dumps(response, indent=1))
         self.named.add(kind)
-        return answer
+        return response
 
     def is_healthy(self, when: str, *words: str, is_new: bool = False) -> Json:
         excused = [] if is_new else [BUSY_MACHINE]
-        answer = until(lambda: self.json("doctor", "--sample=1s", *excused, *words), lambda answer: answer["exit"] == 0)
-        self.check(f"doctor finds nothing {when}", (answer["exit"], answer["status"], answer["findings"]) == (0, "ok", []), answer)
-        return answer
+        response = until(lambda: self.json("doctor", "--sample=1s", *excused, *words), lambda response: response["exit"] == 0)
+        self.check(f"doctor finds nothing {when}", (response["exit"], response["status"], response["findings"]) == (0, "ok", []), response)
+        return response
 
     def fits(self, *words: str) -> str:
         text = self.run(*words).stdout
@@ -139,8 +139,8 @@ def until(attempt: Callable[[], Result], is_done: Callable[[Result], bool]) -> R
 
 
 def post(url: str, body: Json) -> Json:
-    with urllib.request.urlopen(url, json.dumps(body).encode(), timeout=20) as answer:
-        parsed: Json = json.load(answer)
+    with urllib.request.urlopen(url, json.dumps(body).encode(), timeout=20) as response:
+        parsed: Json = json.load(response)
         return parsed
 
 
@@ -185,10 +185,10 @@ def check_members(patient: Patient) -> None:
         three.process.send_signal(signal.SIGSTOP)
         patient.finds("member-hangs", ["m3"])
         said = patient.run("--command-timeout=1s", "endpoint", "status", "--cluster").stderr
-        patient.check("a timeout says that the member hangs", "answers nothing" in said and "context deadline exceeded" in said, said)
+        patient.check("a timeout says that the member hangs", "does not respond" in said and "context deadline exceeded" in said, said)
         three.kill()
         patient.finds("member-down", ["m3"])
-        patient.refuses("m3 does not answer", "reclaim", "--command-timeout=1s")
+        patient.refuses("m3 does not respond", "reclaim", "--command-timeout=1s")
         patient.must("put", "newer", "1")
         two.kill()
         patient.finds("no-quorum", ["m2", "m3"], 2, ["member-down"])
@@ -383,15 +383,15 @@ def add_learner(patient: Patient, cluster: Any, binary: Path) -> Any:
 def judge_learner(patient: Patient, cluster: Any, learner: Any, is_quorate: bool, *words: str) -> None:
     """The learner agrees, also after a compaction at the newest revision. Then it gets other data."""
     for when in ("with a learner", "with a learner after reclaim"):
-        answer = patient.is_healthy(when, *words)
+        response = patient.is_healthy(when, *words)
         promote = f"member promote {cluster.id('m4')}"
-        patient.check("the learner is safe to promote", answer["members"][-1]["hash"] == "agrees" and answer["next"][0].endswith(promote), answer)
+        patient.check("the learner is safe to promote", response["members"][-1]["hash"] == "agrees" and response["next"][0].endswith(promote), response)
         patient.must("reclaim", "--yes")
     put(cluster.endpoint("m1"), b"later", b"1")
     until(lambda: cluster.status("m4")["header"]["revision"], lambda revision: revision == cluster.status("m1")["header"]["revision"])
     falsify(patient, cluster, learner, is_quorate)
-    answer = patient.finds("data-differs", ["m4"], 2, words=words)
-    patient.check("it is not proposed for promotion then", "member promote" not in json.dumps(answer), answer)
+    response = patient.finds("data-differs", ["m4"], 2, words=words)
+    patient.check("it is not proposed for promotion then", "member promote" not in json.dumps(response), response)
 
 
 def check_learner(patient: Patient) -> None:
@@ -414,8 +414,8 @@ def check_lost_voters(patient: Patient) -> None:
         patient.check("without a quorum only a rescue copy is saved", refused.returncode == 5 and rescued.returncode == 0, (refused, rescued))
         cluster.members[survivor].kill()
         patient.flags = [f"--endpoints={cluster.endpoint('m4')}"]
-        answer = until(lambda: patient.json("doctor", "--sample=1s"), lambda answer: answer["exit"] == 2)
-        patient.check("doctor finds no quorum at a learner alone", answer["exit"] == 2 and "the learner" in answer["findings"][0]["text"], answer)
+        response = until(lambda: patient.json("doctor", "--sample=1s"), lambda response: response["exit"] == 2)
+        patient.check("doctor finds no quorum at a learner alone", response["exit"] == 2 and "the learner" in response["findings"][0]["text"], response)
 
 
 def check_mixed(etcd36: Path, patient: Patient) -> None:

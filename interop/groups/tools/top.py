@@ -148,8 +148,8 @@ def check_learner(report: Report, ctl: Ctl, at_learner: Ctl, cluster: Cluster) -
         learner.stop()
         learner.flags = ["--advertise-client-urls", cluster.endpoint("m2")]
         learner.start()
-        until("top notices the wrong URL", lambda: "Without m4: another member answers" in ctl.output("top", "--interval", "100ms"))
-        report.ok("top: a member at whose URL another one answers does not count twice")
+        until("top notices the wrong URL", lambda: "Without m4: another member responds" in ctl.output("top", "--interval", "100ms"))
+        report.ok("top: a member at whose URL another one responds does not count twice")
 
 
 def check_cluster(report: Report, options: argparse.Namespace, work: Path) -> None:
@@ -232,8 +232,8 @@ def check_etcd(report: Report, options: argparse.Namespace, work: Path) -> None:
 def read_as(api: Api, token: str, path: str) -> str:
     https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=api.certificate))
     request = urllib.request.Request(api.url + path, headers={"Authorization": f"Bearer {token}"})
-    with urllib.request.build_opener(urllib.request.ProxyHandler({}), https).open(request, timeout=60) as answer:
-        return str(answer.read().decode())
+    with urllib.request.build_opener(urllib.request.ProxyHandler({}), https).open(request, timeout=60) as response:
+        return str(response.read().decode())
 
 
 def account_for_events(api: Api) -> str:
@@ -267,7 +267,7 @@ def check_kubernetes(report: Report, options: argparse.Namespace, work: Path) ->
         # For a list from its cache, kube-apiserver asks the store only for the revision.
         with repeated(lambda: api.call("GET", "/api/v1/namespaces/shop/configmaps"), 0.03):
             counts = ctl.top("--interval", "4s", "--sort", "calls")
-        report.check("top: it finds the resource of a loop that the cache answers", names(counts["resources"])[0] == "configmaps", counts["details"][:5])
+        report.check("top: it finds the resource of a loop that the cache serves", names(counts["resources"])[0] == "configmaps", counts["details"][:5])
 
 
 def check(report: Report, options: argparse.Namespace, work: Path) -> None:

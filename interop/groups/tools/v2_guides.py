@@ -134,8 +134,8 @@ def change_members(operator: Operator, at: GuideMember) -> None:
     operator.report.check("guides: the removed member ends", added.process.wait(PATIENCE_SECS) == 0, added.log_tail())
 
     urls = f"""-H "Content-Type: application/json" -d '{{"peerURLs":["{added.peer_url}"]}}'"""
-    answer = rf'\{{"id":"\w+","name":"","peerURLs":\["{added.peer_url}"\],"clientURLs":\[\]\}}\n'
-    posted = json.loads(operator.expect(at, f"curl -s {at.endpoint}/v2/members -XPOST {urls}", answer))
+    response = rf'\{{"id":"\w+","name":"","peerURLs":\["{added.peer_url}"\],"clientURLs":\[\]\}}\n'
+    posted = json.loads(operator.expect(at, f"curl -s {at.endpoint}/v2/members -XPOST {urls}", response))
     operator.expect(at, f"curl -s {at.endpoint}/v2/members/{posted['id']} -XDELETE", "")
 
 

@@ -86,14 +86,14 @@ func (a *APIServer) CallPath(method, path, body string) ([]byte, error) {
 		return nil, err
 	}
 	request.Header = http.Header{"Authorization": {"Bearer " + a.token}, "Content-Type": {"application/json"}}
-	answer, err := a.client.Do(request)
+	response, err := a.client.Do(request)
 	if err != nil {
 		return nil, err
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
-	if answer.StatusCode/100 != 2 {
-		return nil, fmt.Errorf("%s: %s", answer.Status, text)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if response.StatusCode/100 != 2 {
+		return nil, fmt.Errorf("%s: %s", response.Status, text)
 	}
 	return text, err
 }

@@ -21,9 +21,9 @@ func (c *Cluster) Hashes() []MemberHash {
 	// makes a new revision.
 	var revision int64
 	c.Eventually("a write", func(ctx context.Context) error {
-		answer, err := c.via(nil).Client().Put(ctx, "hash-marker", "")
+		response, err := c.via(nil).Client().Put(ctx, "hash-marker", "")
 		if err == nil {
-			revision = answer.Header.Revision
+			revision = response.Header.Revision
 		}
 		return err
 	})
@@ -37,9 +37,9 @@ func (c *Cluster) Hashes() []MemberHash {
 			if _, err := m.Client().Get(ctx, "hash-marker"); err != nil {
 				return err
 			}
-			answer, err := m.Client().HashKV(ctx, m.ClientURL, revision)
+			response, err := m.Client().HashKV(ctx, m.ClientURL, revision)
 			if err == nil {
-				hashes = append(hashes, MemberHash{m, revision, answer.CompactRevision, answer.Hash})
+				hashes = append(hashes, MemberHash{m, revision, response.CompactRevision, response.Hash})
 			}
 			return err
 		})

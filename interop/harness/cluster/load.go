@@ -84,7 +84,7 @@ func (load *Load) End(t testing.TB) {
 	var value int
 	var receipts int64
 	err := load.Gauge.Do("reading the counter", func(ctx context.Context, client *clientv3.Client) error {
-		answer, err := client.Get(ctx, counterKey)
+		response, err := client.Get(ctx, counterKey)
 		if err != nil {
 			return err
 		}
@@ -92,8 +92,8 @@ func (load *Load) End(t testing.TB) {
 		if err != nil {
 			return err
 		}
-		if answer.Count == 1 {
-			if value, err = strconv.Atoi(string(answer.Kvs[0].Value)); err != nil {
+		if response.Count == 1 {
+			if value, err = strconv.Atoi(string(response.Kvs[0].Value)); err != nil {
 				return err
 			}
 		}
@@ -175,9 +175,9 @@ func (load *Load) mix(number int, pause func()) error {
 		case draw < 9:
 			wanted := putSteps[rand.IntN(len(putSteps))]
 			err = load.Gauge.Do("get", func(ctx context.Context, client *clientv3.Client) error {
-				answer, err := client.Get(ctx, key(wanted))
-				if err == nil && (answer.Count != 1 || string(answer.Kvs[0].Value) != strconv.Itoa(wanted)) {
-					err = fmt.Errorf("%w: %s is %v", errStale, key(wanted), answer.Kvs)
+				response, err := client.Get(ctx, key(wanted))
+				if err == nil && (response.Count != 1 || string(response.Kvs[0].Value) != strconv.Itoa(wanted)) {
+					err = fmt.Errorf("%w: %s is %v", errStale, key(wanted), response.Kvs)
 				}
 				return err
 			})

@@ -59,12 +59,12 @@ func (l *login) call(ctx context.Context, method string, request, reply any, con
 	l.mutex.Lock()
 	credentials := &etcdserverpb.AuthenticateRequest{Name: l.name, Password: l.password}
 	l.mutex.Unlock()
-	answer := &etcdserverpb.AuthenticateResponse{}
-	if err := call(ctx, authenticateMethod, credentials, answer, conn, options...); err != nil {
+	response := &etcdserverpb.AuthenticateResponse{}
+	if err := call(ctx, authenticateMethod, credentials, response, conn, options...); err != nil {
 		return err
 	}
 	l.mutex.Lock()
-	l.token = answer.Token
+	l.token = response.Token
 	l.mutex.Unlock()
 	identified, _ = l.identified(ctx)
 	return call(identified, method, request, reply, conn, options...)

@@ -288,7 +288,7 @@ func (m *Member) AwaitReady() error {
 		case !m.Runs():
 			return fmt.Errorf("%s has ended: %v\n%s", m, m.exit, m.LogTail())
 		case time.Now().After(deadline):
-			return fmt.Errorf("%s does not answer within %s: %v\n%s", m, startTimeout, err, m.LogTail())
+			return fmt.Errorf("%s does not respond within %s: %v\n%s", m, startTimeout, err, m.LogTail())
 		}
 		time.Sleep(20 * time.Millisecond)
 	}

@@ -23,7 +23,7 @@ func Connect(t *testing.T, name, endpoint string) Server {
 	defer cancel()
 	read := &etcdserverpb.RangeRequest{Key: []byte("any")}
 	if _, err := etcdserverpb.NewKVClient(s.Conn).Range(ctx, read, grpc.WaitForReady(true)); err != nil {
-		t.Fatalf("%s does not answer: %v", name, err)
+		t.Fatalf("%s does not respond: %v", name, err)
 	}
 	return s
 }

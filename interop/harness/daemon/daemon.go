@@ -99,8 +99,8 @@ func (d *Daemon) Start(t *testing.T) {
 	}
 	d.ended = make(chan error, 1)
 	go func(process *exec.Cmd) { d.ended <- process.Wait() }(d.process)
-	if err := d.waitForAnswer(); err != nil {
-		t.Fatalf("%s does not answer: %v\n%s", binary, err, d.logTail())
+	if err := d.waitForResponse(); err != nil {
+		t.Fatalf("%s does not respond: %v\n%s", binary, err, d.logTail())
 	}
 }
 
@@ -119,7 +119,7 @@ func Lacks(t *testing.T, flag string) bool {
 	return strings.Contains(string(said), "does not have")
 }
 
-func (d *Daemon) waitForAnswer() error {
+func (d *Daemon) waitForResponse() error {
 	client, err := writers.Connect(d.Endpoint)
 	if err != nil {
 		return err

@@ -16,5 +16,5 @@ func CompareTranscripts(t *testing.T, theirs, ours []string) {
 			t.Errorf("line %d\netcd:    %s\nquorate: %s", number, line(theirs), line(ours))
 		}
 	}
-	t.Logf("%d answers compared", len(theirs))
+	t.Logf("%d responses compared", len(theirs))
 }

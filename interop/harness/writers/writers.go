@@ -87,13 +87,13 @@ func Start(ctx context.Context, options Options) (*Load, error) {
 			for number := 0; ; number++ {
 				key := Key(options.Prefix, writer, number)
 				putCtx, cancel := context.WithTimeout(ctx, putTimeout)
-				answer, err := client.Put(putCtx, key, Value(key, options.ValueBytes))
+				response, err := client.Put(putCtx, key, Value(key, options.ValueBytes))
 				cancel()
 				if err != nil {
 					load.FirstError.CompareAndSwap(nil, &err)
 					return
 				}
-				load.acks[writer] = append(load.acks[writer], Ack{key, answer.Header.Revision})
+				load.acks[writer] = append(load.acks[writer], Ack{key, response.Header.Revision})
 				if number == 0 && waiting.Add(-1) == 0 {
 					close(load.Running)
 				}

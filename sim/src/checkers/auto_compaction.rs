@@ -187,7 +187,7 @@ mod tests {
         let mut hidden = evidence(kept, &[(100, 8)]);
         hidden.operations[1].outcome = Outcome::Unknown;
         let found = checkers::judge(&hidden);
-        assert!(found[0].what.contains("no answer claims revision 3"), "{found:?}");
+        assert!(found[0].what.contains("no response claims revision 3"), "{found:?}");
         let KvRequest::Put(put) = hidden.operations[1].request.clone() else { panic!("not a put") };
         let request = |put: PutRequest| {
             let request = InternalRaftRequest { put: Some(put), ..Default::default() };
@@ -201,6 +201,6 @@ mod tests {
         hidden.committed.insert(3, request(put));
         hidden.auto_compactions[0].revision = 2;
         let found = checkers::judge(&hidden);
-        assert!(found[0].what.contains("no answer claims revision 3"), "it could be read: {found:?}");
+        assert!(found[0].what.contains("no response claims revision 3"), "it could be read: {found:?}");
     }
 }

@@ -65,7 +65,7 @@ impl<'a> Truth<'a> {
         }
         let next = revision + 1;
         if self.existence.by(next) < start {
-            return Err(format!("a stale answer: revision {next} existed before, made by {}", made(next)));
+            return Err(format!("a stale response: revision {next} existed before, made by {}", made(next)));
         }
         Ok(())
     }

@@ -357,12 +357,12 @@ impl DoctoredHistory {
     }
 
     pub(crate) fn last_response(&mut self) -> KvResponse {
-        self.last().response().expect("it was answered").clone()
+        self.last().response().expect("it was served").clone()
     }
 
     /// Changes the last response.
     pub(crate) fn doctor_last(&mut self, falsify: impl FnOnce(&mut KvResponse)) {
-        let Outcome::Served(response) = &mut self.last().outcome else { panic!("the last call was not answered") };
+        let Outcome::Served(response) = &mut self.last().outcome else { panic!("the last call was not served") };
         falsify(response);
     }
 

@@ -65,7 +65,7 @@ impl ElectionJudge<'_> {
         match (asked, told) {
             (ElectionRequest::Campaign(asked), ElectionResponse::Campaign(told)) => self.won(call, asked, told, at),
             (ElectionRequest::Proclaim(asked), ElectionResponse::Proclaim(_)) => {
-                let leader = asked.leader.as_ref().ok_or("it was answered although it names no leader's key")?;
+                let leader = asked.leader.as_ref().ok_or("it was served although it names no leader's key")?;
                 let is_proclaimed = |row: &KeyValue| {
                     row.mod_revision == at && row.value == asked.value && row.create_revision == leader.rev
                 };
@@ -82,10 +82,10 @@ impl ElectionJudge<'_> {
                 }
             }
             (ElectionRequest::Resign(asked), ElectionResponse::Resign(_)) => {
-                let leader = asked.leader.as_ref().ok_or("it was answered although it names no leader's key")?;
+                let leader = asked.leader.as_ref().ok_or("it was served although it names no leader's key")?;
                 if self.holds(leader, at) { Err(format!("the key is there at revision {at}")) } else { Ok(()) }
             }
-            _ => Err("an answer to another call".to_owned()),
+            _ => Err("a response to another call".to_owned()),
         }
     }
 
@@ -97,7 +97,7 @@ impl ElectionJudge<'_> {
         response: &CampaignResponse,
         at: i64,
     ) -> Result<(), String> {
-        let leader = response.leader.as_ref().ok_or("the answer names no leader")?;
+        let leader = response.leader.as_ref().ok_or("the response names no leader")?;
         let key = queue::key(&asked.name, asked.lease);
         if (&leader.name, &leader.key, leader.lease) != (&asked.name, &key, asked.lease) {
             return Err("another client leads".to_owned());
@@ -239,7 +239,7 @@ mod tests {
             ElectionResponse::Leader(response) => &mut response.header,
             ElectionResponse::Resign(response) => &mut response.header,
         };
-        header.as_mut().expect("answers have headers")
+        header.as_mut().expect("responses have headers")
     }
 
     fn response_of(history: &mut DoctoredHistory, number: usize) -> &mut ElectionResponse {
@@ -307,7 +307,7 @@ mod tests {
             let ElectionResponse::Leader(later) = response_of(history, LEADER + 2) else { panic!("not a leader") };
             later.kv = before.kv;
         });
-        must_say("a stale answer", |history| {
+        must_say("a stale response", |history| {
             let before = response_of(history, LEADER).clone();
             *response_of(history, LEADER + 2) = before;
         });
@@ -342,7 +342,7 @@ mod tests {
         must_say("told at revision 3 of a later one", |history| {
             history.observations[0].told[1].1.header.as_mut().unwrap().revision = 3;
         });
-        must_say("a stale answer", |history| {
+        must_say("a stale response", |history| {
             let late = Observation { start: SimTime::from_nanos(1_000_000_000), ..history.observations[0].clone() };
             history.observations.push(Observation { told: late.told[..1].to_vec(), ..late });
             history.observations[1].told[0].1.header.as_mut().unwrap().revision = 3;

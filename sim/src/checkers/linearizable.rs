@@ -64,7 +64,7 @@ fn check_header(operation: &Operation, response: &KvResponse) -> Result<(), Stri
     if response.header().is_some_and(|header| is_filled(header) && header.revision > 0) {
         Ok(())
     } else {
-        Err(format!("an answer's header is not filled: {}", operation.describe()))
+        Err(format!("a response's header is not filled: {}", operation.describe()))
     }
 }
 
@@ -98,7 +98,7 @@ impl KvJudge<'_> {
         match expected {
             Ok(expected) if changes.is_empty() && expected == bare(response) => {}
             Ok(expected) => return Err(wrong_response(read, &expected)),
-            Err(error) => return Err(format!("answered, but the model refuses with {error}: {}", read.describe())),
+            Err(error) => return Err(format!("served, but the model refuses with {error}: {}", read.describe())),
         }
         self.check_not_compacted(read, revision)
     }
@@ -115,7 +115,7 @@ impl KvJudge<'_> {
         let hiding = self.truth.compactions.iter().filter(|compaction| compaction.revision > limit);
         match hiding.filter_map(|compaction| compaction.asked).find(is_before) {
             Some(compaction) => Err(format!(
-                "answered at revision {revision} although compacted: {} before {}",
+                "served at revision {revision} although compacted: {} before {}",
                 compaction.describe(),
                 operation.describe()
             )),
@@ -211,18 +211,18 @@ mod tests {
             ("told of revision 6, but the newest is 5", |response| {
                 response.header_mut().as_mut().unwrap().revision += 1
             }),
-            ("an answer's header is not filled", |response| response.header_mut().as_mut().unwrap().member_id = 0),
-            ("a wrong answer", |response| {
+            ("a response's header is not filled", |response| response.header_mut().as_mut().unwrap().member_id = 0),
+            ("a wrong response", |response| {
                 if let KvResponse::Range(range) = response {
                     range.count += 1;
                 }
             }),
-            ("a wrong answer", |response| {
+            ("a wrong response", |response| {
                 if let KvResponse::Range(range) = response {
                     range.kvs.reverse();
                 }
             }),
-            ("a wrong answer", |response| {
+            ("a wrong response", |response| {
                 if let KvResponse::Range(range) = response {
                     let mut row = range.kvs[0].to_vec();
                     *row.last_mut().unwrap() ^= 1;
@@ -249,7 +249,7 @@ mod tests {
             history.doctor_last(|response| *response = old);
             match serializable {
                 true => assert_eq!(verdict(&history), Ok(())),
-                false => assert!(verdict(&history).unwrap_err().contains("a stale answer")),
+                false => assert!(verdict(&history).unwrap_err().contains("a stale response")),
             }
         }
     }

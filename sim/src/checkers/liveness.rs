@@ -20,7 +20,7 @@ impl Checker for LivenessChecker {
         if evidence.straggling {
             let standing = |(name, revision): &(String, Option<i64>)| match revision {
                 Some(revision) => format!("{name} was at revision {revision}"),
-                None => format!("{name} did not answer"),
+                None => format!("{name} did not respond"),
             };
             return Err(format!(
                 "a member did not catch up with the others, or did not run, though all faults were over: {}. A member that \
@@ -41,7 +41,7 @@ impl Checker for LivenessChecker {
             if !(wrote && read) {
                 let missing = if wrote { "linearizable read" } else { "put" };
                 return Err(format!(
-                    "client {client} had no {missing} answered between {} (all faults over) and {by}",
+                    "client {client} had no {missing} served between {} (all faults over) and {by}",
                     evidence.healed_at
                 ));
             }
@@ -70,12 +70,12 @@ mod tests {
         evidence.unwatched = vec![CLIENT];
         assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("not open a watch"));
         evidence.recovery_limit_ns = 1;
-        assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("no put answered"));
+        assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("no put served"));
         evidence.recovery_limit_ns = u64::MAX;
         evidence.operations.pop();
         assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("no linearizable read"));
         (evidence.straggling, evidence.revisions) = (true, vec![("m2".to_owned(), None)]);
-        assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("m2 did not answer"));
+        assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("m2 did not respond"));
         assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("catch up"));
         evidence.unsettled = true;
         assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("membership"));

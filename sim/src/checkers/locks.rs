@@ -60,7 +60,7 @@ fn check(call: &LockCall, truth: &Truth) -> Result<(), String> {
             Some(row) => Err(format!("unlocked, and the key is there at revision {revision}, {row:?}")),
             None => Ok(()),
         },
-        _ => Err("an answer to another call".to_owned()),
+        _ => Err("a response to another call".to_owned()),
     }
 }
 
@@ -144,7 +144,7 @@ mod tests {
             locks[0].end = locks[0].start;
         });
         // An owner that asks again is served at once, but not with an old revision.
-        must_say("a stale answer: revision 3 existed before", |locks| {
+        must_say("a stale response: revision 3 existed before", |locks| {
             let (start, end) = (SimTime::from_nanos(8_000_000), SimTime::from_nanos(9_000_000));
             locks.push(LockCall { start, end, ..locks[0].clone() });
         });

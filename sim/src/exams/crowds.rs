@@ -274,7 +274,7 @@ async fn list_together(bench: &mut Bench) -> Verdict {
     };
     join_all((0..12 * AT_ONCE).map(retry)).await;
     let (served, capacity) = (served.get(), ROUNDS * AT_ONCE);
-    demand(2 * served >= capacity, &format!("{served} lists are answered in the time of {capacity}"))
+    demand(2 * served >= capacity, &format!("{served} lists are served in the time of {capacity}"))
 }
 
 /// A directory of the v2 API is sent in pieces, from one state. A read with `quorum` is still built whole.

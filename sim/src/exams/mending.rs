@@ -53,7 +53,7 @@ async fn is_waiting(bench: &Bench, host: usize) -> Verdict {
     probe.get("/livez").await?.is(200, "ok\n")?;
     same("the status of /readyz", probe.get("/readyz").await?.status, 503)?;
     demand(probe.get("/metrics").await?.text().contains("quorate_mending{step=\"joining\"} 1"), "no metric tells it")?;
-    demand(bench.status(host).await.is_err(), "a member without data answers a client")
+    demand(bench.status(host).await.is_err(), "a member without data serves a client")
 }
 
 async fn members(bench: &Bench) -> Verdict<Vec<pb::Member>> {

@@ -53,7 +53,7 @@ async fn use_a_void_token(bench: &Bench, leader: usize, follower: usize) -> Verd
     let mut late = lagging.begin(Method::RoleAdd, &role).await?;
     wait(10).await;
     bench.world.net.mend_all();
-    same("the answer to a void token", late.next().await, Err(Error::InvalidAuthToken.into()))?;
+    same("the response to a void token", late.next().await, Err(Error::InvalidAuthToken.into()))?;
     informed.token = None;
     informed.token = Some(informed.call::<pb::AuthenticateResponse>(Method::Authenticate, &root).await?.token);
     informed.ask(Method::AuthDisable, &json!({})).await?;
@@ -89,7 +89,7 @@ async fn fall_out_of_touch(bench: &mut Bench, leader: usize, follower: usize) ->
     let local = json!({"key": base64("c"), "serializable": true});
     alone.with("hasleader", "true").refuses(Method::Range, &local, Error::NoLeader).await?;
     let mut held = alone.begin(Method::Range, &local).await?;
-    demand(within(Duration::from_secs(8), held.next()).await.is_none(), "a member that is not ready answers a read")?;
+    demand(within(Duration::from_secs(8), held.next()).await.is_none(), "a member that is not ready serves a read")?;
     let of_go = bench.examiner(follower).with("client-api-version", "3.7");
     let put = within(Duration::from_secs(3), of_go.ask(Method::Put, &key)).await;
     let is_sent_on = put.is_some_and(|put| put.is_err_and(|why| why.contains("no connection available")));
@@ -201,8 +201,8 @@ async fn lose_the_quorum(bench: &mut Bench, last: usize, other: usize) -> Verdic
     same("the end of a stream that needs no leader", within(Duration::from_millis(1100), patient.next()).await, None)?;
     // As in etcd, a write that was never proposed ends with the error of its context.
     for (mut call, error) in calls.into_iter().zip([Error::ContextDeadlineExceeded, Error::Timeout, Error::Timeout]) {
-        same("the answer without a leader", call.next().await, Err(error.into()))?;
-        took("that answer", asked, 7000..=7400)?;
+        same("the response without a leader", call.next().await, Err(error.into()))?;
+        took("that response", asked, 7000..=7400)?;
     }
     same("the status", [pages[0].page().await?.status, pages[1].page().await?.status], [503, 500])?;
     let metrics = examiner.metrics().await?;

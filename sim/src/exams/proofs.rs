@@ -152,7 +152,7 @@ async fn give_an_old_snapshot_only_without_a_proof(bench: &mut Bench) -> Verdict
         bench.examiner(others[0]).ask(Method::Put, &json!({"key": base64("b")})).await?;
         let saved = save(bench).await;
         let is_refused = saved.as_ref().is_err_and(|why| why.contains("save the snapshot from another member"));
-        demand(is_refused, &format!("a cut-off member answers a call for a snapshot with {saved:?}"))?;
+        demand(is_refused, &format!("a cut-off member responds to a call for a snapshot with {saved:?}"))?;
     }
     act(bench, Action::Pause);
     wait(3000).await;

@@ -510,7 +510,7 @@ impl Operator {
         quorate_runtime::select! {
             biased;
             served = asking => served,
-            () = clock::sleep(PATIENCE) => Err(Status::deadline_exceeded("no answer")),
+            () = clock::sleep(PATIENCE) => Err(Status::deadline_exceeded("no response")),
         }
     }
 

@@ -169,7 +169,7 @@ impl<Q: Debug, A: Debug> Operation<Q, A> {
     /// One line for a report: the client, the times, the request and the outcome.
     pub fn describe(&self) -> String {
         let outcome = match &self.outcome {
-            Outcome::Served(response) => format!("answered {response:?}"),
+            Outcome::Served(response) => format!("responded with {response:?}"),
             Outcome::Refused { code, message } => format!("refused with {code} {message:?}"),
             Outcome::Unknown => "outcome unknown".to_owned(),
         };

@@ -71,7 +71,7 @@ fn shown<Q: Worded<A> + Debug, A: Debug>(calls: &[Operation<Q, A>]) -> impl Iter
             Outcome::Refused { code, message } => {
                 (Outcome::Refused { code: *code, message: message.clone() }, format!("is refused: {message}"))
             }
-            Outcome::Unknown => (Outcome::Unknown, "gets no answer".to_owned()),
+            Outcome::Unknown => (Outcome::Unknown, "gets no response".to_owned()),
         };
         let words = format!("{} and {result}", call.request.deed());
         let (client, start, end) = (call.client, call.start, call.end);
@@ -82,7 +82,7 @@ fn shown<Q: Worded<A> + Debug, A: Debug>(calls: &[Operation<Q, A>]) -> impl Iter
 /// A watch is drawn only until its first response, or it would cover all later calls of its client.
 fn shown_watch(watch: &WatchHistory) -> ShownCall {
     let (end, outcome, result) = match watch.responses.first() {
-        None => (watch.start, Outcome::Unknown, "gets no answer".to_owned()),
+        None => (watch.start, Outcome::Unknown, "gets no response".to_owned()),
         Some((at, first)) if first.canceled => {
             let message = first.cancel_reason.clone();
             (*at, Outcome::Refused { code: 0, message: message.clone() }, format!("is refused: {message}"))

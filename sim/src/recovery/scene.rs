@@ -182,7 +182,7 @@ impl Members {
         let response = by(clock::now().plus(Duration::from_secs(1)), Box::pin(calling)).await;
         // Of several calls that fail at one member, only the first moves on to the next.
         let move_on = |_: &Status| _ = (self.turn.get() == turn).then(|| self.reconnect());
-        response.unwrap_or_else(|| Err(Status::unavailable("no answer"))).inspect_err(move_on)
+        response.unwrap_or_else(|| Err(Status::unavailable("no response"))).inspect_err(move_on)
     }
 }
 

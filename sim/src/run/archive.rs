@@ -347,7 +347,7 @@ impl ArchiveAuditor {
 fn judge_verify(copy: &StoreCopy, id: &str, output: &Result<String, String>) -> Option<&'static str> {
     let (Ok(text) | Err(text)) = output;
     let Some(Ok(said)) = serde_json::Deserializer::from_str(text).into_iter::<Value>().next() else {
-        return Some("it gives no answer");
+        return Some("it gives no response");
     };
     let list = |name: &str| said["series"][0][name].as_array().into_iter().flatten();
     let index = |moment: &Value| moment["index"].as_u64().unwrap_or(0);

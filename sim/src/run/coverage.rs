@@ -94,9 +94,9 @@ mod tests {
                 .into_iter()
                 .collect::<Vec<_>>()
         };
-        assert_eq!(found(7), [("kill", "txns")], "the other client has nothing answered after it");
+        assert_eq!(found(7), [("kill", "txns")], "the other client has nothing served after it");
         assert_eq!(found(15), [], "nothing was in flight");
-        assert_eq!(found(25), [("kill", "txns")], "what was in flight need not have been answered");
-        assert_eq!(found(45), [], "nothing was answered after it");
+        assert_eq!(found(25), [("kill", "txns")], "what was in flight need not have been served");
+        assert_eq!(found(45), [], "nothing was served after it");
     }
 }

@@ -124,7 +124,7 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
         unmet.push(format!("a run met {:.1} kinds of faults in the mean; 4 must", tally.kinds_mean()));
     }
     if tally.runs >= RUNS_FOR_KINDS && tally.acked < ACKED_MEAN_MIN * tally.runs {
-        unmet.push(format!("a run had {} answered calls in the mean; {ACKED_MEAN_MIN} must", tally.acked / tally.runs));
+        unmet.push(format!("a run had {} served calls in the mean; {ACKED_MEAN_MIN} must", tally.acked / tally.runs));
     }
     if tally.runs >= RUNS_FOR_CALLS {
         let descriptors = FileDescriptorSet::decode(quorate_proto::DESCRIPTORS).expect("the crate has made it itself");
@@ -132,7 +132,7 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
         // In core depth most calls bypass gRPC and mark no path. So calls are demanded only if the sweep has runs in
         // full depth.
         let calls = calls(&descriptors).into_iter().filter(|_| tally.by_depth.contains_key(Depth::Full.name()));
-        unmet.extend(calls.filter(is_missing).map(|path| format!("no call of {path} was answered")));
+        unmet.extend(calls.filter(is_missing).map(|path| format!("no call of {path} was served")));
         let entries = entries(&descriptors).into_iter().filter(is_missing);
         unmet.extend(entries.map(|kind| format!("no entry {kind} was applied")));
         let fields = tally.missing_fields().filter(|_| tally.by_depth.contains_key(Depth::Full.name()));

@@ -437,7 +437,7 @@ async fn play(
     }
     // If a member has failed for good, that has ended the run early and is the real violation.
     if acked < plan.length.operations && !plan.length.may_fall_short && evidence.complaints.is_empty() {
-        let what = format!("only {acked} operations were answered in {healed_at}");
+        let what = format!("only {acked} operations were served in {healed_at}");
         violations.push(Violation { checker: "vacuity", what });
     }
     if !is_eventful(options, &stage) && evidence.complaints.is_empty() {

@@ -141,7 +141,7 @@ async fn serves(
     let opened_by = clock::now().plus(WATCHES_OPEN);
     let stream = by(opened_by, Box::pin(open_a_watch(client))).await;
     clock::sleep_until(opened_by.plus(AGAIN)).await;
-    *lacks = "an answer to a write";
+    *lacks = "a response to a write";
     let written = loop {
         turn_to_the_core(stage, client, watched, core).await;
         // A padded value could fill a small quota for good.
@@ -159,7 +159,7 @@ async fn serves(
         }
         clock::sleep(AGAIN).await;
     };
-    *lacks = "an answer to a linearizable read";
+    *lacks = "a response to a linearizable read";
     loop {
         turn_to_the_core(stage, client, watched, core).await;
         if matches!(client.read(KEY, Bytes::new()).await, Outcome::Served(_)) {

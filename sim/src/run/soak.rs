@@ -154,7 +154,7 @@ impl Tally {
         let mut rows = vec![
             ("runs".to_owned(), self.runs.to_string()),
             ("simulated seconds".to_owned(), format!("{:.0}", self.seconds)),
-            ("operations answered".to_owned(), self.acked.to_string()),
+            ("operations served".to_owned(), self.acked.to_string()),
             ("operations refused".to_owned(), self.refused.to_string()),
             ("operations of unknown outcome".to_owned(), self.unknown.to_string()),
             ("crashes".to_owned(), self.disk.crashes.to_string()),

@@ -191,7 +191,7 @@ impl TimelineCaller {
     ) -> Result<(), String> {
         let limit = if matches!(call, TimelineCall::Reclaim(_)) { reclaim::LIMIT } else { self.client.options.timeout };
         let tried = clock::by(clock::now().plus(limit), Box::pin(self.attempt(call, about, at))).await;
-        tried.ok_or("no answer in time")?
+        tried.ok_or("no response in time")?
     }
 
     async fn attempt(
@@ -233,10 +233,10 @@ impl TimelineCaller {
                 let range =
                     pb::RangeRequest { key: Bytes::from(key.clone()), serializable: *local, ..Default::default() };
                 let KvResponse::Range(response) = self.kv(KvRequest::Range(range), at).await? else {
-                    unreachable!("a range answers a range")
+                    unreachable!("the response to a range is a range")
                 };
                 let row = response.kvs.first().map(|row| KeyValue::decode(row.clone())).transpose();
-                let row = row.map_err(|error| format!("the answer holds no row: {error}"))?;
+                let row = row.map_err(|error| format!("the response holds no row: {error}"))?;
                 let found = row.map(|row| bare(&row.value));
                 match is {
                     Some(wanted) if *wanted != found => {

@@ -79,7 +79,7 @@ impl RecordedRenewals {
 
     pub async fn next(&mut self) -> Result<pb::LeaseKeepAliveResponse, Status> {
         let response = self.stream.next().await?.ok_or_else(|| Status::unavailable("the stream ended"))?;
-        let ticket = self.open.pop_front().expect("an answer follows a renewal");
+        let ticket = self.open.pop_front().expect("a response follows a renewal");
         self.recorder.end(ticket, Outcome::Served(LeaseResponse::KeepAlive(response)));
         Ok(response)
     }

@@ -63,7 +63,7 @@ pub async fn overload(scene: &Scene, load: Load) {
             stall_syncs(scene, stall_at),
         );
         let what = format!(
-            "{clients} clients that wait {timeout:?} (stated: {}) got {served:.1} of {capacity:.1} answers a second",
+            "{clients} clients that wait {timeout:?} (stated: {}) got {served:.1} of {capacity:.1} responses a second",
             calls.states_deadlines
         );
         scene.world.tell(what.clone());
@@ -111,7 +111,7 @@ async fn call_quietly(scene: &Scene, calls: &Calls, timeout: Duration, stall_at:
         let meets_the_stall = stall_at.since(clock::now()) < timeout && clock::now().since(stall_at) < 2 * STALL;
         let timeout = if meets_the_stall { timeout + STALL } else { timeout };
         if !join_all(connections.iter_mut().map(|kv| calls.make(kv, timeout))).await.contains(&Some(true)) {
-            scene.violate(OVERLOAD, format!("a quiet client has got no answer in {timeout:?} beside a flood"));
+            scene.violate(OVERLOAD, format!("a quiet client has got no response in {timeout:?} beside a flood"));
         }
     }
 }

@@ -160,7 +160,7 @@ impl MemberLink {
             LeaseRequest::KeepAlive(renewal) => {
                 let mut stream = KeepAliveStream::open(&connection.signed()).await?;
                 stream.renew(renewal.id);
-                let broken = || Status::unavailable("the stream ended without an answer");
+                let broken = || Status::unavailable("the stream ended without a response");
                 LeaseResponse::KeepAlive(stream.next().await?.ok_or_else(broken)?)
             }
         })

@@ -48,7 +48,7 @@ async fn call<A: Message + Default>(connection: &Connection, path: &str, asked: 
     let (head, body) = connection.clone().call(request).await?.into_parts();
     check(&head.headers)?;
     let response = body.collect().await?;
-    check(response.trailers().ok_or_else(|| Status::unavailable("the answer ends without a status"))?)?;
+    check(response.trailers().ok_or_else(|| Status::unavailable("the response ends without a status"))?)?;
     A::decode(unpack(&response.to_bytes()).map_err(Status::internal)?)
         .map_err(|error| Status::internal(error.to_string()))
 }
@@ -73,7 +73,7 @@ fn pack(message: &[u8]) -> Bytes {
 
 fn unpack(framed: &[u8]) -> Result<Bytes, String> {
     let (&[flag, length @ ..], packed) =
-        framed.split_first_chunk::<PREFIX_BYTES>().ok_or("an answer without a message")?;
+        framed.split_first_chunk::<PREFIX_BYTES>().ok_or("a response without a message")?;
     if u32::from_be_bytes(length) as usize != packed.len() {
         return Err(format!("a message of {} bytes says that it has {}", packed.len(), u32::from_be_bytes(length)));
     }

@@ -126,12 +126,12 @@ impl WatchMetrics {
             Ok(histogram)
         };
         Ok(Self {
-            response_seconds: seconds("watch_stream_duration", "Time to send an answer with events.")?,
+            response_seconds: seconds("watch_stream_duration", "Time to send a response with events.")?,
             event_seconds: seconds(
                 "watch_stream_duration_per_event",
-                "Time to send an answer with events, for each event.",
+                "Time to send a response with events, for each event.",
             )?,
-            control_seconds: seconds("control_stream_duration", "Time to send an answer without events.")?,
+            control_seconds: seconds("control_stream_duration", "Time to send a response without events.")?,
             progress_seconds: seconds("progress_duration", "Time to send the progress of all watches of a stream.")?,
             receive_failures: failures.with_label_values(&["receive", "watch"]),
         })

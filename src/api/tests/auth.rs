@@ -180,7 +180,7 @@ fn a_watch_keeps_its_user_while_authentication_is_off() {
         let alice = served.user("alice").await;
         let mut stream = WatchStream::open(&alice.0, false).await.unwrap();
         let next = async |stream: &mut WatchStream| {
-            served.within("an answer", stream.next()).await.unwrap().expect("the stream goes on")
+            served.within("a response", stream.next()).await.unwrap().expect("the stream goes on")
         };
         let watch = || WatchCreateRequest { key: "b".into(), ..Default::default() };
         stream.create(watch());
@@ -209,7 +209,7 @@ fn a_watch_ends_when_its_user_loses_the_right() {
             ..Default::default()
         };
         let next = async |stream: &mut WatchStream| {
-            served.within("an answer", stream.next()).await.unwrap().expect("the stream goes on")
+            served.within("a response", stream.next()).await.unwrap().expect("the stream goes on")
         };
         const DENIED: &str = "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
         for (key, range_end) in [("b", "\0"), ("b", "e"), ("", "\0"), ("a", "")] {

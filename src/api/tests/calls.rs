@@ -53,7 +53,7 @@ impl ServedMember {
     async fn call(&self, path: &str, headers: &[(&str, &str)], body: Bytes) -> Response<ApiBody> {
         let request = headers.iter().fold(Request::post(path), |request, (name, value)| request.header(*name, *value));
         let request = request.header("content-type", "application/grpc").body(Full::new(body)).unwrap();
-        let Ok(response) = self.within("an answer", self.service.clone().call(request)).await;
+        let Ok(response) = self.within("a response", self.service.clone().call(request)).await;
         response
     }
 
@@ -88,7 +88,7 @@ impl ServedMember {
 }
 
 fn status(response: &Response<ApiBody>) -> Status {
-    Status::from_header_map(response.headers()).expect("an answer that is nothing but an error")
+    Status::from_header_map(response.headers()).expect("a response that is nothing but an error")
 }
 
 const PUT: &str = "/etcdserverpb.KV/Put";
@@ -153,7 +153,7 @@ fn each_response_of_a_stream_is_compressed_separately() {
         assert_eq!(response.headers()["grpc-encoding"], "gzip");
         let mut body = response.into_body();
         let mut next = async || {
-            let frame = served.within("an answer", body.frame()).await;
+            let frame = served.within("a response", body.frame()).await;
             unpacked::<WatchResponse>(&frame.unwrap().unwrap().into_data().unwrap())
         };
         assert!(next().await.created);

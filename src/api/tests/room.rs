@@ -243,10 +243,10 @@ fn a_client_that_stops_sending_loses_its_request_when_others_need_the_memory() {
         let mut second = Box::pin(call(served.service.clone(), "/etcdserverpb.KV/Put", large()));
         served.expect_waiting(&mut second).await;
         served.kv().put(put("k", 10)).await.expect("a small one is not counted");
-        let (first, second) = served.within("both answers", async { quorate_runtime::join!(first, second) }).await;
+        let (first, second) = served.within("both responses", async { quorate_runtime::join!(first, second) }).await;
         assert_eq!(first.code(), Code::DeadlineExceeded, "{first}");
         second.unwrap();
-        call(served.service.clone(), "/etcdserverpb.KV/Put", large()).await.expect("what was answered takes no room");
+        call(served.service.clone(), "/etcdserverpb.KV/Put", large()).await.expect("what was served takes no room");
     });
 }
 

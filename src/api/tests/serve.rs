@@ -176,7 +176,7 @@ fn http1_works_on_the_same_port_and_has_no_date_header() {
             }
             let mut head = Vec::new();
             while !head.ends_with(b"\r\n\r\n") {
-                head.push(within(&rt, "an answer", stream.read_u8()).await.unwrap());
+                head.push(within(&rt, "a response", stream.read_u8()).await.unwrap());
             }
             let head = String::from_utf8(head).unwrap().to_ascii_lowercase();
             // tonic responds to unknown paths like this.
@@ -257,7 +257,7 @@ fn a_client_that_stops_sending_after_its_request_gets_a_response() {
             let mut response = Vec::new();
             // The server must close at once. If it assumed that the client is gone, it would wait ten seconds.
             let end = clock::timeout(&*rt, Duration::from_secs(5), stream.read_to_end(&mut response));
-            end.await.expect("an answer and its end").unwrap();
+            end.await.expect("a response and its end").unwrap();
             assert!(response.starts_with(format!("HTTP/{version} 200 OK\r\n").as_bytes()), "{version}: {response:?}");
         }
     });
@@ -288,7 +288,7 @@ fn shutdown_closes_the_port_and_lets_requests_in_flight_finish() {
         assert_eq!(ended.try_recv(), Err(TryRecvError::Empty), "one request still goes on");
 
         server.kv.may_compact.send_replace(true);
-        within(&rt, "the answer to the compaction", compaction).await.unwrap().unwrap();
+        within(&rt, "the response to the compaction", compaction).await.unwrap().unwrap();
         within(&rt, "the end of the server", ended).await.unwrap();
         drop(silent);
     });

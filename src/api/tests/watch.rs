@@ -42,7 +42,7 @@ struct Watcher<'a> {
 impl Watcher<'_> {
     /// The next response.
     async fn next(&mut self) -> WatchResponse {
-        self.served.within("an answer", self.stream.next()).await.unwrap().expect("the stream goes on")
+        self.served.within("a response", self.stream.next()).await.unwrap().expect("the stream goes on")
     }
 
     /// Reads to the end of the stream and returns its error.
@@ -353,7 +353,7 @@ fn a_watcher_that_catches_up_gets_responses_that_every_client_takes() {
         let mut events = 0;
         while events < PUTS {
             let response = watcher.next().await;
-            assert!(response.encoded_len() < 3 << 20, "an answer of {} bytes", response.encoded_len());
+            assert!(response.encoded_len() < 3 << 20, "a response of {} bytes", response.encoded_len());
             assert!(!response.fragment);
             events += response.events.len();
         }

@@ -39,7 +39,7 @@ impl ServedMember {
         stream.flush().await.unwrap();
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
-            head.push(self.within("an answer", stream.read_u8()).await.unwrap());
+            head.push(self.within("a response", stream.read_u8()).await.unwrap());
         }
         (stream, String::from_utf8(head).unwrap())
     }
@@ -337,7 +337,7 @@ fn a_large_response_is_one_message_unless_its_client_is_in_the_way_of_others() {
             let all = json!({"key": "YQ==", "range_end": "Yg=="}).to_string();
             let mut stalled = served.websocket("/v3/kv/range").await;
             stalled.send(&all).await;
-            served.within("the answer", stalled.socket.get_mut().read_u8()).await.unwrap();
+            served.within("the response", stalled.socket.get_mut().read_u8()).await.unwrap();
             let mut reader = served.websocket("/v3/kv/range").await;
             reader.send(&all).await;
             assert_eq!(reader.next().await["kvs"].as_array().unwrap().len(), 12);

@@ -29,7 +29,7 @@ pub fn block_on<T>(patience: Duration, work: impl Future<Output = anyhow::Result
             if let Ok(result) = result {
                 return result;
             }
-            ensure!(started.elapsed() < patience, "no answer within {} s", patience.as_secs());
+            ensure!(started.elapsed() < patience, "no response within {} s", patience.as_secs());
         }
     })
 }

@@ -277,7 +277,7 @@ fn catch_up(trial: &mut Trial<'_>, key: &str, step: &mut Step<'_>) -> anyhow::Re
         std::thread::sleep(Duration::from_secs(1));
         add()
     })?;
-    let id = added.member.context("the answer lacks the new member")?.id;
+    let id = added.member.context("the response lacks the new member")?.id;
     server.start_added_member(&both)?;
     let pids = server.pids();
     let (mut of_leader, mut of_learner) = (UsageMeter::start(&pids[..1])?, UsageMeter::start(&pids[1..])?);

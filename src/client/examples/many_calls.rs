@@ -76,7 +76,7 @@ async fn call_in_turn(rt: &Rt, mut kv: KvClient<Connection>, caller: u64, count:
         match clock::timeout(&**rt, PATIENCE, calls).await {
             Ok(Ok(())) => {}
             Ok(Err(status)) => return Err(failed(status.to_string())),
-            Err(clock::Elapsed) => return Err(failed(format!("no answer within {PATIENCE:?}"))),
+            Err(clock::Elapsed) => return Err(failed(format!("no response within {PATIENCE:?}"))),
         }
     }
     Ok(())

@@ -25,8 +25,8 @@ pub const ALL: &str = "*";
 const FETCH_SITE: &str = "sec-fetch-site";
 const FETCH_MODE: &str = "sec-fetch-mode";
 
-const FOREIGN: &str = "this server does not answer web pages of other origins";
-const REBOUND: &str = "without TLS, this server answers a browser only at an IP address or at localhost, and a request \
+const FOREIGN: &str = "this server does not respond to web pages of other origins";
+const REBOUND: &str = "without TLS, this server serves a browser only at an IP address or at localhost, and a request \
     with the header Accept-Language or Origin looks like a browser's";
 
 /// The shortest time between two log lines about refusals.

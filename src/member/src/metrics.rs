@@ -163,7 +163,7 @@ impl Metrics {
             read_indexes_failed: counter("etcd_server_read_indexes_failed_total", "Read indexes that failed."),
             slow_read_indexes: counter(
                 "etcd_server_slow_read_indexes_total",
-                "Read indexes that were not answered in time.",
+                "Read indexes that got no response in time.",
             ),
             heartbeat_failures: counter(
                 "etcd_server_heartbeat_send_failures_total",

@@ -61,7 +61,7 @@ fn keys_and_ids_are_the_same_after_a_restart() {
     TokioRuntime::run(1, |rt| async move {
         let member = start(&rt, config(&path)).await.unwrap();
         let response = member.propose(Box::new(put("a", "1"))).await.unwrap();
-        let Response::Put(response) = response else { panic!("a put is answered by a put response") };
+        let Response::Put(response) = response else { panic!("a put gets a put response") };
         assert_eq!(response.header.unwrap().revision, 2);
         member.propose(Box::new(put("b", "2"))).await.unwrap();
         let ids = (member.id(), member.cluster_id());

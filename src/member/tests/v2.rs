@@ -75,7 +75,7 @@ fn while_a_member_might_be_an_etcd_v2_writes_are_refused_and_others_go_on() {
         let (added, _) = member.add_member(vec!["http://127.0.0.1:1".to_owned()], true).await.unwrap();
         let Err(V2Error::Store(error)) = member.v2_do(request("PUT", "/1/a", "2")).await else { panic!("written") };
         assert_eq!(error.code, ErrorCode::RaftInternal);
-        assert!(error.cause.contains(&format!("member {} does not answer", added.id)), "{error}");
+        assert!(error.cause.contains(&format!("member {} does not respond", added.id)), "{error}");
         assert_eq!(value(&member.v2_get("/1/a", false, false).unwrap()), Some("1"));
         let put = PutRequest { key: "a".into(), value: "1".into(), ..PutRequest::default() };
         member

@@ -26,7 +26,7 @@ fn clients_share_the_renewals_of_a_lease() {
         let renewals = served.metric(RENEWED);
         assert!((1.0..10.0).contains(&renewals), "{renewals} renewals");
         for _ in 0..3 {
-            assert_eq!(renew(2).await, 5, "answers with short TTLs are not used again");
+            assert_eq!(renew(2).await, 5, "responses with short TTLs are not used again");
         }
         leases.lease_revoke(LeaseRevokeRequest { id: 1 }).await.unwrap();
         assert_eq!(renew(1).await, 0);

@@ -61,14 +61,14 @@ fn the_rights_of_each_user_are_checked_also_for_shared_watches() {
         let again = served.connection.log_in("ann", "ann").await.unwrap();
         for connection in [&ann, &again] {
             let mut stream = WatchStream::with_watch(connection, false, watch("a1")).await.unwrap();
-            let created = served.within("an answer", stream.next()).await.unwrap().unwrap();
+            let created = served.within("a response", stream.next()).await.unwrap().unwrap();
             assert!(created.created && !created.canceled, "{created:?}");
             permitted.push(stream);
         }
         assert_eq!(served.metric("etcd_debugging_mvcc_watcher_total"), 1.0, "two logins of one user share a watch");
         for (connection, code) in [(&bob, "PermissionDenied"), (&served.connection, "InvalidArgument")] {
             let mut stream = WatchStream::with_watch(connection, false, watch("a1")).await.unwrap();
-            let refused = served.within("an answer", stream.next()).await.unwrap().unwrap();
+            let refused = served.within("a response", stream.next()).await.unwrap().unwrap();
             let expected = format!("rpc error: code = {code} desc = etcdserver: ");
             assert!(refused.canceled && refused.cancel_reason.starts_with(&expected), "{refused:?}");
         }

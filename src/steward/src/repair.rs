@@ -131,7 +131,7 @@ impl<'a> PeerResponse<'a> {
 
     async fn wait_for_more(&mut self) -> Result<(), Refusal> {
         let more = in_time(self.rt, self.silence_max, self.connection.next_data(&mut self.body)).await?;
-        self.arrived.extend_from_slice(&more.ok_or_else(|| Refusal::NotNow("its answer ends too early".into()))?);
+        self.arrived.extend_from_slice(&more.ok_or_else(|| Refusal::NotNow("its response ends too early".into()))?);
         Ok(())
     }
 

@@ -232,7 +232,7 @@ impl Refusal {
         match status {
             StatusCode::NOT_FOUND => Self::NotHere("it is an etcd".to_owned()),
             StatusCode::SERVICE_UNAVAILABLE => Self::NotNow("it has no data itself".to_owned()),
-            other => Self::NotNow(format!("it answers {other}")),
+            other => Self::NotNow(format!("it responds with {other}")),
         }
     }
 }
@@ -300,7 +300,7 @@ pub async fn call_back(
         match response {
             Ok(standing) if is_it(&standing) => found = Ok(()),
             Ok(_) | Err(Refusal::NotHere(_)) => {
-                return Err(Refusal::NotNow(format!("another process answers at {url}")));
+                return Err(Refusal::NotNow(format!("another process responds at {url}")));
             }
             Err(why) => found = found.map_err(|_| Refusal::NotNow(format!("it cannot call back {url}: {why}"))),
         }

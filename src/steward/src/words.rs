@@ -96,9 +96,9 @@ pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way:
                 compared(index)
             )
         }
-        Reason::AwaitsQuorum => "this member is to go on alone, unless a quorum of its cluster answers".to_owned(),
+        Reason::AwaitsQuorum => "this member is to go on alone, unless a quorum of its cluster responds".to_owned(),
         Reason::Unreached => {
-            "--force-new-cluster has no effect while a quorum of this cluster answers. Remove that flag, or \
+            "--force-new-cluster has no effect while a quorum of this cluster responds. Remove that flag, or \
             stop the other members. If this is a clone, give it its own --initial-advertise-peer-urls"
                 .to_owned()
         }

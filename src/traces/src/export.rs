@@ -146,7 +146,7 @@ impl Exporter {
     async fn send(&mut self) -> bool {
         let rt = Rt::clone(&self.rt);
         let sent = clock::timeout(&*rt, EXPORT_TIME_MAX, Box::pin(self.export())).await;
-        match sent.unwrap_or_else(|_| Err(Status::deadline_exceeded("the collector does not answer"))) {
+        match sent.unwrap_or_else(|_| Err(Status::deadline_exceeded("the collector does not respond"))) {
             Ok(response) => {
                 let refused = response.partial_success.unwrap_or_default();
                 let count = u64::try_from(refused.rejected_spans).unwrap_or(0).min(self.batch.len() as u64);

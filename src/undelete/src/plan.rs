@@ -273,7 +273,7 @@ pub(crate) fn present_pairs(response: &TxnResponse, count: usize) -> Result<Vec<
     let pairs: Vec<_> =
         ranges.map(|range| range.kvs.first().map(|pair| decoded(pair)).transpose()).collect::<Result<_, _>>()?;
     if pairs.len() != count {
-        return Err(UndeleteError::Other(format!("the server has answered {} of {count} reads", pairs.len())));
+        return Err(UndeleteError::Other(format!("the server has responded to {} of {count} reads", pairs.len())));
     }
     Ok(pairs)
 }

@@ -115,7 +115,7 @@ func write(ctx context.Context, client *clientv3.Client, value string) int64 {
 	key := prefix + strconv.FormatInt(time.Now().UnixNano(), 10)
 	for {
 		call, cancel := context.WithTimeout(ctx, 3*time.Second)
-		answer, err := client.Txn(call).If(clientv3.Compare(clientv3.Version(key), "=", 0)).
+		response, err := client.Txn(call).If(clientv3.Compare(clientv3.Version(key), "=", 0)).
 			Then(clientv3.OpPut(key, value)).Else(clientv3.OpGet(key)).Commit()
 		cancel()
 		switch {
@@ -123,10 +123,10 @@ func write(ctx context.Context, client *clientv3.Client, value string) int64 {
 			fail("a put succeeds", err)
 		case err != nil:
 			time.Sleep(50 * time.Millisecond)
-		case answer.Succeeded:
-			return answer.Header.Revision
+		case response.Succeeded:
+			return response.Header.Revision
 		default:
-			return answer.Responses[0].GetResponseRange().Kvs[0].ModRevision
+			return response.Responses[0].GetResponseRange().Kvs[0].ModRevision
 		}
 	}
 }
@@ -134,12 +134,12 @@ func write(ctx context.Context, client *clientv3.Client, value string) int64 {
 // openWatches adds up the watches of all members.
 func openWatches(members []string) (total float64) {
 	for _, member := range members {
-		answer, err := http.Get(member + "/metrics")
+		response, err := http.Get(member + "/metrics")
 		if err != nil {
 			fail("the members have metrics", err)
 		}
-		page, err := io.ReadAll(answer.Body)
-		answer.Body.Close()
+		page, err := io.ReadAll(response.Body)
+		response.Body.Close()
 		found := watches.FindSubmatch(page)
 		if err != nil || found == nil {
 			fail("the members count their watches", err)

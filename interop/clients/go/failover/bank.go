@@ -57,7 +57,7 @@ func (t *teller) transfer(ctx context.Context, number int) {
 	from, to := accounts+names[number%3], accounts+names[(number/3+1)%3]
 	deadline := time.Now().Add(patience)
 	for {
-		answer, err := concurrency.NewSTM(t.client, func(stm concurrency.STM) error {
+		response, err := concurrency.NewSTM(t.client, func(stm concurrency.STM) error {
 			switch last, _ := strconv.Atoi(stm.Get(t.key)); last {
 			case number:
 				return nil
@@ -77,8 +77,8 @@ func (t *teller) transfer(ctx context.Context, number int) {
 		t.mutex.Lock()
 		if err == nil {
 			t.last = number
-			if len(answer.Responses) > 0 { // else it only saw that it was made before
-				t.acknowledged[number] = answer.Header.Revision
+			if len(response.Responses) > 0 { // else it only saw that it was made before
+				t.acknowledged[number] = response.Header.Revision
 			}
 			t.mutex.Unlock()
 			return
@@ -126,12 +126,12 @@ func startAuditor(ctx context.Context, client *clientv3.Client, from int64) *aud
 	a := &auditor{books: map[string]string{}, numbers: map[string][]string{}, seenAt: map[string]map[int]int64{}}
 	watch := client.Watch(ctx, bank, clientv3.WithPrefix(), clientv3.WithRev(from))
 	go func() {
-		for answer := range watch {
+		for response := range watch {
 			a.mutex.Lock()
-			if err := answer.Err(); err != nil {
+			if err := response.Err(); err != nil {
 				a.wrong = append(a.wrong, err.Error())
 			}
-			a.enter(answer.Events)
+			a.enter(response.Events)
 			a.mutex.Unlock()
 		}
 	}()

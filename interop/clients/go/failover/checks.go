@@ -17,12 +17,12 @@ func check(name string, got, want any) {
 
 // must ends the program if a call fails that no check expects to fail. Later checks would only fail for the same
 // reason.
-func must[T any](answer T, err error) T {
+func must[T any](response T, err error) T {
 	if err != nil {
 		fmt.Printf("FAIL an unexpected error: %v\n", err)
 		os.Exit(1)
 	}
-	return answer
+	return response
 }
 
 func done(err error) {
@@ -42,7 +42,7 @@ func waitUntil(name string, holds func() bool) {
 // haveLeaderKilled asks scenario.py to kill the leader, and returns when that is done.
 func haveLeaderKilled() {
 	fmt.Println("kill leader")
-	if answer := must(bufio.NewReader(os.Stdin).ReadString('\n')); answer != "killed\n" {
-		check("the leader is killed", answer, "killed")
+	if response := must(bufio.NewReader(os.Stdin).ReadString('\n')); response != "killed\n" {
+		check("the leader is killed", response, "killed")
 	}
 }

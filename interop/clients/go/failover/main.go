@@ -102,7 +102,7 @@ func main() {
 	check("the elected candidate still leads", must(election.Leader(ctx)).Kvs[0].CreateRevision, election.Rev())
 	select {
 	case err := <-elected:
-		check("the second candidate was not elected", err, "no answer yet")
+		check("the second candidate was not elected", err, "no response yet")
 	default:
 	}
 
@@ -141,11 +141,11 @@ func openAccounts(ctx context.Context, client *clientv3.Client) int64 {
 func observe(ctx context.Context, election *concurrency.Election) func() []string {
 	values := make(chan []string, 1)
 	values <- []string{""}
-	answers := election.Observe(ctx)
+	responses := election.Observe(ctx)
 	go func() {
-		for answer := range answers {
+		for response := range responses {
 			seen := <-values
-			if value := string(answer.Kvs[0].Value); value != seen[len(seen)-1] {
+			if value := string(response.Kvs[0].Value); value != seen[len(seen)-1] {
 				seen = append(seen, value)
 			}
 			values <- seen

@@ -73,9 +73,9 @@ func isUnreachable(err error) bool {
 // persist repeats a call while no server responds to it.
 func persist(ctx context.Context, call func() (*client.Response, error)) *client.Response {
 	for {
-		answer, err := call()
+		response, err := call()
 		if err == nil || !isUnreachable(err) || ctx.Err() != nil {
-			return must(answer, err)
+			return must(response, err)
 		}
 		time.Sleep(100 * time.Millisecond)
 	}

@@ -79,12 +79,12 @@ func words(arguments ...any) string {
 
 // must ends the program if a call fails that no check expects to fail. Later checks would only fail for the same
 // reason.
-func must[T any](answer T, err error) T {
+func must[T any](response T, err error) T {
 	if err != nil {
 		fmt.Printf("FAIL an unexpected error: %v\n", err)
 		os.Exit(1)
 	}
-	return answer
+	return response
 }
 
 func (s *scenario) put(key, value string, options ...clientv3.OpOption) *clientv3.PutResponse {
@@ -96,17 +96,17 @@ func (s *scenario) get(key string, options ...clientv3.OpOption) *clientv3.GetRe
 }
 
 // show formats the rows of a range as key=value@create/mod/version.
-func show(answer *clientv3.GetResponse) string {
+func show(response *clientv3.GetResponse) string {
 	var rows []string
-	for _, kv := range answer.Kvs {
+	for _, kv := range response.Kvs {
 		rows = append(rows, fmt.Sprintf("%s=%s@%d/%d/%d", kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version))
 	}
 	return strings.Join(rows, " ")
 }
 
-func keys(answer *clientv3.GetResponse) string {
+func keys(response *clientv3.GetResponse) string {
 	var names []string
-	for _, kv := range answer.Kvs {
+	for _, kv := range response.Kvs {
 		names = append(names, string(kv.Key))
 	}
 	return strings.Join(names, " ")
@@ -120,8 +120,8 @@ func (s *scenario) puts() {
 		first.Header.ClusterId != 0 && first.Header.MemberId != 0 && first.Header.RaftTerm >= 2, true)
 	s.put("b", "2")
 	s.put("c", "3")
-	answer := s.put("c", "4", clientv3.WithPrevKV())
-	check("prev_kv has the previous row", string(answer.PrevKv.Value), "3")
+	response := s.put("c", "4", clientv3.WithPrevKV())
+	check("prev_kv has the previous row", string(response.PrevKv.Value), "3")
 	s.put("a", "", clientv3.WithIgnoreValue())
 	check("ignore_value keeps the value and raises the version", show(s.get("a")), "a=1@2/6/2")
 	s.put("other", "1")
@@ -252,7 +252,7 @@ func (s *scenario) transactions() {
 	check("a compare of an empty range holds for version 0", compare(clientv3.Version("zz").WithPrefix(), "=", 0), true)
 
 	before := s.put("doomed", "1").Header.Revision
-	answer := s.commit(
+	response := s.commit(
 		[]clientv3.Cmp{clientv3.Compare(clientv3.Value("a"), "=", "1")},
 		[]clientv3.Op{
 			clientv3.OpPut("t", "1"),
@@ -265,15 +265,15 @@ func (s *scenario) transactions() {
 		},
 		[]clientv3.Op{clientv3.OpPut("wrong", "1")},
 	)
-	check("a transaction makes one revision", words(answer.Succeeded, answer.Header.Revision), words(true, before+1))
-	inner := (*clientv3.GetResponse)(answer.Responses[1].GetResponseRange())
+	check("a transaction makes one revision", words(response.Succeeded, response.Header.Revision), words(true, before+1))
+	inner := (*clientv3.GetResponse)(response.Responses[1].GetResponseRange())
 	check("a read in a transaction sees an earlier put", show(inner), fmt.Sprintf("t=1@%d/%d/1", before+1, before+1))
-	deleted := answer.Responses[2].GetResponseDeleteRange()
+	deleted := response.Responses[2].GetResponseDeleteRange()
 	check("a delete returns the previous row", words(deleted.Deleted, string(deleted.PrevKvs[0].Value)), "1 1")
-	check("a later read does not see the deleted key", answer.Responses[3].GetResponseRange().Count, 0)
-	check("prev_kv in a transaction", string(answer.Responses[4].GetResponsePut().PrevKv.Value), "1")
-	check("a read at an old revision in a transaction", show((*clientv3.GetResponse)(answer.Responses[5].GetResponseRange())), "a=1@2/2/1")
-	check("count-only in a transaction", answer.Responses[6].GetResponseRange().Count, 3)
+	check("a later read does not see the deleted key", response.Responses[3].GetResponseRange().Count, 0)
+	check("prev_kv in a transaction", string(response.Responses[4].GetResponsePut().PrevKv.Value), "1")
+	check("a read at an old revision in a transaction", show((*clientv3.GetResponse)(response.Responses[5].GetResponseRange())), "a=1@2/2/1")
+	check("count-only in a transaction", response.Responses[6].GetResponseRange().Count, 3)
 	check("the other branch was not taken", s.get("wrong").Count, 0)
 	readOnly := s.commit(nil, []clientv3.Op{clientv3.OpGet("a"), clientv3.OpGet("b")}, nil)
 	check("a transaction that only reads makes no revision", readOnly.Header.Revision, before+1)
@@ -292,7 +292,7 @@ func (s *scenario) nestedTransactions() {
 		[]clientv3.Op{clientv3.OpPut("n/3", "then"), clientv3.OpGet("n")},
 		[]clientv3.Op{clientv3.OpPut("n/3", "else")},
 	)
-	answer := s.commit(
+	response := s.commit(
 		[]clientv3.Cmp{oldValue},
 		[]clientv3.Op{
 			clientv3.OpPut("n", "new"),
@@ -308,14 +308,14 @@ func (s *scenario) nestedTransactions() {
 			),
 		}, nil,
 	)
-	check("a nested transaction makes one revision", answer.Header.Revision, before+1)
-	middle := answer.Responses[1].GetResponseTxn()
+	check("a nested transaction makes one revision", response.Header.Revision, before+1)
+	middle := response.Responses[1].GetResponseTxn()
 	check("the middle transaction compares the state before the outer one", middle.Succeeded, true)
 	innermost := middle.Responses[1].GetResponseTxn()
 	check("so does the innermost transaction", innermost.Succeeded, true)
 	seen := innermost.Responses[1].GetResponseRange().Kvs[0]
 	check("its reads see the outer transaction's writes", words(string(seen.Value), seen.ModRevision), words("new", before+1))
-	last := answer.Responses[2].GetResponseTxn()
+	last := response.Responses[2].GetResponseTxn()
 	check("a nested transaction whose compares fail runs its other branch", last.Succeeded, false)
 	check("the other branch runs its deletes", last.Responses[1].GetResponseDeleteRange().Deleted, 1)
 	found := s.get("n", clientv3.WithPrefix())
@@ -361,12 +361,12 @@ func (s *scenario) refusals() {
 }
 
 func (s *scenario) deletes() {
-	answer := must(s.client.Delete(s.ctx, "many/", clientv3.WithPrefix(), clientv3.WithPrevKV()))
-	check("a delete of a prefix returns each previous row", words(answer.Deleted, len(answer.PrevKvs)), "128 128")
-	check("the previous rows are in the order of keys", string(answer.PrevKvs[0].Key), "many/0")
+	response := must(s.client.Delete(s.ctx, "many/", clientv3.WithPrefix(), clientv3.WithPrevKV()))
+	check("a delete of a prefix returns each previous row", words(response.Deleted, len(response.PrevKvs)), "128 128")
+	check("the previous rows are in the order of keys", string(response.PrevKvs[0].Key), "many/0")
 	again := must(s.client.Delete(s.ctx, "many/", clientv3.WithPrefix()))
-	check("a delete without matching keys makes no revision", words(again.Deleted, again.Header.Revision), words(0, answer.Header.Revision))
-	old := s.get("many/", clientv3.WithPrefix(), clientv3.WithRev(answer.Header.Revision-1), clientv3.WithCountOnly())
+	check("a delete without matching keys makes no revision", words(again.Deleted, again.Header.Revision), words(0, response.Header.Revision))
+	old := s.get("many/", clientv3.WithPrefix(), clientv3.WithRev(response.Header.Revision-1), clientv3.WithCountOnly())
 	check("the rows still exist at the previous revision", old.Count, 128)
 	s.put("many/0", "back")
 	row := s.get("many/0").Kvs[0]
@@ -379,8 +379,8 @@ func (s *scenario) compaction() {
 	first := s.put("compact", "1").Header.Revision
 	s.put("compact", "2")
 	s.put("compact", "3")
-	answer := must(s.client.Compact(s.ctx, first+1, clientv3.WithCompactPhysical()))
-	check("a compaction makes no revision", answer.Header.Revision, first+2)
+	response := must(s.client.Compact(s.ctx, first+1, clientv3.WithCompactPhysical()))
+	check("a compaction makes no revision", response.Header.Revision, first+2)
 	_, err := s.client.Get(s.ctx, "compact", clientv3.WithRev(first))
 	checkRefused("a compacted revision can't be read", err, rpctypes.ErrCompacted)
 	check("the compact revision itself can be read", string(s.get("compact", clientv3.WithRev(first+1)).Kvs[0].Value), "2")

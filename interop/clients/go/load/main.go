@@ -168,19 +168,19 @@ func await(ctx context.Context, endpoint, key string) (any, error) {
 			return nil, err
 		}
 		getCtx, cancelGet := context.WithTimeout(ctx, 2*time.Second)
-		answer, err := client.Get(getCtx, key)
+		response, err := client.Get(getCtx, key)
 		now := time.Now()
 		cancelGet()
 		client.Close()
 		if err != nil {
 			continue
 		}
-		if answer.Count != 1 {
-			return nil, fmt.Errorf("the server answers, but the key %q is gone", key)
+		if response.Count != 1 {
+			return nil, fmt.Errorf("the server responds, but the key %q is gone", key)
 		}
 		return map[string]any{"answered_unix_ns": now.UnixNano()}, nil
 	}
-	return nil, fmt.Errorf("no answer within %s", awaitTimeout)
+	return nil, fmt.Errorf("no response within %s", awaitTimeout)
 }
 
 type found struct {
@@ -277,9 +277,9 @@ func countKeys(ctx context.Context, endpoint, prefix string) (any, error) {
 		return nil, err
 	}
 	defer client.Close()
-	answer, err := client.Get(ctx, prefix+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
+	response, err := client.Get(ctx, prefix+"/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err != nil {
 		return nil, fmt.Errorf("counting: %w", err)
 	}
-	return map[string]any{"count": answer.Count}, nil
+	return map[string]any{"count": response.Count}, nil
 }

@@ -92,11 +92,11 @@ func follow(next int64) int64 {
 	changes := client.Watch(ctx, "/orders/", clientv3.WithPrefix(), clientv3.WithRev(next))
 	for mistake == "future-revision" || !wentBack.Swap(false) {
 		select {
-		case answer, isOpen := <-changes:
-			if !isOpen || answer.Err() != nil {
+		case response, isOpen := <-changes:
+			if !isOpen || response.Err() != nil {
 				return next
 			}
-			for _, event := range answer.Events {
+			for _, event := range response.Events {
 				next = event.Kv.ModRevision + 1
 			}
 		case <-time.After(pause):
@@ -111,13 +111,13 @@ func order() {
 		if mistake == "written-twice" {
 			key = fmt.Sprint("/orders/", attempt)
 		}
-		answer, err := put(key, fmt.Sprint("order ", number))
+		response, err := put(key, fmt.Sprint("order ", number))
 		switch {
 		case err == nil:
-			if answer.Header.Revision <= revision {
+			if response.Header.Revision <= revision {
 				wentBack.Store(true)
 			}
-			number, revision = number+1, answer.Header.Revision
+			number, revision = number+1, response.Header.Revision
 		case mistake == "gave-up":
 			return
 		case mistake == "no-pause":
@@ -131,14 +131,14 @@ func order() {
 func claim() {
 	for number := 0; ; time.Sleep(pause) {
 		key := fmt.Sprint("/claims/", number)
-		answer, err := call(func(ctx context.Context) (*clientv3.TxnResponse, error) {
+		response, err := call(func(ctx context.Context) (*clientv3.TxnResponse, error) {
 			txn := client.Txn(ctx).If(clientv3.Compare(clientv3.CreateRevision(key), "=", 0)).Then(clientv3.OpPut(key, "shop"))
 			if mistake != "waits-for-itself" {
 				txn = txn.Else(clientv3.OpGet(key))
 			}
 			return txn.Commit()
 		})
-		if err == nil && (answer.Succeeded || len(answer.Responses) > 0 && string(answer.Responses[0].GetResponseRange().Kvs[0].Value) == "shop") {
+		if err == nil && (response.Succeeded || len(response.Responses) > 0 && string(response.Responses[0].GetResponseRange().Kvs[0].Value) == "shop") {
 			number++
 		}
 	}

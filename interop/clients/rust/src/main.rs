@@ -107,7 +107,7 @@ async fn main() -> Result<(), Error> {
 
 /// Configuration that is replaced only by who read it last; the audit begins with it.
 async fn configure(client: &Client, audit: &Arc<Audit>) -> Result<(), Error> {
-    let start = client.kv_client().put(CONFIG, "v1", None).await?.header().expect("answers have a header").revision();
+    let start = client.kv_client().put(CONFIG, "v1", None).await?.header().expect("responses have a header").revision();
     audit.start(client.clone(), start);
     let replace = Txn::new()
         .when([Compare::mod_revision(CONFIG, CompareOp::Equal, start)])

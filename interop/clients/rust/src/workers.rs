@@ -54,7 +54,7 @@ impl Orders {
             Ok(response) if response.succeeded() => {
                 let mut counted = self.counted.lock().unwrap();
                 counted.count = new;
-                counted.acknowledged.insert(new, response.header().expect("answers have a header").revision());
+                counted.acknowledged.insert(new, response.header().expect("responses have a header").revision());
             }
             Ok(_) => fail("orders are counted", &format!("{old} is not what was counted last")),
             Err(error) if is_unreachable(&error) => self.look_up(client).await,

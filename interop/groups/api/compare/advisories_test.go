@@ -122,13 +122,13 @@ func TestSecretsAreNotWritten(t *testing.T) {
 	for _, r := range append(asks(addUser("root", first), addRole("root"), grantRole("root", "root"), addUser("ann", first), newPassword("ann", second), enable),
 		login("root", "root", first), login("ann", "ann", second), ask(newPassword("ann", first)).by("root"), login("ann", "ann", first),
 		ask(put("a", "1")).by("root"), ask(put("a", "1")).by("root").throughGateway(), ask(authenticate("root", first)).throughGateway()) {
-		if answer := server.Ask(&r); answer.Code != codes.OK {
-			t.Fatalf("%s: %s", r.String(), answer.String())
+		if response := server.Ask(&r); response.Code != codes.OK {
+			t.Fatalf("%s: %s", r.String(), response.String())
 		}
 	}
 	for _, r := range []Request{ask(authenticate("root", wrong)), ask(get("a", "")).with("token", "forgedforgedforg.1")} {
-		if answer := server.Ask(&r); answer.Code == codes.OK {
-			t.Fatalf("%s: %s", r.String(), answer.String())
+		if response := server.Ask(&r); response.Code == codes.OK {
+			t.Fatalf("%s: %s", r.String(), response.String())
 		}
 	}
 	d.Stop(t)
@@ -171,8 +171,8 @@ func TestSimpleTokensAreRandom(t *testing.T) {
 	d.Start(t)
 	server := newTarget("quorate", daemon.Dial(t, d.Endpoint))
 	for _, r := range listFounding() {
-		if answer := server.Ask(&r); answer.Code != codes.OK {
-			t.Fatalf("%s: %s", r.String(), answer.String())
+		if response := server.Ask(&r); response.Code != codes.OK {
+			t.Fatalf("%s: %s", r.String(), response.String())
 		}
 	}
 	const logins, letters, length = 200, 52, 16

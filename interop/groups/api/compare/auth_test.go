@@ -63,28 +63,28 @@ const (
 // from before the last change, which is one of roles.
 func askedBy(user string, r Request) Request {
 	r.Title = "as " + user + " "
-	r.Talk = func(t *Target, r *Request) Answer {
+	r.Talk = func(t *Target, r *Request) Response {
 		ctx, cancel := t.context(r)
 		defer cancel()
-		var answer Answer
+		var response Response
 		if user != nobody {
 			token, err := tokenOf(ctx, etcdserverpb.NewAuthClient(t.Conns[0]), user)
 			// Without authentication, the request needs no token.
 			if err != nil && status.Convert(err).Message() != string(notEnabled) {
-				answer.fail(err)
-				return answer
+				response.fail(err)
+				return response
 			}
 			if err == nil {
 				ctx = metadata.AppendToOutgoingContext(ctx, "token", token)
 			}
 		}
-		reply := answerOf(describe(r.Method))
+		reply := responseOf(describe(r.Method))
 		if err := t.Conns[0].Invoke(ctx, r.Method, r.Messages[0], reply); err != nil {
-			answer.fail(err)
-			return answer
+			response.fail(err)
+			return response
 		}
-		answer.add(t, reply)
-		return answer
+		response.add(t, reply)
+		return response
 	}
 	return r
 }
@@ -97,12 +97,12 @@ func tokenOf(ctx context.Context, auth etcdserverpb.AuthClient, user string) (st
 	case sleeper:
 		name = "root"
 	}
-	answer, err := auth.Authenticate(ctx, &etcdserverpb.AuthenticateRequest{Name: name, Password: name})
+	response, err := auth.Authenticate(ctx, &etcdserverpb.AuthenticateRequest{Name: name, Password: name})
 	if err != nil {
 		return "", err
 	}
 	if user == sleeper {
-		asRoot := metadata.AppendToOutgoingContext(ctx, "token", answer.Token)
+		asRoot := metadata.AppendToOutgoingContext(ctx, "token", response.Token)
 		if _, err := auth.RoleAdd(asRoot, &etcdserverpb.AuthRoleAddRequest{Name: sleeper}); err != nil {
 			return "", err
 		}
@@ -110,7 +110,7 @@ func tokenOf(ctx context.Context, auth etcdserverpb.AuthClient, user string) (st
 			return "", err
 		}
 	}
-	return answer.Token, nil
+	return response.Token, nil
 }
 
 // authDraws change users and roles at random. They change `root` only while authentication is off.

@@ -21,7 +21,7 @@ import (
 const patience = 15 * time.Second
 
 // Response is the result of a request.
-type Answer struct {
+type Response struct {
 	Code codes.Code
 	Text string
 	// Lines are the messages of the response, in the form in which they are compared.
@@ -45,19 +45,19 @@ type failure struct {
 }
 
 // String returns everything that is compared.
-func (a *Answer) String() string {
+func (a *Response) String() string {
 	if a.Code == codes.OK {
 		return strings.Join(a.Lines, "\n         ")
 	}
 	return strings.Join(append(append([]string{}, a.Lines...), fmt.Sprintf("%s: %q", a.Code, a.Text)), "\n         ")
 }
 
-func (a *Answer) fail(err error) {
+func (a *Response) fail(err error) {
 	a.Code, a.Text = status.Code(err), status.Convert(err).Message()
 }
 
 // add adds a message to the response.
-func (a *Answer) add(t *Target, message proto.Message) {
+func (a *Response) add(t *Target, message proto.Message) {
 	a.Last = t.common(message)
 	a.Lines, a.Messages = append(a.Lines, show(a.Last)), append(a.Messages, a.Last)
 }
@@ -73,7 +73,7 @@ func describe(method string) protoreflect.MethodDescriptor {
 }
 
 // responseOf creates an empty response for a method.
-func answerOf(described protoreflect.MethodDescriptor) proto.Message {
+func responseOf(described protoreflect.MethodDescriptor) proto.Message {
 	kind, err := protoregistry.GlobalTypes.FindMessageByName(described.Output().FullName())
 	if err != nil {
 		panic(err)
@@ -94,14 +94,14 @@ func (t *Target) contextOf(r *Request, limit time.Duration) (context.Context, co
 }
 
 // Ask sends a request to one of the two targets.
-func (t *Target) Ask(r *Request) Answer {
+func (t *Target) Ask(r *Request) Response {
 	begun := time.Now()
-	answer := t.ask(r)
-	answer.Took = time.Since(begun)
-	return answer
+	response := t.ask(r)
+	response.Took = time.Since(begun)
+	return response
 }
 
-func (t *Target) ask(r *Request) Answer {
+func (t *Target) ask(r *Request) Response {
 	if r.Talk != nil {
 		return r.Talk(t, r)
 	}
@@ -111,17 +111,17 @@ func (t *Target) ask(r *Request) Answer {
 	if described.IsStreamingServer() {
 		return t.collect(ctx, r, -1)
 	}
-	var answer Answer
-	reply := answerOf(described)
+	var response Response
+	reply := responseOf(described)
 	if err := t.Conns[r.At].Invoke(ctx, r.Method, t.own(r.Messages[0]), reply); err != nil {
-		answer.fail(err)
-		return answer
+		response.fail(err)
+		return response
 	}
 	if r.Learn != nil {
 		r.Learn(t, reply)
 	}
-	answer.add(t, reply)
-	return answer
+	response.add(t, reply)
+	return response
 }
 
 // open starts a streaming call.
@@ -132,8 +132,8 @@ func (t *Target) open(ctx context.Context, r *Request) (grpc.ClientStream, error
 }
 
 // collect reads up to `count` messages from a stream, or all if `count` is negative.
-func (t *Target) collect(ctx context.Context, r *Request, count int) Answer {
-	var answer Answer
+func (t *Target) collect(ctx context.Context, r *Request, count int) Response {
+	var response Response
 	stream, err := t.open(ctx, r)
 	if err == nil {
 		for _, message := range r.Messages {
@@ -144,27 +144,27 @@ func (t *Target) collect(ctx context.Context, r *Request, count int) Answer {
 		stream.CloseSend()
 	}
 	for number := 0; number != count; number++ {
-		reply := answerOf(describe(r.Method))
+		reply := responseOf(describe(r.Method))
 		if err = stream.RecvMsg(reply); err != nil {
 			break
 		}
-		answer.add(t, reply)
+		response.add(t, reply)
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
-		answer.fail(err)
+		response.fail(err)
 	}
-	return answer
+	return response
 }
 
 // talkFirst reads only the first message of an endless stream.
-func talkFirst(t *Target, r *Request) Answer {
+func talkFirst(t *Target, r *Request) Response {
 	ctx, cancel := t.context(r)
 	defer cancel()
 	return t.collect(ctx, r, 1)
 }
 
 // talkKeepAlive sends all ids, and reads the responses until the server ends the stream.
-func talkKeepAlive(t *Target, r *Request) Answer {
+func talkKeepAlive(t *Target, r *Request) Response {
 	ctx, cancel := t.context(r)
 	defer cancel()
 	return t.collect(ctx, r, -1)

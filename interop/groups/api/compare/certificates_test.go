@@ -151,7 +151,7 @@ func (a *authority) startWithCertificates(name, variable string, separate bool, 
 	}
 	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) {
 		read := ask(get("any", ""))
-		answer := target.Ask(&read)
+		response := target.Ask(&read)
 		select {
 		case <-ended:
 			said, _ := os.ReadFile(log)
@@ -161,11 +161,11 @@ func (a *authority) startWithCertificates(name, variable string, separate bool, 
 			a.t.Fatalf("%s has ended:\n%s", name, said)
 		default:
 		}
-		if answer.Code == codes.OK {
+		if response.Code == codes.OK {
 			return target, nil
 		}
 		if time.Now().After(deadline) {
-			a.t.Fatalf("%s does not answer: %s", name, answer.String())
+			a.t.Fatalf("%s does not respond: %s", name, response.String())
 		}
 	}
 }
@@ -227,8 +227,8 @@ func TestNamesInCertificates(t *testing.T) {
 		{ask(put("b", "")).at(byNameless).throughGateway(), unnamed},
 		{ask(users).at(byNameless).throughGateway(), unnamed},
 	} {
-		if answer := pair[1].Ask(&c.request); answer.Text != string(c.expected) {
-			t.Errorf("%s\nexpected %q\nquorate  %s", c.request.String(), string(c.expected), answer.String())
+		if response := pair[1].Ask(&c.request); response.Text != string(c.expected) {
+			t.Errorf("%s\nexpected %q\nquorate  %s", c.request.String(), string(c.expected), response.String())
 		}
 	}
 }
@@ -250,18 +250,18 @@ func TestRevokedCertificates(t *testing.T) {
 			for _, target := range pair {
 				for client, expected := range []bool{true, false} {
 					read := ask(get("a", "")).at(client)
-					if answer := target.Ask(&read); (answer.Code == codes.OK) != expected || (!expected && answer.Code != codes.Unavailable) {
-						t.Errorf("%s, a good certificate %t: %s", target.Name, expected, answer.String())
+					if response := target.Ask(&read); (response.Code == codes.OK) != expected || (!expected && response.Code != codes.Unavailable) {
+						t.Errorf("%s, a good certificate %t: %s", target.Name, expected, response.String())
 					}
 					ctx, cancel := context.WithTimeout(context.Background(), patience)
 					asked, err := http.NewRequestWithContext(ctx, http.MethodGet, target.gateways[client].url+"/health", nil)
 					a.must(err)
-					answered, err := target.gateways[client].client.Do(asked)
+					resp, err := target.gateways[client].client.Do(asked)
 					if (err == nil) != expected {
 						t.Errorf("%s, a good certificate %t: %v", target.Name, expected, err)
 					}
 					if err == nil {
-						answered.Body.Close()
+						resp.Body.Close()
 					}
 					cancel()
 				}

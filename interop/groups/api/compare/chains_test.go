@@ -275,11 +275,11 @@ func (a *authority) connect(server string, number int, sent tls.Certificate) (se
 	// In TLS 1.3 the client learns of a refusal with the first read. If the server has closed the connection already, the
 	// request fails, but the alert can still be read.
 	_, _ = io.WriteString(secure, "GET /version HTTP/1.1\r\nHost: x\r\n\r\n")
-	answer, err := http.ReadResponse(bufio.NewReader(secure), nil)
+	response, err := http.ReadResponse(bufio.NewReader(secure), nil)
 	if err != nil {
 		return err.Error(), address, nil
 	}
-	answer.Body.Close()
+	response.Body.Close()
 	return "accepted", address, nil
 }
 

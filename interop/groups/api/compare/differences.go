@@ -10,7 +10,7 @@ import (
 type difference struct {
 	id, why string
 	// is returns true if a request with these two responses shows this difference.
-	is func(r *Request, theirs, ours *Answer) bool
+	is func(r *Request, theirs, ours *Response) bool
 }
 
 // differencesMax limits the number of known differences.
@@ -22,7 +22,7 @@ var differences = []difference{
 		"stream-sorted-by-chunk",
 		"etcd bug: a streamed range whose order is NONE and whose target is no KEY sorts each chunk by that target and goes on after " +
 			"its last one, so that keys are skipped or come twice, and are counted wrongly; here nothing is",
-		func(r *Request, theirs, ours *Answer) bool {
+		func(r *Request, theirs, ours *Response) bool {
 			if r.Method != rangeStreamMethod || theirs.Code != codes.OK || ours.Code != codes.OK {
 				return false
 			}
@@ -35,7 +35,7 @@ var differences = []difference{
 		"stream-in-one-message",
 		"etcd bug: a streamed range with a negative limit takes that for the limit of its first chunk, and sends everything in one " +
 			"message however large; here in chunks, as without a limit",
-		func(r *Request, theirs, ours *Answer) bool {
+		func(r *Request, theirs, ours *Response) bool {
 			return r.Method == rangeStreamMethod && theirs.Code == codes.OK && ours.Code == codes.OK &&
 				r.Messages[0].(*etcdserverpb.RangeRequest).Limit < 0 && len(theirs.Messages) == 1 &&
 				proto.Equal(merged(theirs), merged(ours))
@@ -45,7 +45,7 @@ var differences = []difference{
 		"alarm-raised-once",
 		"decision: a database that is over its quota is told to the cluster once; etcd proposes the same alarm again with every write " +
 			"that it refuses, so that its log grows while the disk is full",
-		func(r *Request, theirs, ours *Answer) bool {
+		func(r *Request, theirs, ours *Response) bool {
 			one, ok := theirs.Last.(*etcdserverpb.StatusResponse)
 			other, both := ours.Last.(*etcdserverpb.StatusResponse)
 			// Only one phase has a quota of one byte.
@@ -67,7 +67,7 @@ var differences = []difference{
 		"future-token",
 		"decision: a token with the index of a future entry is refused once the member is up to date; in etcd the call waits until the " +
 			"client gives up",
-		func(_ *Request, theirs, ours *Answer) bool {
+		func(_ *Request, theirs, ours *Response) bool {
 			return theirs.Code == codes.DeadlineExceeded && ours.Code == codes.Unauthenticated && ours.Text == string(invalidToken)
 		},
 	},
@@ -80,13 +80,13 @@ var differences = []difference{
 
 // onlyLostRights is true if our watches have the same responses as etcd's, but some of them were cancelled for lack of
 // rights.
-func onlyLostRights(r *Request, theirs, ours *Answer) bool {
+func onlyLostRights(r *Request, theirs, ours *Response) bool {
 	if r.Method != watchMethod || r.OthersAs == "" || theirs.Code != codes.OK || ours.Code != codes.OK {
 		return false
 	}
-	byWatch := func(answer *Answer) map[int64][]*etcdserverpb.WatchResponse {
+	byWatch := func(response *Response) map[int64][]*etcdserverpb.WatchResponse {
 		all := map[int64][]*etcdserverpb.WatchResponse{}
-		for _, message := range answer.Messages {
+		for _, message := range response.Messages {
 			reply := message.(*etcdserverpb.WatchResponse)
 			all[reply.WatchId] = append(all[reply.WatchId], reply)
 		}
@@ -94,8 +94,8 @@ func onlyLostRights(r *Request, theirs, ours *Answer) bool {
 	}
 	expected, found := byWatch(theirs), byWatch(ours)
 	lost := 0
-	for id, answers := range expected {
-		for number, reply := range answers {
+	for id, responses := range expected {
+		for number, reply := range responses {
 			if number >= len(found[id]) {
 				return false
 			}
@@ -111,7 +111,7 @@ func onlyLostRights(r *Request, theirs, ours *Answer) bool {
 }
 
 // known returns the id of the known difference that these responses show.
-func known(r *Request, theirs, ours *Answer) (string, bool) {
+func known(r *Request, theirs, ours *Response) (string, bool) {
 	for _, each := range differences {
 		if each.is(r, theirs, ours) {
 			return each.id + ": " + each.why, true
@@ -121,7 +121,7 @@ func known(r *Request, theirs, ours *Answer) (string, bool) {
 }
 
 // agreeOnPairs is true if our response has no key twice, and if the pairs that both responses have are equal.
-func agreeOnPairs(theirs, ours *Answer) bool {
+func agreeOnPairs(theirs, ours *Response) bool {
 	pairs := map[string]proto.Message{}
 	for _, pair := range merged(ours).(*etcdserverpb.RangeResponse).Kvs {
 		if _, twice := pairs[string(pair.Key)]; twice {
@@ -138,9 +138,9 @@ func agreeOnPairs(theirs, ours *Answer) bool {
 }
 
 // merged joins the messages of a streamed range into one.
-func merged(answer *Answer) proto.Message {
+func merged(response *Response) proto.Message {
 	all := &etcdserverpb.RangeResponse{}
-	for _, message := range answer.Messages {
+	for _, message := range response.Messages {
 		proto.Merge(all, message.(*etcdserverpb.RangeStreamResponse).RangeResponse)
 	}
 	return all

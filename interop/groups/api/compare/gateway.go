@@ -52,8 +52,8 @@ func gatewayPath(method protoreflect.MethodDescriptor) (path string) {
 	return path
 }
 
-func talkGateway(t *Target, r *Request) Answer {
-	var answer Answer
+func talkGateway(t *Target, r *Request) Response {
+	var response Response
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
 	body, err := protojson.MarshalOptions{UseProtoNames: true}.Marshal(t.own(r.Messages[0]))
@@ -77,18 +77,18 @@ func talkGateway(t *Target, r *Request) Answer {
 	for number := 0; number < len(r.Headers); number += 2 {
 		asked.Header.Set(r.Headers[number], r.Headers[number+1])
 	}
-	answered, err := server.client.Do(asked)
+	resp, err := server.client.Do(asked)
 	if err != nil {
-		answer.fail(err)
-		return answer
+		response.fail(err)
+		return response
 	}
-	defer answered.Body.Close()
-	text, err := readAnswer(answered.Body, described.IsStreamingServer())
+	defer resp.Body.Close()
+	text, err := readResponse(resp.Body, described.IsStreamingServer())
 	if err != nil {
-		answer.fail(err)
-		return answer
+		response.fail(err)
+		return response
 	}
-	answer.Lines = append(answer.Lines, fmt.Sprint("HTTP ", answered.StatusCode))
+	response.Lines = append(response.Lines, fmt.Sprint("HTTP ", resp.StatusCode))
 	if described.IsStreamingServer() {
 		var line struct{ Result, Error json.RawMessage }
 		if err := json.Unmarshal(text, &line); err == nil && line.Result != nil {
@@ -102,23 +102,23 @@ func talkGateway(t *Target, r *Request) Answer {
 		Message string
 	}
 	if json.Unmarshal(text, &failed) == nil && failed.Code != codes.OK {
-		answer.Code, answer.Text = failed.Code, failed.Message
-		return answer
+		response.Code, response.Text = failed.Code, failed.Message
+		return response
 	}
-	reply := answerOf(described)
+	reply := responseOf(described)
 	if err := protojson.Unmarshal(text, reply); err != nil {
-		answer.Code, answer.Text = codes.Internal, fmt.Sprintf("no JSON of a %s: %q", described.Output().Name(), text)
-		return answer
+		response.Code, response.Text = codes.Internal, fmt.Sprintf("no JSON of a %s: %q", described.Output().Name(), text)
+		return response
 	}
 	if r.Learn != nil {
 		r.Learn(t, reply)
 	}
-	answer.add(t, reply)
-	return answer
+	response.add(t, reply)
+	return response
 }
 
 // readResponse reads the first line of a stream, or everything.
-func readAnswer(body io.Reader, stream bool) ([]byte, error) {
+func readResponse(body io.Reader, stream bool) ([]byte, error) {
 	if stream {
 		return bufio.NewReader(body).ReadBytes('\n')
 	}

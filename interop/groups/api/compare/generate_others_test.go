@@ -115,13 +115,13 @@ func (g *generator) leader() *v3electionpb.LeaderKey {
 // proclaimed campaigns, proclaims a value and resigns. The leader key comes from the first response.
 func proclaimed(g *generator) Request {
 	return Request{Method: "/v3electionpb.Election/Campaign", Title: "told: campaign, proclaim, observe, resign", Messages: []proto.Message{
-		campaign("told", 33, g.value())}, Talk: func(t *Target, r *Request) Answer {
-		answer := t.askAll(ask(grant(33, 4000)), ask(r.Messages[0]))
-		won, ok := answer.Last.(*v3electionpb.CampaignResponse)
+		campaign("told", 33, g.value())}, Talk: func(t *Target, r *Request) Response {
+		response := t.askAll(ask(grant(33, 4000)), ask(r.Messages[0]))
+		won, ok := response.Last.(*v3electionpb.CampaignResponse)
 		if !ok {
-			return answer
+			return response
 		}
-		return t.continued(answer, ask(&v3electionpb.ProclaimRequest{Leader: won.Leader, Value: b("proclaimed")}), observe("told"),
+		return t.continued(response, ask(&v3electionpb.ProclaimRequest{Leader: won.Leader, Value: b("proclaimed")}), observe("told"),
 			ask(&v3electionpb.ResignRequest{Leader: won.Leader}), ask(&v3electionpb.ProclaimRequest{Leader: won.Leader}), ask(leader("told")), ask(revoke(33)))
 	}}
 }
@@ -165,15 +165,15 @@ func twins(g *generator) Request {
 	first, other := g.fresh(), g.fresh()
 	add := &etcdserverpb.MemberAddRequest{PeerURLs: first, IsLearner: true}
 	return Request{Method: "/etcdserverpb.Cluster/MemberAdd", Title: "again and again: ", Messages: []proto.Message{add},
-		Talk: func(t *Target, r *Request) Answer {
+		Talk: func(t *Target, r *Request) Response {
 			now := time.Now()
 			time.Sleep(now.Truncate(time.Second).Add(time.Second).Sub(now))
-			answer := t.askAll(ask(&etcdserverpb.MemberRemoveRequest{ID: addedAlias}), added(addedAlias, ask(add)),
+			response := t.askAll(ask(&etcdserverpb.MemberRemoveRequest{ID: addedAlias}), added(addedAlias, ask(add)),
 				ask(&etcdserverpb.MemberUpdateRequest{ID: addedAlias, PeerURLs: other}))
 			for range 10 {
-				answer = t.continued(answer, ask(add))
+				response = t.continued(response, ask(add))
 			}
-			return t.continued(answer, ask(&etcdserverpb.MemberRemoveRequest{ID: addedAlias}), ask(add))
+			return t.continued(response, ask(&etcdserverpb.MemberRemoveRequest{ID: addedAlias}), ask(add))
 		}}
 }
 
@@ -251,10 +251,10 @@ func plainDraws() []draw {
 func waiting(g *generator) Request {
 	name := pick(g, "queue1", "queue2")
 	return Request{Method: "/v3lockpb.Lock/Lock", Title: "one waits: ", Messages: []proto.Message{lock(name, 42)},
-		Talk: func(t *Target, r *Request) Answer {
+		Talk: func(t *Target, r *Request) Response {
 			first, second := ask(lock(name, 41)), ask(lock(name, 42))
-			answer := t.askAll(ask(grant(41, 4000)), ask(grant(42, 4100)), first)
-			waits := make(chan Answer, 1)
+			response := t.askAll(ask(grant(41, 4000)), ask(grant(42, 4100)), first)
+			waits := make(chan Response, 1)
 			go func() { waits <- t.Ask(&second) }()
 			// The client waits for the lock once its key exists.
 			for begun := time.Now(); time.Since(begun) < patience; time.Sleep(2 * time.Millisecond) {
@@ -264,9 +264,9 @@ func waiting(g *generator) Request {
 					break
 				}
 			}
-			answer = t.continued(answer, ask(unlock(name+"/29")))
+			response = t.continued(response, ask(unlock(name+"/29")))
 			later := <-waits
-			answer.Lines = append(answer.Lines, later.String())
-			return t.continued(answer, ask(get(name+"/", name+"0")), ask(revoke(42)), ask(revoke(41)))
+			response.Lines = append(response.Lines, later.String())
+			return t.continued(response, ask(get(name+"/", name+"0")), ask(revoke(42)), ask(revoke(41)))
 		}}
 }

@@ -58,11 +58,11 @@ func (g *generator) next(draws []draw) Request {
 }
 
 // observe updates the generator from etcd's response.
-func (g *generator) observe(r *Request, answer *Answer) {
-	if answer.Last != nil {
-		g.revision = max(g.revision, revisionOf(answer.Last))
+func (g *generator) observe(r *Request, response *Response) {
+	if response.Last != nil {
+		g.revision = max(g.revision, revisionOf(response.Last))
 	}
-	if asked, ok := r.Messages, answer.Code == codes.OK; ok && len(asked) > 0 {
+	if asked, ok := r.Messages, response.Code == codes.OK; ok && len(asked) > 0 {
 		if compaction, ok := asked[0].(*etcdserverpb.CompactionRequest); ok {
 			g.compacted = compaction.Revision
 		}
@@ -274,7 +274,7 @@ var kvDraws = []draw{
 func compacted(message *etcdserverpb.CompactionRequest) Request {
 	r := ask(message)
 	if !message.Physical {
-		r.Talk = func(t *Target, r *Request) Answer {
+		r.Talk = func(t *Target, r *Request) Response {
 			plain := *r
 			plain.Talk = nil
 			defer time.Sleep(compactionPause)

@@ -247,9 +247,9 @@ func listRights() []Request {
 
 // forge gives the forger a token that looks like a real one.
 func forge() Request {
-	return Request{Method: authService + "AuthStatus", Title: "a token is forged", Talk: func(t *Target, r *Request) Answer {
+	return Request{Method: authService + "AuthStatus", Title: "a token is forged", Talk: func(t *Target, r *Request) Response {
 		t.tokens[forger] = "forgedforgedforg.1"
-		return Answer{}
+		return Response{}
 	}}
 }
 
@@ -420,21 +420,21 @@ const hastyTimeout = 300 * time.Millisecond
 
 func hasty(r Request) Request {
 	r.Title = "in a hurry: "
-	r.Talk = func(t *Target, r *Request) Answer {
-		var answer Answer
+	r.Talk = func(t *Target, r *Request) Response {
+		var response Response
 		ctx, cancel := t.contextOf(r, hastyTimeout)
 		defer cancel()
-		reply := answerOf(describe(r.Method))
+		reply := responseOf(describe(r.Method))
 		if err := t.Conns[r.At].Invoke(ctx, r.Method, r.Messages[0], reply); err != nil {
-			answer.fail(err)
-			if answer.Code == codes.DeadlineExceeded {
+			response.fail(err)
+			if response.Code == codes.DeadlineExceeded {
 				// Sometimes the server notices first. Its text depends on the moment.
-				answer.Text = "no answer"
+				response.Text = "no response"
 			}
-			return answer
+			return response
 		}
-		answer.add(t, reply)
-		return answer
+		response.add(t, reply)
+		return response
 	}
 	return r
 }

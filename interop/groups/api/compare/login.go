@@ -28,8 +28,8 @@ const (
 func login(name, user, password string) Request {
 	r := ask(&etcdserverpb.AuthenticateRequest{Name: user, Password: password})
 	r.Title = "for " + name + ": "
-	r.Learn = func(t *Target, answer proto.Message) {
-		t.tokens[name] = answer.(*etcdserverpb.AuthenticateResponse).Token
+	r.Learn = func(t *Target, response proto.Message) {
+		t.tokens[name] = response.(*etcdserverpb.AuthenticateResponse).Token
 	}
 	return r
 }
@@ -107,12 +107,12 @@ func signed(algorithm, key string, claims map[string]any) string {
 // and roles.
 func claiming(title, algorithm, key string, claims func(revision uint64) map[string]any, r Request) Request {
 	r.Title = "with a token " + title + ": "
-	r.Talk = func(t *Target, r *Request) Answer {
+	r.Talk = func(t *Target, r *Request) Response {
 		status := ask(&etcdserverpb.AuthStatusRequest{})
-		answer := t.Ask(&status)
-		known, ok := answer.Last.(*etcdserverpb.AuthStatusResponse)
+		response := t.Ask(&status)
+		known, ok := response.Last.(*etcdserverpb.AuthStatusResponse)
 		if !ok {
-			return answer
+			return response
 		}
 		plain := *r
 		plain.Talk, plain.Headers = nil, append(slices.Clone(r.Headers), "token", signed(algorithm, key, claims(known.AuthRevision)))

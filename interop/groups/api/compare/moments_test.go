@@ -28,8 +28,8 @@ var moments = []moment{
 		backlog, led("--max-txn-ops=1000000", "--max-request-bytes=10000000"), pileUp,
 		map[string][]string{
 			"a writer":        {"ErrGRPCRequestTooManyRequests"},
-			"a lease lookup":  {"ErrGRPCTimeoutWaitAppliedIndex", answered},
-			"a lease renewal": {"ErrGRPCTimeoutWaitAppliedIndex", answered},
+			"a lease lookup":  {"ErrGRPCTimeoutWaitAppliedIndex", served},
+			"a lease renewal": {"ErrGRPCTimeoutWaitAppliedIndex", served},
 		},
 	},
 	{
@@ -37,8 +37,8 @@ var moments = []moment{
 		map[string][]string{
 			// A request that began long before the new leader's election times out without that reason. One that comes after the
 			// election succeeds.
-			"a writer at the successor": {"ErrGRPCTimeoutDueToLeaderFail", "ErrGRPCTimeout", answered},
-			"a writer at the other":     {"ErrGRPCTimeout", answered},
+			"a writer at the successor": {"ErrGRPCTimeoutDueToLeaderFail", "ErrGRPCTimeout", served},
+			"a writer at the other":     {"ErrGRPCTimeout", served},
 		},
 	},
 	{"reconnection", led(), breakConnection, map[string][]string{"a writer": {"ErrGRPCTimeoutDueToConnectionLost"}}},
@@ -162,7 +162,9 @@ func transferInVain(s *stage) {
 	for range tries {
 		s.ask("an operator", momentCalls, func(int) Request {
 			r := ask(&etcdserverpb.MoveLeaderRequest{TargetID: memberAlias + 2})
-			r.Talk = func(t *Target, r *Request) Answer { return t.askRaw(r, address, http.Header{"Grpc-Timeout": {"500m"}}) }
+			r.Talk = func(t *Target, r *Request) Response {
+				return t.askRaw(r, address, http.Header{"Grpc-Timeout": {"500m"}})
+			}
 			return r
 		})
 		s.calls.Wait()
@@ -191,10 +193,10 @@ func isolate(s *stage) {
 	}
 	s.ask("a holder of a lease", momentCalls, func(int) Request {
 		r := keepAlive(int64(granted.ID))
-		r.Talk = func(t *Target, r *Request) Answer {
+		r.Talk = func(t *Target, r *Request) Response {
 			for {
-				if answer := talkKeepAlive(t, r); answer.Code != 0 {
-					return answer
+				if response := talkKeepAlive(t, r); response.Code != 0 {
+					return response
 				}
 			}
 		}

@@ -31,7 +31,7 @@ var offered = []string{
 func (a *authority) offers(address string) []string {
 	a.t.Helper()
 	own := a.client("")
-	answers := func(version uint16, suites []uint16) bool {
+	responses := func(version uint16, suites []uint16) bool {
 		settings := a.settings(own)
 		settings.MinVersion, settings.MaxVersion, settings.CipherSuites = version, version, suites
 		conn, err := tls.DialWithDialer(&net.Dialer{Timeout: patience}, "tcp", address, settings)
@@ -44,12 +44,12 @@ func (a *authority) offers(address string) []string {
 	var found []string
 	for _, version := range []uint16{tls.VersionTLS10, tls.VersionTLS11, tls.VersionTLS12} {
 		for _, suite := range slices.Concat(tls.CipherSuites(), tls.InsecureCipherSuites()) {
-			if slices.Contains(suite.SupportedVersions, version) && answers(version, []uint16{suite.ID}) {
+			if slices.Contains(suite.SupportedVersions, version) && responses(version, []uint16{suite.ID}) {
 				found = append(found, tls.VersionName(version)+" "+suite.Name)
 			}
 		}
 	}
-	if answers(tls.VersionTLS13, nil) {
+	if responses(tls.VersionTLS13, nil) {
 		found = append(found, tls.VersionName(tls.VersionTLS13))
 	}
 	return found

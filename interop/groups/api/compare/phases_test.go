@@ -96,13 +96,13 @@ func startDowngrade(t *testing.T) Pair {
 	}
 	for _, target := range pair {
 		await(t, target.Name+" is of version 3.6", func() bool {
-			answer, err := http.Get("http://" + target.Conns[0].Target() + "/version")
+			response, err := http.Get("http://" + target.Conns[0].Target() + "/version")
 			if err != nil {
 				return false
 			}
-			defer answer.Body.Close()
+			defer response.Body.Close()
 			var version struct{ Etcdcluster string }
-			return json.NewDecoder(answer.Body).Decode(&version) == nil && version.Etcdcluster == "3.6.0"
+			return json.NewDecoder(response.Body).Decode(&version) == nil && version.Etcdcluster == "3.6.0"
 		})
 	}
 	return pair
@@ -232,13 +232,13 @@ func membersDraws() []draw {
 // moved moves the leadership, and waits until every member knows the new leader.
 func moved(from, to int) Request {
 	r := ask(&etcdserverpb.MoveLeaderRequest{TargetID: uint64(memberAlias + to)}).at(from)
-	r.Talk = func(t *Target, r *Request) Answer {
+	r.Talk = func(t *Target, r *Request) Response {
 		// etcd drops a hand-over to a member that has a change of members still to apply. The first read waits until it
 		// is applied there, and the second until that member's Raft knows it.
 		t.askAll(ask(get("a", "")).at(to), ask(get("a", "")).at(to))
 		plain := *r
 		plain.Talk = nil
-		answer := t.Ask(&plain)
+		response := t.Ask(&plain)
 		for begun := time.Now(); time.Since(begun) < patience; time.Sleep(5 * time.Millisecond) {
 			agreed := 0
 			for member := range t.Conns {
@@ -252,7 +252,7 @@ func moved(from, to int) Request {
 				break
 			}
 		}
-		return answer
+		return response
 	}
 	return r
 }
@@ -312,8 +312,8 @@ func startAlone(t *testing.T) Pair {
 		c.Must(c.Members[2].Kill())
 		status := ask(&etcdserverpb.StatusRequest{})
 		await(t, "there is no leader", func() bool {
-			answer := pair[number].Ask(&status)
-			known, ok := answer.Last.(*etcdserverpb.StatusResponse)
+			response := pair[number].Ask(&status)
+			known, ok := response.Last.(*etcdserverpb.StatusResponse)
 			return ok && known.Leader == 0
 		})
 	}

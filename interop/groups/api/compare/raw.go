@@ -30,7 +30,7 @@ func dialPlain(ctx context.Context, network, address string, _ *tls.Config) (net
 func badVersion(message proto.Message) Request {
 	r := ask(message)
 	r.Title = "as a client of version 3.\\xff: "
-	r.Talk = func(t *Target, r *Request) Answer {
+	r.Talk = func(t *Target, r *Request) Response {
 		return t.askRaw(r, t.Conns[r.At].Target(), http.Header{"Client-Api-Version": {"3.\xff"}})
 	}
 	return r
@@ -40,21 +40,21 @@ func badVersion(message proto.Message) Request {
 const resetByServer = `Canceled: "the server has reset the stream"`
 
 // askRaw makes a call with the given headers, and returns only its status.
-func (t *Target) askRaw(r *Request, address string, header http.Header) Answer {
-	var answer Answer
+func (t *Target) askRaw(r *Request, address string, header http.Header) Response {
+	var response Response
 	ctx, cancel := t.context(r)
 	defer cancel()
 	code, text, err := rawCall(ctx, address, r.Method, t.own(r.Messages[0]), header)
 	var reset http2.StreamError
 	switch {
 	case errors.As(err, &reset) && reset.Code == http2.ErrCodeCancel:
-		answer.Code, answer.Text = codes.Canceled, "the server has reset the stream"
+		response.Code, response.Text = codes.Canceled, "the server has reset the stream"
 	case err != nil:
-		answer.fail(err)
+		response.fail(err)
 	default:
-		answer.Code, answer.Text = code, text
+		response.Code, response.Text = code, text
 	}
-	return answer
+	return response
 }
 
 // rawCall makes a unary call, and returns the status at its end.
@@ -71,21 +71,21 @@ func rawCall(ctx context.Context, address, method string, message proto.Message,
 	asked.Header = header
 	asked.Header.Set("Content-Type", "application/grpc")
 	asked.Header.Set("TE", "trailers")
-	answered, err := plainHTTP2.Do(asked)
+	resp, err := plainHTTP2.Do(asked)
 	if err != nil {
 		return 0, "", err
 	}
-	defer answered.Body.Close()
-	if _, err := io.Copy(io.Discard, answered.Body); err != nil {
+	defer resp.Body.Close()
+	if _, err := io.Copy(io.Discard, resp.Body); err != nil {
 		return 0, "", err
 	}
-	status, text := answered.Trailer.Get("Grpc-Status"), answered.Trailer.Get("Grpc-Message")
+	status, text := resp.Trailer.Get("Grpc-Status"), resp.Trailer.Get("Grpc-Message")
 	if status == "" {
-		status, text = answered.Header.Get("Grpc-Status"), answered.Header.Get("Grpc-Message")
+		status, text = resp.Header.Get("Grpc-Status"), resp.Header.Get("Grpc-Message")
 	}
 	code, err := strconv.Atoi(status)
 	if err != nil {
-		return 0, "", fmt.Errorf("no status in an answer of HTTP status %s", answered.Status)
+		return 0, "", fmt.Errorf("no status in a response of HTTP status %s", resp.Status)
 	}
 	if plain, err := url.PathUnescape(text); err == nil {
 		text = plain

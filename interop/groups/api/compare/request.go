@@ -43,9 +43,9 @@ type Request struct {
 	// At is the number of the member that gets the request.
 	At int
 	// Learn stores values of a successful response for later requests.
-	Learn func(t *Target, answer proto.Message)
+	Learn func(t *Target, response proto.Message)
 	// Talk replaces the normal way to make the call.
-	Talk func(t *Target, r *Request) Answer
+	Talk func(t *Target, r *Request) Response
 	// Batch has requests that are made at the same time instead.
 	Batch []Request
 	// Title describes the request if its messages are not enough.

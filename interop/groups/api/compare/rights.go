@@ -328,13 +328,13 @@ func writes(txn *etcdserverpb.TxnRequest) bool {
 }
 
 // visible is the verdict for the content of a response: the caller needs the right to read each key in it.
-func (m *rights) visible(login string, answer proto.Message) verdict {
+func (m *rights) visible(login string, response proto.Message) verdict {
 	if !m.enabled {
 		return allowed
 	}
 	c, _ := m.caller(login)
 	worst := allowed
-	pairs(answer.ProtoReflect(), func(pair *mvccpb.KeyValue) { worst = all(worst, m.read(c, pair.Key, nil)) })
+	pairs(response.ProtoReflect(), func(pair *mvccpb.KeyValue) { worst = all(worst, m.read(c, pair.Key, nil)) })
 	return worst
 }
 
@@ -359,14 +359,14 @@ func pairs(message protoreflect.Message, visit func(pair *mvccpb.KeyValue)) {
 }
 
 // apply changes the model as a successful request has changed the server.
-func (m *rights) apply(message, answer proto.Message) {
+func (m *rights) apply(message, response proto.Message) {
 	switch r := message.(type) {
 	case *etcdserverpb.PutRequest:
 		m.stored(r)
 	case *etcdserverpb.DeleteRangeRequest:
 		m.removed(r)
 	case *etcdserverpb.TxnRequest:
-		m.executed(r, answer.(*etcdserverpb.TxnResponse))
+		m.executed(r, response.(*etcdserverpb.TxnResponse))
 	case *etcdserverpb.LeaseRevokeRequest:
 		maps.DeleteFunc(m.keys, func(_ string, lease int64) bool { return lease == r.ID })
 	case *etcdserverpb.AuthEnableRequest:
@@ -464,9 +464,9 @@ func (m *rights) removed(r *etcdserverpb.DeleteRangeRequest) {
 	maps.DeleteFunc(m.keys, func(key string, _ int64) bool { return covers(string(r.Key), string(r.RangeEnd), key) })
 }
 
-func (m *rights) executed(r *etcdserverpb.TxnRequest, answer *etcdserverpb.TxnResponse) {
+func (m *rights) executed(r *etcdserverpb.TxnRequest, response *etcdserverpb.TxnResponse) {
 	branch := r.Failure
-	if answer.Succeeded {
+	if response.Succeeded {
 		branch = r.Success
 	}
 	for number, op := range branch {
@@ -476,7 +476,7 @@ func (m *rights) executed(r *etcdserverpb.TxnRequest, answer *etcdserverpb.TxnRe
 		case *etcdserverpb.RequestOp_RequestDeleteRange:
 			m.removed(op.RequestDeleteRange)
 		case *etcdserverpb.RequestOp_RequestTxn:
-			m.executed(op.RequestTxn, answer.Responses[number].GetResponseTxn())
+			m.executed(op.RequestTxn, response.Responses[number].GetResponseTxn())
 		}
 	}
 }

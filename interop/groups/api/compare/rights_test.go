@@ -234,7 +234,7 @@ func (g *petitioner) addition() Request {
 }
 
 // learn applies a successful request to the model.
-func (g *petitioner) learn(r *Request, answer *Answer) {
+func (g *petitioner) learn(r *Request, response *Response) {
 	if r.Method == watchMethod {
 		for _, message := range r.Messages[1:] {
 			if wrote, ok := message.(*etcdserverpb.PutRequest); ok && len(wrote.Key) > 0 {
@@ -242,14 +242,14 @@ func (g *petitioner) learn(r *Request, answer *Answer) {
 			}
 		}
 	}
-	if answer.Code != codes.OK || answer.Last == nil {
+	if response.Code != codes.OK || response.Last == nil {
 		return
 	}
 	if asked, ok := r.Messages[0].(*etcdserverpb.AuthenticateRequest); ok && r.Learn != nil {
 		g.m.tickets[asked.Name] = &ticket{user: asked.Name, revision: g.m.revision}
 		return
 	}
-	g.m.apply(r.Messages[0], answer.Last)
+	g.m.apply(r.Messages[0], response.Last)
 }
 
 // earlier are errors of requests that etcd refuses before it examines the caller's rights.
@@ -260,10 +260,10 @@ var earlier = []string{
 }
 
 // check compares a response with the verdict of the model. It returns what is wrong.
-func (m *rights) check(r *Request, expected verdict, answer *Answer) string {
-	got := answer.Text
-	if len(answer.Reasons) > 0 {
-		got = withoutCode(answer.Reasons[0])
+func (m *rights) check(r *Request, expected verdict, response *Response) string {
+	got := response.Text
+	if len(response.Reasons) > 0 {
+		got = withoutCode(response.Reasons[0])
 	}
 	switch {
 	case expected == either:
@@ -272,12 +272,12 @@ func (m *rights) check(r *Request, expected verdict, answer *Answer) string {
 	case expected == allowed && slices.Contains([]verdict{denied, unnamed, invalidToken, outdated}, verdict(got)):
 		return "the model expects that the caller has the right"
 	}
-	if told, ok := answer.Last.(*etcdserverpb.AuthStatusResponse); ok && (told.AuthRevision != m.revision || told.Enabled != m.enabled) {
+	if told, ok := response.Last.(*etcdserverpb.AuthStatusResponse); ok && (told.AuthRevision != m.revision || told.Enabled != m.enabled) {
 		return fmt.Sprintf("the model expects revision %d, enabled %t", m.revision, m.enabled)
 	}
-	for _, message := range answer.Messages {
+	for _, message := range response.Messages {
 		if refused := m.visible(r.As, message); refused != allowed {
-			return fmt.Sprintf("the answer shows a key that the caller must not see: %s", string(refused))
+			return fmt.Sprintf("the response shows a key that the caller must not see: %s", string(refused))
 		}
 	}
 	return ""

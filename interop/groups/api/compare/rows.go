@@ -41,7 +41,7 @@ var rows = []row{
 	{"ErrGRPCLeaseNotFound", codes.NotFound, "etcdserver: requested lease not found", ""},
 	{"ErrGRPCLeaseExist", codes.FailedPrecondition, "etcdserver: lease already exists", ""},
 	{"ErrGRPCLeaseTTLTooLarge", codes.OutOfRange, "etcdserver: too large lease TTL", ""},
-	{"ErrGRPCWatchCanceled", codes.Canceled, "etcdserver: watch canceled", neverSent + "api/v3rpc/watch.go (Watch) answers so when the client has canceled the stream, on which nothing can be answered then"},
+	{"ErrGRPCWatchCanceled", codes.Canceled, "etcdserver: watch canceled", neverSent + "api/v3rpc/watch.go (Watch) responds so when the client has canceled the stream, on which nothing can be sent then"},
 	{"ErrGRPCMemberExist", codes.FailedPrecondition, "etcdserver: member ID already exist", ""},
 	{"ErrGRPCPeerURLExist", codes.FailedPrecondition, "etcdserver: Peer URLs already exists", ""},
 	{"ErrGRPCMemberNotEnoughStarted", codes.Unknown, "etcdserver: re-configuration failed due to not enough started members", ""},
@@ -87,8 +87,8 @@ var rows = []row{
 	{"ErrGRPCInvalidDowngradeTargetVersion", codes.InvalidArgument, "etcdserver: invalid downgrade target version", ""},
 	{"ErrGRPCClusterVersionUnavailable", codes.FailedPrecondition, "etcdserver: cluster version not found during downgrade", ""},
 	{"ErrGRPCDowngradeInProcess", codes.FailedPrecondition, "etcdserver: cluster has a downgrade job in progress", ""},
-	{"ErrGRPCNoInflightDowngrade", codes.FailedPrecondition, "etcdserver: no inflight downgrade job", neverSent + "v3_server.go (downgradeCancel) logs it, and answers as if there had been one"},
-	{"ErrGRPCCanceled", codes.Canceled, "etcdserver: request canceled", neverSent + "server.go (parseProposeCtxErr) and its like answer so when the client has canceled the stream"},
+	{"ErrGRPCNoInflightDowngrade", codes.FailedPrecondition, "etcdserver: no inflight downgrade job", neverSent + "v3_server.go (downgradeCancel) logs it, and responds as if there had been one"},
+	{"ErrGRPCCanceled", codes.Canceled, "etcdserver: request canceled", neverSent + "server.go (parseProposeCtxErr) and its like respond so when the client has canceled the stream"},
 	{"ErrGRPCDeadlineExceeded", codes.DeadlineExceeded, "etcdserver: context deadline exceeded", neverSent + "api/v3rpc/util.go (togRPCError) leaves errors of contexts to gRPC, which has its own text"},
 	{"auth.ErrNoPasswordUser", codes.Unknown, "auth: authentication failed, password was given for no password user", ""},
 	{"lease.ErrNotPrimary", codes.Unknown, "not a primary lessor", ""},
@@ -122,8 +122,8 @@ func newTally() *Tally {
 }
 
 // count adds a response that both servers gave.
-func (t *Tally) count(r *Request, answer *Answer) {
-	if len(answer.Asked) == 0 {
+func (t *Tally) count(r *Request, response *Response) {
+	if len(response.Asked) == 0 {
 		t.Requests += r.weight()
 		t.Methods[r.Method] += r.weight()
 	}
@@ -136,17 +136,17 @@ func (t *Tally) count(r *Request, answer *Answer) {
 			}
 		}
 	}
-	if answer.Code != codes.OK {
-		t.countError(answer.Code, answer.Text)
+	if response.Code != codes.OK {
+		t.countError(response.Code, response.Text)
 	}
-	for _, failed := range answer.Errors {
+	for _, failed := range response.Errors {
 		t.countError(failed.code, failed.text)
 	}
-	for _, method := range answer.Asked {
+	for _, method := range response.Asked {
 		t.Requests++
 		t.Methods[method]++
 	}
-	for _, reason := range answer.Reasons {
+	for _, reason := range response.Reasons {
 		t.countReason(reason)
 	}
 }

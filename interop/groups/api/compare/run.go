@@ -22,7 +22,7 @@ func methodOf(message proto.Message) (string, bool) {
 
 // Verdict is the comparison of two responses.
 type Verdict struct {
-	Theirs, Ours Answer
+	Theirs, Ours Response
 	// Differs is true for an unknown difference.
 	Differs bool
 }
@@ -32,7 +32,7 @@ func askBoth(pair Pair, r *Request, tally *Tally) Verdict {
 	if len(r.Batch) > 0 {
 		return askBatch(pair, r.Batch, tally)
 	}
-	theirs := make(chan Answer, 1)
+	theirs := make(chan Response, 1)
 	go func() { theirs <- pair[0].Ask(r) }()
 	ours := pair[1].Ask(r)
 	v := Verdict{Theirs: <-theirs, Ours: ours}
@@ -89,12 +89,12 @@ func compareList(t *testing.T, pair Pair, list []Request, tally *Tally) {
 			t.Errorf("request %d\n%s\netcd     %s\nquorate  %s", number, list[number].String(), v.Theirs.String(), v.Ours.String())
 		}
 		if silent(&v.Theirs) || silent(&v.Ours) {
-			t.Fatalf("request %d was not answered\n%s", number, list[number].String())
+			t.Fatalf("request %d was not served\n%s", number, list[number].String())
 		}
 	}
 }
 
 // silent is true if a server gave no response at all. After that, further requests would be useless.
-func silent(answer *Answer) bool {
-	return answer.Took >= patience || (answer.Code == codes.Unavailable && strings.Contains(answer.Text, "connection error"))
+func silent(response *Response) bool {
+	return response.Took >= patience || (response.Code == codes.Unavailable && strings.Contains(response.Text, "connection error"))
 }

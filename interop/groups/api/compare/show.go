@@ -88,43 +88,43 @@ const statusLagMax = 2
 // neutral removes the values that always differ: the program's version, the size and the hash of its database file, the
 // exact remaining time of a lease, and the random part of a token. It also sorts lists that etcd returns in any order.
 func neutral(message proto.Message) {
-	switch answer := message.(type) {
+	switch response := message.(type) {
 	case *etcdserverpb.StatusResponse:
-		answer.Version = fmt.Sprintf("set %t", answer.Version != "")
-		answer.DbSize = sign(answer.DbSize)
-		answer.DbSizeInUse = sign(answer.DbSizeInUse)
+		response.Version = fmt.Sprintf("set %t", response.Version != "")
+		response.DbSize = sign(response.DbSize)
+		response.DbSizeInUse = sign(response.DbSizeInUse)
 		// etcd responds to a request before it publishes the applied index.
-		if answer.RaftAppliedIndex+statusLagMax >= answer.RaftIndex {
-			answer.RaftAppliedIndex = answer.RaftIndex
+		if response.RaftAppliedIndex+statusLagMax >= response.RaftIndex {
+			response.RaftAppliedIndex = response.RaftIndex
 		}
 		// Go's text format for messages uses one space or two, depending on the build.
-		for i := range answer.Errors {
-			answer.Errors[i] = strings.ReplaceAll(answer.Errors[i], "  ", " ")
+		for i := range response.Errors {
+			response.Errors[i] = strings.ReplaceAll(response.Errors[i], "  ", " ")
 		}
 	case *etcdserverpb.AlarmResponse:
-		sort.Slice(answer.Alarms, func(i, j int) bool {
-			one, other := answer.Alarms[i], answer.Alarms[j]
+		sort.Slice(response.Alarms, func(i, j int) bool {
+			one, other := response.Alarms[i], response.Alarms[j]
 			return one.MemberID < other.MemberID || (one.MemberID == other.MemberID && one.Alarm < other.Alarm)
 		})
 	case *etcdserverpb.HashResponse:
-		answer.Hash = uint32(sign(int64(answer.Hash)))
+		response.Hash = uint32(sign(int64(response.Hash)))
 	case *etcdserverpb.LeaseTimeToLiveResponse:
-		if answer.TTL > 0 && answer.TTL <= answer.GrantedTTL && answer.GrantedTTL-answer.TTL < ttlSlackSecs {
-			answer.TTL = answer.GrantedTTL
+		if response.TTL > 0 && response.TTL <= response.GrantedTTL && response.GrantedTTL-response.TTL < ttlSlackSecs {
+			response.TTL = response.GrantedTTL
 		}
-		sort.Slice(answer.Keys, func(i, j int) bool { return string(answer.Keys[i]) < string(answer.Keys[j]) })
+		sort.Slice(response.Keys, func(i, j int) bool { return string(response.Keys[i]) < string(response.Keys[j]) })
 	case *etcdserverpb.AuthenticateResponse:
-		answer.Token = tokenContent(answer.Token)
+		response.Token = tokenContent(response.Token)
 	case *etcdserverpb.MemberListResponse:
-		sortMembers(answer.Members)
+		sortMembers(response.Members)
 	case *etcdserverpb.MemberAddResponse:
-		sortMembers(answer.Members)
+		sortMembers(response.Members)
 	case *etcdserverpb.MemberRemoveResponse:
-		sortMembers(answer.Members)
+		sortMembers(response.Members)
 	case *etcdserverpb.MemberUpdateResponse:
-		sortMembers(answer.Members)
+		sortMembers(response.Members)
 	case *etcdserverpb.MemberPromoteResponse:
-		sortMembers(answer.Members)
+		sortMembers(response.Members)
 	}
 }
 

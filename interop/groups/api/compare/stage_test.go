@@ -17,7 +17,7 @@ import (
 const momentCalls = 120
 
 // served counts successful calls among the names of errors.
-const answered = "answered"
+const served = "answered"
 
 // moment is a temporary state of a cluster: its leader has died and has no successor yet, or a connection has just
 // failed. The test brings a cluster of each kind into this state at the same time, and makes the requests at once.
@@ -75,27 +75,27 @@ func (s *stage) ask(group string, count int, request func(number int) Request) {
 	}
 }
 
-func (s *stage) note(group, method string, answer Answer) {
+func (s *stage) note(group, method string, response Response) {
 	s.mutex.Lock()
 	defer s.mutex.Unlock()
 	if s.outcomes[group] == nil {
 		s.outcomes[group] = map[string]int{}
 	}
-	s.outcomes[group][nameOf(answer)]++
+	s.outcomes[group][nameOf(response)]++
 	s.asked[method]++
 }
 
 // nameOf returns the name of the row that matches a response's error.
-func nameOf(answer Answer) string {
-	if answer.Code == codes.OK {
-		return answered
+func nameOf(response Response) string {
+	if response.Code == codes.OK {
+		return served
 	}
 	for _, row := range rows {
-		if row.code == answer.Code && row.text == answer.Text {
+		if row.code == response.Code && row.text == response.Text {
 			return row.name
 		}
 	}
-	return fmt.Sprintf("%s: %q", answer.Code, answer.Text)
+	return fmt.Sprintf("%s: %q", response.Code, response.Text)
 }
 
 // attemptsMax is how often a moment may be created until enough requests meet it. A busy machine sometimes misses it
@@ -138,14 +138,14 @@ func (m moment) attempt(t *testing.T, tally *Tally) (missed string) {
 			}
 		}
 		// An attempt in which a single caller comes late does not count either.
-		if late := stages[1].outcomes[group][answered]; late > 0 && stages[0].outcomes[group][answered] == 0 && !slices.Contains(expected, answered) {
-			missed = fmt.Sprintf("quorate answers %s %d times; expected %v", group, late, expected)
+		if late := stages[1].outcomes[group][served]; late > 0 && stages[0].outcomes[group][served] == 0 && !slices.Contains(expected, served) {
+			missed = fmt.Sprintf("quorate responds with %s %d times; expected %v", group, late, expected)
 		}
 	}
 	for group, expected := range m.expected {
 		for name, count := range stages[1].outcomes[group] {
 			// A caller that has missed the moment may succeed. An error must be one that etcd gives, too.
-			isLate := missed != "" && name == answered
+			isLate := missed != "" && name == served
 			if !isLate && stages[0].outcomes[group][name] == 0 && !slices.Contains(expected, name) {
 				t.Errorf("quorate gives %s %d times %s, expected %v", group, count, name, expected)
 			}
@@ -158,7 +158,7 @@ func (m moment) attempt(t *testing.T, tally *Tally) (missed string) {
 	// An error counts as often as it came from the server that gave it less often.
 	for group, outcomes := range stages[0].outcomes {
 		for name := range outcomes {
-			if name != answered {
+			if name != served {
 				tally.Rows[name] += min(outcomes[name], stages[1].outcomes[group][name])
 			}
 		}

@@ -11,14 +11,14 @@ import (
 
 // snapshot requests a snapshot. The two files differ, so only the messages, the length and the digest are checked.
 func snapshot() Request {
-	return Request{Method: snapshotMethod, Talk: func(t *Target, r *Request) Answer {
-		var answer Answer
+	return Request{Method: snapshotMethod, Talk: func(t *Target, r *Request) Response {
+		var response Response
 		ctx, cancel := t.context(r)
 		defer cancel()
 		stream, err := etcdserverpb.NewMaintenanceClient(t.Conns[r.At]).Snapshot(ctx, &etcdserverpb.SnapshotRequest{})
 		if err != nil {
-			answer.fail(err)
-			return answer
+			response.fail(err)
+			return response
 		}
 		var last []byte
 		digest, wrong, versions, remaining := sha256.New(), 0, map[string]bool{}, uint64(0)
@@ -28,8 +28,8 @@ func snapshot() Request {
 				break
 			}
 			if err != nil {
-				answer.fail(err)
-				return answer
+				response.fail(err)
+				return response
 			}
 			if number > 1 && message.RemainingBytes != remaining-min(remaining, uint64(len(message.Blob))) {
 				wrong++
@@ -38,30 +38,30 @@ func snapshot() Request {
 			last, remaining = message.Blob, message.RemainingBytes
 			versions[fmt.Sprintf("%q header %t", message.Version, message.Header != nil)] = true
 		}
-		answer.Lines = append(answer.Lines, fmt.Sprintf("%v, %d steps wrong, digest right %t, %d to come", versions, wrong,
+		response.Lines = append(response.Lines, fmt.Sprintf("%v, %d steps wrong, digest right %t, %d to come", versions, wrong,
 			string(digest.Sum(nil)) == string(last), remaining))
-		return answer
+		return response
 	}}
 }
 
 // askAll makes one request after the other, until one fails.
-func (t *Target) askAll(requests ...Request) Answer {
-	return t.continued(Answer{}, requests...)
+func (t *Target) askAll(requests ...Request) Response {
+	return t.continued(Response{}, requests...)
 }
 
 // continued adds the responses of further requests to a response.
-func (t *Target) continued(answer Answer, requests ...Request) Answer {
+func (t *Target) continued(response Response, requests ...Request) Response {
 	for number := range requests {
 		one := t.Ask(&requests[number])
-		answer.Lines = append(answer.Lines, one.String())
-		answer.Reasons = append(answer.Reasons, one.Reasons...)
+		response.Lines = append(response.Lines, one.String())
+		response.Reasons = append(response.Reasons, one.Reasons...)
 		if one.Code != 0 {
-			answer.Errors = append(answer.Errors, failure{one.Code, one.Text})
+			response.Errors = append(response.Errors, failure{one.Code, one.Text})
 		}
 		if one.Last != nil {
-			answer.Last = one.Last
+			response.Last = one.Last
 		}
-		answer.Asked = append(answer.Asked, requests[number].Method)
+		response.Asked = append(response.Asked, requests[number].Method)
 	}
-	return answer
+	return response
 }

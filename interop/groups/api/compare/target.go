@@ -194,16 +194,16 @@ var electionFields = map[protoreflect.Name]bool{"raft_term": true, "raftTerm": t
 
 // added defines an alias for a member that a request adds.
 func added(alias uint64, r Request) Request {
-	r.Learn = func(t *Target, answer proto.Message) {
-		t.real[alias] = answer.(*etcdserverpb.MemberAddResponse).Member.ID
+	r.Learn = func(t *Target, response proto.Message) {
+		t.real[alias] = response.(*etcdserverpb.MemberAddResponse).Member.ID
 	}
 	return r
 }
 
 // chose defines an alias for a lease whose id the server chooses. Keys contain the id in hexadecimal.
 func chose(alias uint64, r Request) Request {
-	r.Learn = func(t *Target, answer proto.Message) {
-		id := uint64(answer.(*etcdserverpb.LeaseGrantResponse).ID)
+	r.Learn = func(t *Target, response proto.Message) {
+		id := uint64(response.(*etcdserverpb.LeaseGrantResponse).ID)
 		t.real[alias] = id
 		t.texts = append(t.texts, [2]string{fmt.Sprintf("%x", alias), fmt.Sprintf("%x", id)})
 	}

@@ -12,7 +12,7 @@ const stableSortMax = 12
 
 // onlyTies is true if two responses differ only in the order of rows that are equal in the field by which a range was
 // sorted.
-func onlyTies(r *Request, theirs, ours *Answer) bool {
+func onlyTies(r *Request, theirs, ours *Response) bool {
 	if theirs.Code != codes.OK || ours.Code != codes.OK || len(r.Messages) != 1 {
 		return false
 	}

@@ -61,7 +61,7 @@ type talk struct {
 	stream   grpc.ClientStream
 	received chan *etcdserverpb.WatchResponse
 	ended    chan error
-	answer   Answer
+	response Response
 	// alive has the ids of open watches. The other map has the events of each watch since the conversation last settled.
 	alive map[int64]bool
 	came  map[int64][]string
@@ -74,15 +74,15 @@ type talk struct {
 	over           bool
 }
 
-func talkWatch(t *Target, r *Request) Answer {
+func talkWatch(t *Target, r *Request) Response {
 	ctx, cancel := t.context(r)
 	defer cancel()
 	c := &talk{target: t, alive: map[int64]bool{}, came: map[int64][]string{}, received: make(chan *etcdserverpb.WatchResponse, 1<<16),
 		ended: make(chan error, 1)}
 	stream, err := t.open(ctx, r)
 	if err != nil {
-		c.answer.fail(err)
-		return c.answer
+		c.response.fail(err)
+		return c.response
 	}
 	c.stream = stream
 	go func() {
@@ -104,7 +104,7 @@ func talkWatch(t *Target, r *Request) Answer {
 	if !c.over {
 		c.settle()
 	}
-	return c.answer
+	return c.response
 }
 
 func (c *talk) say(ctx context.Context, r *Request, message proto.Message) {
@@ -129,10 +129,10 @@ func (c *talk) say(ctx context.Context, r *Request, message proto.Message) {
 			one = login(asked.Name, asked.Name, asked.Password)
 		}
 		one.At, one.Headers, one.As = r.At, r.Headers, cmp.Or(r.OthersAs, r.As)
-		answer := c.target.Ask(&one)
-		c.answer.Lines = append(c.answer.Lines, answer.String())
-		if answer.Last != nil {
-			c.revision = max(c.revision, revisionOf(answer.Last))
+		response := c.target.Ask(&one)
+		c.response.Lines = append(c.response.Lines, response.String())
+		if response.Last != nil {
+			c.revision = max(c.revision, revisionOf(response.Last))
 		}
 		return
 	}
@@ -167,7 +167,7 @@ func (c *talk) await(wanted func(reply *etcdserverpb.WatchResponse) bool) {
 		case err := <-c.ended:
 			c.end(err)
 		case <-time.After(watchPatience):
-			c.answer.Lines = append(c.answer.Lines, "no answer")
+			c.response.Lines = append(c.response.Lines, "no response")
 			return
 		}
 	}
@@ -186,11 +186,11 @@ func (c *talk) take(reply *etcdserverpb.WatchResponse) {
 	} else if reply.Canceled {
 		delete(c.alive, reply.WatchId)
 		if reply.CancelReason != "" {
-			c.answer.Reasons = append(c.answer.Reasons, reply.CancelReason)
+			c.response.Reasons = append(c.response.Reasons, reply.CancelReason)
 		}
 	}
 	told := c.target.common(reply)
-	c.answer.Messages = append(c.answer.Messages, told)
+	c.response.Messages = append(c.response.Messages, told)
 	c.came[reply.WatchId] = append(c.came[reply.WatchId], show(told))
 }
 
@@ -233,9 +233,9 @@ func (c *talk) settle() {
 	}
 	sort.Slice(ids, func(i, j int) bool { return ids[i] < ids[j] })
 	for _, id := range ids {
-		c.answer.Lines = append(c.answer.Lines, c.came[id]...)
+		c.response.Lines = append(c.response.Lines, c.came[id]...)
 	}
-	c.answer.Lines = append(c.answer.Lines, fmt.Sprintf("caught up %t", caughtUp))
+	c.response.Lines = append(c.response.Lines, fmt.Sprintf("caught up %t", caughtUp))
 	c.came, c.behind = map[int64][]string{}, false
 }
 
@@ -256,7 +256,7 @@ func (c *talk) send(message proto.Message) {
 
 func (c *talk) end(err error) {
 	c.over = true
-	c.answer.Code, c.answer.Text = status.Code(err), status.Convert(err).Message()
+	c.response.Code, c.response.Text = status.Code(err), status.Convert(err).Message()
 }
 
 // revisionOf returns the revision in the header of a response.

@@ -88,15 +88,15 @@ func within(limit time.Duration) (context.Context, context.CancelFunc) {
 
 // call is a call in progress. It delivers the response as text.
 type call struct {
-	what   string
-	answer chan string
-	cancel context.CancelFunc
+	what     string
+	response chan string
+	cancel   context.CancelFunc
 }
 
 func (s *server) begin(what string, run func(ctx context.Context) string) *call {
 	ctx, cancel := context.WithCancel(context.Background())
 	c := &call{what, make(chan string, 1), cancel}
-	go func() { c.answer <- run(ctx) }()
+	go func() { c.response <- run(ctx) }()
 	return c
 }
 
@@ -104,10 +104,10 @@ func (s *server) begin(what string, run func(ctx context.Context) string) *call 
 func (s *server) expect(c *call) {
 	s.t.Helper()
 	select {
-	case answer := <-c.answer:
-		s.note("%s: %s", c.what, answer)
+	case response := <-c.response:
+		s.note("%s: %s", c.what, response)
 	case <-time.After(patience):
-		s.t.Fatalf("%s: %s: no answer", s.name, c.what)
+		s.t.Fatalf("%s: %s: no response", s.name, c.what)
 	}
 }
 
@@ -115,31 +115,31 @@ func (s *server) expect(c *call) {
 func (s *server) expectWaiting(c *call) {
 	s.t.Helper()
 	select {
-	case answer := <-c.answer:
-		s.t.Fatalf("%s: %s was answered at once: %s", s.name, c.what, answer)
+	case response := <-c.response:
+		s.t.Fatalf("%s: %s was served at once: %s", s.name, c.what, response)
 	case <-time.After(aWhile):
 	}
 }
 
 func (s *server) beginLock(name string, lease int64) *call {
 	return s.begin(fmt.Sprintf("lock %q by %x", name, lease), func(ctx context.Context) string {
-		answer, err := s.lock.Lock(ctx, &v3lockpb.LockRequest{Name: []byte(name), Lease: lease})
+		response, err := s.lock.Lock(ctx, &v3lockpb.LockRequest{Name: []byte(name), Lease: lease})
 		if err != nil {
 			return daemon.Failure(err)
 		}
-		return fmt.Sprintf("%s, key %q", daemon.Header(answer.Header), answer.Key)
+		return fmt.Sprintf("%s, key %q", daemon.Header(response.Header), response.Key)
 	})
 }
 
 func (s *server) unlock(key string) {
 	ctx, cancel := within(patience)
 	defer cancel()
-	answer, err := s.lock.Unlock(ctx, &v3lockpb.UnlockRequest{Key: []byte(key)})
+	response, err := s.lock.Unlock(ctx, &v3lockpb.UnlockRequest{Key: []byte(key)})
 	if err != nil {
 		s.note("unlock %q: %s", key, daemon.Failure(err))
 		return
 	}
-	s.note("unlock %q: %s", key, daemon.Header(answer.Header))
+	s.note("unlock %q: %s", key, daemon.Header(response.Header))
 }
 
 // keys records the keys with a prefix.
@@ -148,12 +148,12 @@ func (s *server) keys(prefix string) []string {
 	defer cancel()
 	end := []byte(prefix)
 	end[len(end)-1]++
-	answer, err := s.kv.Range(ctx, &etcdserverpb.RangeRequest{Key: []byte(prefix), RangeEnd: end})
+	response, err := s.kv.Range(ctx, &etcdserverpb.RangeRequest{Key: []byte(prefix), RangeEnd: end})
 	if err != nil {
 		s.t.Fatalf("%s: %v", s.name, err)
 	}
 	var shown []string
-	for _, kv := range answer.Kvs {
+	for _, kv := range response.Kvs {
 		lease := fmt.Sprintf("%x", kv.Lease)
 		if len(lease) >= 8 {
 			lease = "CHOSEN"
@@ -257,51 +257,51 @@ func TestLocksAreWaitedFor(t *testing.T) {
 
 func (s *server) beginCampaign(name string, lease int64, value string) *call {
 	return s.begin(fmt.Sprintf("campaign %q by %x with %q", name, lease, value), func(ctx context.Context) string {
-		answer, err := s.election.Campaign(ctx, &v3electionpb.CampaignRequest{Name: []byte(name), Lease: lease, Value: []byte(value)})
+		response, err := s.election.Campaign(ctx, &v3electionpb.CampaignRequest{Name: []byte(name), Lease: lease, Value: []byte(value)})
 		if err != nil {
 			return daemon.Failure(err)
 		}
-		leader := answer.Leader
+		leader := response.Leader
 		s.leaders[lease] = leader
 		chosen := lease
 		if lease != 0 {
 			chosen = leader.Lease
 		}
-		return fmt.Sprintf("%s, name %q key %q revision %d lease %x", daemon.Header(answer.Header), leader.Name, leader.Key, leader.Rev, chosen)
+		return fmt.Sprintf("%s, name %q key %q revision %d lease %x", daemon.Header(response.Header), leader.Name, leader.Key, leader.Rev, chosen)
 	})
 }
 
 func (s *server) proclaim(leader *v3electionpb.LeaderKey, value string) {
 	ctx, cancel := within(patience)
 	defer cancel()
-	answer, err := s.election.Proclaim(ctx, &v3electionpb.ProclaimRequest{Leader: leader, Value: []byte(value)})
+	response, err := s.election.Proclaim(ctx, &v3electionpb.ProclaimRequest{Leader: leader, Value: []byte(value)})
 	if err != nil {
 		s.note("proclaim %q: %s", value, daemon.Failure(err))
 		return
 	}
-	s.note("proclaim %q: %s", value, daemon.Header(answer.Header))
+	s.note("proclaim %q: %s", value, daemon.Header(response.Header))
 }
 
 func (s *server) resign(leader *v3electionpb.LeaderKey) {
 	ctx, cancel := within(patience)
 	defer cancel()
-	answer, err := s.election.Resign(ctx, &v3electionpb.ResignRequest{Leader: leader})
+	response, err := s.election.Resign(ctx, &v3electionpb.ResignRequest{Leader: leader})
 	if err != nil {
 		s.note("resign: %s", daemon.Failure(err))
 		return
 	}
-	s.note("resign: %s", daemon.Header(answer.Header))
+	s.note("resign: %s", daemon.Header(response.Header))
 }
 
 func (s *server) leader(name string) {
 	ctx, cancel := within(patience)
 	defer cancel()
-	answer, err := s.election.Leader(ctx, &v3electionpb.LeaderRequest{Name: []byte(name)})
+	response, err := s.election.Leader(ctx, &v3electionpb.LeaderRequest{Name: []byte(name)})
 	if err != nil {
 		s.note("leader of %q: %s", name, daemon.Failure(err))
 		return
 	}
-	s.note("leader of %q: %s, %s", name, daemon.Header(answer.Header), answer.Kv)
+	s.note("leader of %q: %s, %s", name, daemon.Header(response.Header), response.Kv)
 }
 
 func TestElections(t *testing.T) {
@@ -368,11 +368,11 @@ func TestElectionsAreObserved(t *testing.T) {
 				s.t.Fatalf("%s: %v", s.name, err)
 			}
 			return func() string {
-				answer, err := stream.Recv()
+				response, err := stream.Recv()
 				if err != nil {
 					return daemon.Failure(err)
 				}
-				return fmt.Sprintf("%s, %s", daemon.Header(answer.Header), answer.Kv)
+				return fmt.Sprintf("%s, %s", daemon.Header(response.Header), response.Kv)
 			}
 		}
 		early := observe(ctx)

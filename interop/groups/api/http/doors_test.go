@@ -63,12 +63,12 @@ func (m *member) call(method, path, body string, header ...string) (int, string)
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
-	answer, err := (&http.Client{Timeout: patience}).Do(r)
+	response, err := (&http.Client{Timeout: patience}).Do(r)
 	m.must(err)
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
 	m.must(err)
-	return answer.StatusCode, string(text)
+	return response.StatusCode, string(text)
 }
 
 func (m *member) expect(status int, method, path, body string, header ...string) string {

@@ -24,11 +24,11 @@ func TestHealthService(t *testing.T) {
 		defer cancel()
 		client := grpc_health_v1.NewHealthClient(daemon.Dial(t, s.urls["client"]))
 		for _, service := range []string{"", "etcdserverpb.KV"} {
-			answer, err := client.Check(ctx, &grpc_health_v1.HealthCheckRequest{Service: service})
+			response, err := client.Check(ctx, &grpc_health_v1.HealthCheckRequest{Service: service})
 			if err != nil {
 				s.note("check %q: %s", service, daemon.Failure(err))
 			} else {
-				s.note("check %q: %v", service, answer.Status)
+				s.note("check %q: %v", service, response.Status)
 			}
 			watch, err := client.Watch(ctx, &grpc_health_v1.HealthCheckRequest{Service: service})
 			if err != nil {
@@ -66,11 +66,11 @@ func TestReflection(t *testing.T) {
 		if err := stream.Send(request); err != nil {
 			t.Fatal(err)
 		}
-		answer, err := stream.Recv()
+		response, err := stream.Recv()
 		if err != nil {
 			t.Fatal(err)
 		}
-		return answer
+		return response
 	}
 	listed := ask(&reflection.ServerReflectionRequest{MessageRequest: &reflection.ServerReflectionRequest_ListServices{ListServices: "*"}})
 	var names []string
@@ -85,9 +85,9 @@ func TestReflection(t *testing.T) {
 		if name == "grpc.reflection.v1alpha.ServerReflection" {
 			continue
 		}
-		answer := ask(&reflection.ServerReflectionRequest{MessageRequest: &reflection.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: name}})
+		response := ask(&reflection.ServerReflectionRequest{MessageRequest: &reflection.ServerReflectionRequest_FileContainingSymbol{FileContainingSymbol: name}})
 		var set descriptorpb.FileDescriptorSet
-		for _, encoded := range answer.GetFileDescriptorResponse().GetFileDescriptorProto() {
+		for _, encoded := range response.GetFileDescriptorResponse().GetFileDescriptorProto() {
 			var file descriptorpb.FileDescriptorProto
 			if err := proto.Unmarshal(encoded, &file); err != nil {
 				t.Fatal(err)
@@ -130,11 +130,11 @@ func TestUnwellInDefragmentation(t *testing.T) {
 	go func() {
 		defer close(states)
 		for {
-			answer, err := watch.Recv()
+			response, err := watch.Recv()
 			if err != nil {
 				return
 			}
-			states <- answer.Status
+			states <- response.Status
 		}
 	}()
 	expect := func(expected grpc_health_v1.HealthCheckResponse_ServingStatus) {

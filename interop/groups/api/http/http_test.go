@@ -124,11 +124,11 @@ func (s *server) send(r request) *http.Response {
 	if r.host != "" {
 		asked.Host = r.host
 	}
-	answer, err := http.DefaultClient.Do(asked)
+	response, err := http.DefaultClient.Do(asked)
 	if err != nil {
 		s.t.Fatalf("%s: %s %s: %v", s.name, r.method, r.path, err)
 	}
-	return answer
+	return response
 }
 
 // ask makes a request, and records status, headers and body of the response.
@@ -142,14 +142,14 @@ func (s *server) ask(r request) {
 }
 
 // read formats status, headers and body of a response.
-func (s *server) read(answer *http.Response, anyText bool) string {
+func (s *server) read(response *http.Response, anyText bool) string {
 	s.t.Helper()
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
 	if err != nil {
 		s.t.Fatalf("%s: %v", s.name, err)
 	}
-	return fmt.Sprintf("%d %s %s", answer.StatusCode, show(answer.Header), s.plain(body, anyText))
+	return fmt.Sprintf("%d %s %s", response.StatusCode, show(response.Header), s.plain(body, anyText))
 }
 
 func show(given http.Header) string {
@@ -227,12 +227,12 @@ func (s *server) get(path string) { s.t.Helper(); s.ask(request{method: "GET", p
 
 // findMember finds out the id of the member.
 func (s *server) findMember() {
-	answer := s.send(request{method: "POST", path: "/v3/cluster/member/list", body: "{}"})
-	defer answer.Body.Close()
+	response := s.send(request{method: "POST", path: "/v3/cluster/member/list", body: "{}"})
+	defer response.Body.Close()
 	var list struct {
 		Members []struct{ ID string }
 	}
-	if err := json.NewDecoder(answer.Body).Decode(&list); err != nil || len(list.Members) != 1 {
+	if err := json.NewDecoder(response.Body).Decode(&list); err != nil || len(list.Members) != 1 {
 		s.t.Fatalf("%s: %v %v", s.name, list, err)
 	}
 	s.member = list.Members[0].ID
@@ -333,9 +333,9 @@ func TestWhatIsRefused(t *testing.T) {
 }
 
 // lines reads this number of lines from a streamed response.
-func (s *server) lines(answer *http.Response, count int) {
+func (s *server) lines(response *http.Response, count int) {
 	s.t.Helper()
-	reader := bufio.NewReaderSize(answer.Body, 1<<20)
+	reader := bufio.NewReaderSize(response.Body, 1<<20)
 	for range count {
 		line, err := reader.ReadBytes('\n')
 		if err != nil {
@@ -415,18 +415,18 @@ func TestWhoMayAsk(t *testing.T) {
 			s.ask(request{method: "POST", path: "/v3/kv/range", body: `{"key":"AA=="}`, header: header})
 		}
 		for _, host := range []string{"good", "good:2379", "evil", "evil:2379", "127.0.0.1", "[::1]:2379", "GOOD"} {
-			answer := s.send(request{method: "GET", path: "/health", host: host})
-			answer.Body.Close()
-			s.note("%s: %d %s", host, answer.StatusCode, show(answer.Header))
+			response := s.send(request{method: "GET", path: "/health", host: host})
+			response.Body.Close()
+			s.note("%s: %d %s", host, response.StatusCode, show(response.Header))
 		}
 	})
 	// A known difference: etcd carries out the request of another page, and only keeps the response from that page.
 	for _, origin := range []string{"http://fine", "http://evil", "*"} {
 		for i, status := range []int{http.StatusOK, http.StatusForbidden} {
-			answer := servers[i].send(request{method: "POST", path: "/v3/kv/range", body: `{"key":"AA=="}`, header: map[string]string{"Origin": origin}})
-			answer.Body.Close()
-			if answer.StatusCode != status || answer.Header.Get("Access-Control-Allow-Origin") != "" {
-				t.Errorf("%s answers %s with %d %s", servers[i].name, origin, answer.StatusCode, show(answer.Header))
+			response := servers[i].send(request{method: "POST", path: "/v3/kv/range", body: `{"key":"AA=="}`, header: map[string]string{"Origin": origin}})
+			response.Body.Close()
+			if response.StatusCode != status || response.Header.Get("Access-Control-Allow-Origin") != "" {
+				t.Errorf("%s responds to %s with %d %s", servers[i].name, origin, response.StatusCode, show(response.Header))
 			}
 		}
 	}
@@ -444,9 +444,9 @@ func TestListenersOfTheirOwn(t *testing.T) {
 	runOnBoth(t, both(t, []string{"client-http", "metrics"}), func(s *server) {
 		for _, path := range []string{"/health", "/livez", "/readyz", "/version", "/debug/vars", "/v3/kv/range", "/nothing"} {
 			for _, listener := range []string{"client-http", "metrics"} {
-				answer := s.send(request{method: "GET", path: path, listener: listener})
-				answer.Body.Close()
-				s.note("%s %s: %d %s", listener, path, answer.StatusCode, show(answer.Header))
+				response := s.send(request{method: "GET", path: path, listener: listener})
+				response.Body.Close()
+				s.note("%s %s: %d %s", listener, path, response.StatusCode, show(response.Header))
 			}
 		}
 		s.ask(request{method: "POST", path: "/v3/kv/put", body: `{"key":"AA=="}`, listener: "client-http"})

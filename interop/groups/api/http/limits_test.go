@@ -82,9 +82,9 @@ func TestIdleConnectionsLeaveDescriptorsForFilesAndPeers(t *testing.T) {
 		idle = append(idle, m.connect(m.Endpoint, ""))
 	}
 	for _, url := range []string{peers, metrics} {
-		answer, err := (&http.Client{Timeout: 5 * time.Second}).Get(url + "/health")
+		response, err := (&http.Client{Timeout: 5 * time.Second}).Get(url + "/health")
 		m.must(err)
-		answer.Body.Close()
+		response.Body.Close()
 		for range 200 {
 			m.connect(url, "")
 		}
@@ -119,8 +119,8 @@ func TestABodyThatDoesNotComeCostsNothingAndEnds(t *testing.T) {
 	}
 	for _, conn := range conns {
 		m.must(conn.SetDeadline(time.Now().Add(patience)))
-		if answer, err := io.ReadAll(conn); err != nil || !strings.Contains(string(answer), "too slowly") {
-			t.Fatalf("%q, %v", answer, err)
+		if response, err := io.ReadAll(conn); err != nil || !strings.Contains(string(response), "too slowly") {
+			t.Fatalf("%q, %v", response, err)
 		}
 	}
 }
@@ -230,9 +230,9 @@ func TestMetricsAreCompressedOnRequest(t *testing.T) {
 	runOnBoth(t, both(t, []string{"metrics"}), func(s *server) {
 		for _, listener := range []string{"client", "metrics"} {
 			for _, accepted := range []string{"gzip", "identity"} {
-				answer := s.send(request{method: "GET", path: "/metrics", listener: listener, header: map[string]string{"Accept-Encoding": accepted}})
-				defer answer.Body.Close()
-				encoding, body := answer.Header.Get("Content-Encoding"), io.Reader(answer.Body)
+				response := s.send(request{method: "GET", path: "/metrics", listener: listener, header: map[string]string{"Accept-Encoding": accepted}})
+				defer response.Body.Close()
+				encoding, body := response.Header.Get("Content-Encoding"), io.Reader(response.Body)
 				var err error
 				if encoding == "gzip" {
 					if body, err = gzip.NewReader(body); err != nil {

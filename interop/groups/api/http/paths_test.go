@@ -19,14 +19,14 @@ func TestPathsThatAreNotClean(t *testing.T) {
 		for _, listener := range []string{"client-http", "metrics", "peer"} {
 			for _, path := range paths {
 				for _, method := range []string{"GET", "POST", "HEAD", "OPTIONS"} {
-					answer := s.send(request{method: method, path: path, listener: listener})
-					if answer.StatusCode/100 == 3 {
-						s.note("%s %s %s -> %s", listener, method, path, s.read(answer, false))
+					response := s.send(request{method: method, path: path, listener: listener})
+					if response.StatusCode/100 == 3 {
+						s.note("%s %s %s -> %s", listener, method, path, s.read(response, false))
 						continue
 					}
 					// Other tests compare the content.
-					answer.Body.Close()
-					s.note("%s %s %s -> %d", listener, method, path, answer.StatusCode)
+					response.Body.Close()
+					s.note("%s %s %s -> %d", listener, method, path, response.StatusCode)
 				}
 			}
 		}

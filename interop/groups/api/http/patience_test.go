@@ -64,12 +64,12 @@ func TestCompressedCalls(t *testing.T) {
 		conn := daemon.Dial(t, s.urls["client"])
 		kv, packed := etcdserverpb.NewKVClient(conn), grpc.UseCompressor("gzip")
 		put := func(value []byte) {
-			answer, err := kv.Put(ctx, &etcdserverpb.PutRequest{Key: []byte("k"), Value: value, PrevKv: true}, packed)
+			response, err := kv.Put(ctx, &etcdserverpb.PutRequest{Key: []byte("k"), Value: value, PrevKv: true}, packed)
 			if err != nil {
 				s.note("put of %d: %v %s", len(value), status.Code(err), status.Convert(err).Message())
 				return
 			}
-			s.note("put of %d: revision %d, before %d", len(value), answer.Header.Revision, len(answer.PrevKv.GetValue()))
+			s.note("put of %d: revision %d, before %d", len(value), response.Header.Revision, len(response.PrevKv.GetValue()))
 		}
 		put([]byte("v"))
 		put(make([]byte, 1<<20))
@@ -88,12 +88,12 @@ func TestCompressedCalls(t *testing.T) {
 			t.Fatal(err)
 		}
 		for events := 0; events < 4; {
-			answer, err := watch.Recv()
+			response, err := watch.Recv()
 			if err != nil {
 				t.Fatal(err)
 			}
-			events += len(answer.Events)
-			s.note("created %v, %d events", answer.Created, len(answer.Events))
+			events += len(response.Events)
+			s.note("created %v, %d events", response.Created, len(response.Events))
 		}
 		header, err := watch.Header()
 		s.note("%v %v", header["grpc-encoding"], err)

@@ -20,17 +20,17 @@ func TestPprofPaths(t *testing.T) {
 		runOnBoth(t, servers, func(s *server) {
 			for _, path := range paths {
 				for _, listener := range []string{"client", "metrics"} {
-					answer := s.send(request{method: "GET", path: "/debug/pprof/" + path, listener: listener})
-					answer.Body.Close()
-					s.note("%s %s %q: %d %s %q %q", flag, listener, path, answer.StatusCode, show(answer.Header),
-						answer.Header["Content-Disposition"], answer.Header["X-Go-Pprof"])
+					response := s.send(request{method: "GET", path: "/debug/pprof/" + path, listener: listener})
+					response.Body.Close()
+					s.note("%s %s %q: %d %s %q %q", flag, listener, path, response.StatusCode, show(response.Header),
+						response.Header["Content-Disposition"], response.Header["X-Go-Pprof"])
 				}
 			}
 			// Only the client listener has this page, and only with the log level debug.
 			for _, listener := range []string{"client", "metrics"} {
-				answer := s.send(request{method: "GET", path: "/debug/requests", listener: listener})
-				answer.Body.Close()
-				s.note("%s %s /debug/requests: %d %s", flag, listener, answer.StatusCode, show(answer.Header))
+				response := s.send(request{method: "GET", path: "/debug/requests", listener: listener})
+				response.Body.Close()
+				s.note("%s %s /debug/requests: %d %s", flag, listener, response.StatusCode, show(response.Header))
 			}
 		})
 	}
@@ -45,9 +45,9 @@ func load(t *testing.T, s *server) (stop func()) {
 		defer close(ended)
 		for !over.Load() {
 			body := `{"key":"` + b64("a") + `","value":"` + b64(strings.Repeat("v", 4096)) + `"}`
-			answer := s.send(request{method: "POST", path: "/v3/kv/put", body: body})
-			_, _ = io.Copy(io.Discard, answer.Body)
-			answer.Body.Close()
+			response := s.send(request{method: "POST", path: "/v3/kv/put", body: body})
+			_, _ = io.Copy(io.Discard, response.Body)
+			response.Body.Close()
 		}
 	}()
 	return func() {
@@ -102,16 +102,16 @@ func TestGosToolReadsProfiles(t *testing.T) {
 	// As in Go, only one CPU profile can run at a time.
 	first := make(chan int)
 	go func() {
-		answer := s.send(request{method: "GET", path: "/debug/pprof/profile?seconds=2"})
-		answer.Body.Close()
-		first <- answer.StatusCode
+		response := s.send(request{method: "GET", path: "/debug/pprof/profile?seconds=2"})
+		response.Body.Close()
+		first <- response.StatusCode
 	}()
 	time.Sleep(time.Second)
-	answer := s.send(request{method: "GET", path: "/debug/pprof/profile?seconds=1"})
-	body, err := io.ReadAll(answer.Body)
-	answer.Body.Close()
-	if err != nil || answer.StatusCode != 500 || string(body) != "Could not enable CPU profiling: cpu profiling already in use\n" {
-		t.Errorf("a second profile: %d %q, %v", answer.StatusCode, body, err)
+	response := s.send(request{method: "GET", path: "/debug/pprof/profile?seconds=1"})
+	body, err := io.ReadAll(response.Body)
+	response.Body.Close()
+	if err != nil || response.StatusCode != 500 || string(body) != "Could not enable CPU profiling: cpu profiling already in use\n" {
+		t.Errorf("a second profile: %d %q, %v", response.StatusCode, body, err)
 	}
 	if status := <-first; status != 200 {
 		t.Errorf("the first profile: %d", status)

@@ -13,11 +13,11 @@ import (
 // token logs a user in, and returns the token without recording it, because it is random.
 func (s *server) token(user string) string {
 	s.t.Helper()
-	answer := s.send(request{method: "POST", path: "/v3/auth/authenticate", body: fmt.Sprintf(`{"name":%q,"password":%q}`, user, user)})
-	defer answer.Body.Close()
+	response := s.send(request{method: "POST", path: "/v3/auth/authenticate", body: fmt.Sprintf(`{"name":%q,"password":%q}`, user, user)})
+	defer response.Body.Close()
 	var login struct{ Token string }
-	if err := json.NewDecoder(answer.Body).Decode(&login); err != nil || login.Token == "" {
-		s.t.Fatalf("%s: %s does not get a token: %d, %v", s.name, user, answer.StatusCode, err)
+	if err := json.NewDecoder(response.Body).Decode(&login); err != nil || login.Token == "" {
+		s.t.Fatalf("%s: %s does not get a token: %d, %v", s.name, user, response.StatusCode, err)
 	}
 	return login.Token
 }
@@ -42,9 +42,9 @@ func TestTokensOfWebSockets(t *testing.T) {
 		token := s.token("ann")
 		watch := func(name, key string, header http.Header, protocols ...string) {
 			dialer := websocket.Dialer{Subprotocols: protocols, HandshakeTimeout: patience}
-			conn, answer, err := dialer.Dial("ws"+strings.TrimPrefix(s.urls["client"], "http")+"/v3/watch", header)
+			conn, response, err := dialer.Dial("ws"+strings.TrimPrefix(s.urls["client"], "http")+"/v3/watch", header)
 			if err != nil {
-				t.Fatalf("%s: %v, %v", s.name, err, answer)
+				t.Fatalf("%s: %v, %v", s.name, err, response)
 			}
 			defer conn.Close()
 			if err := conn.WriteMessage(websocket.TextMessage, []byte(`{"create_request":{"key":"`+b64(key)+`"}}`)); err != nil {
@@ -54,7 +54,7 @@ func TestTokensOfWebSockets(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %s: %v", s.name, name, err)
 			}
-			s.note("%s: %q %s", name, answer.Header["Sec-Websocket-Protocol"], s.plain(message, false))
+			s.note("%s: %q %s", name, response.Header["Sec-Websocket-Protocol"], s.plain(message, false))
 		}
 		watch("no token", "a", nil)
 		for _, key := range []string{"a", "b"} {
@@ -77,9 +77,9 @@ func TestProbesNeedNoLogin(t *testing.T) {
 			s.ask(request{method: "GET", path: path, header: map[string]string{"Authorization": "wrong"}})
 		}
 		for _, listener := range []string{"client", "metrics"} {
-			answer := s.send(request{method: "GET", path: "/metrics", listener: listener})
-			answer.Body.Close()
-			s.note("%s: %d", listener, answer.StatusCode)
+			response := s.send(request{method: "GET", path: "/metrics", listener: listener})
+			response.Body.Close()
+			s.note("%s: %d", listener, response.StatusCode)
 		}
 	})
 }
@@ -94,15 +94,15 @@ func TestLongRequestsOfPeers(t *testing.T) {
 		for _, path := range []string{"/leases", "/leases/internal"} {
 			s.ask(request{method: "GET", path: path, listener: "peer"})
 			for _, length := range []int{1, most, most + 1} {
-				answer := s.send(request{method: "POST", path: path, listener: "peer", body: strings.Repeat("\xff", length)})
-				s.note("%s, %d bytes: %s", path, length, s.read(answer, false))
+				response := s.send(request{method: "POST", path: path, listener: "peer", body: strings.Repeat("\xff", length)})
+				s.note("%s, %d bytes: %s", path, length, s.read(response, false))
 			}
 			// The server ends the connection before it has read everything. So the client may miss the response.
-			answer, err := http.Post(s.urls["peer"]+path, "application/protobuf", strings.NewReader(strings.Repeat("\xff", 4<<20)))
+			response, err := http.Post(s.urls["peer"]+path, "application/protobuf", strings.NewReader(strings.Repeat("\xff", 4<<20)))
 			if err == nil {
-				answer.Body.Close()
+				response.Body.Close()
 			}
-			s.note("%s, 4 MiB: refused %t", path, err != nil || answer.StatusCode == http.StatusRequestEntityTooLarge)
+			s.note("%s, 4 MiB: refused %t", path, err != nil || response.StatusCode == http.StatusRequestEntityTooLarge)
 		}
 	})
 }

@@ -21,13 +21,13 @@ type socket struct {
 func (s *server) dial(path string, protocols ...string) socket {
 	s.t.Helper()
 	dialer := websocket.Dialer{Subprotocols: protocols, HandshakeTimeout: patience}
-	conn, answer, err := dialer.Dial("ws"+strings.TrimPrefix(s.urls["client"], "http")+path, nil)
+	conn, response, err := dialer.Dial("ws"+strings.TrimPrefix(s.urls["client"], "http")+path, nil)
 	if err != nil {
-		s.t.Fatalf("%s: %s: %v, %v", s.name, path, err, answer)
+		s.t.Fatalf("%s: %s: %v, %v", s.name, path, err, response)
 	}
 	s.t.Cleanup(func() { conn.Close() })
-	s.note("%s %q -> %d %q %q %q %s", path, protocols, answer.StatusCode, answer.Header["Upgrade"], answer.Header["Connection"],
-		answer.Header["Sec-Websocket-Protocol"], show(answer.Header))
+	s.note("%s %q -> %d %q %q %q %s", path, protocols, response.StatusCode, response.Header["Upgrade"], response.Header["Connection"],
+		response.Header["Sec-Websocket-Protocol"], show(response.Header))
 	if err := conn.SetReadDeadline(time.Now().Add(patience)); err != nil {
 		s.t.Fatal(err)
 	}
@@ -150,7 +150,7 @@ func TestWebSocketsOfOneMessage(t *testing.T) {
 				t.Fatal(err)
 			}
 			if kind, message, err := put.conn.ReadMessage(); err == nil {
-				t.Fatalf("etcd answers now, so compare the answers: %d %q", kind, message)
+				t.Fatalf("etcd responds now, so compare the responses: %d %q", kind, message)
 			}
 			continue
 		}
@@ -158,10 +158,10 @@ func TestWebSocketsOfOneMessage(t *testing.T) {
 		if _, _, err := put.conn.ReadMessage(); !websocket.IsCloseError(err, websocket.CloseNormalClosure) {
 			t.Fatalf("not closed: %v", err)
 		}
-		answer := s.send(request{method: "POST", path: "/v3/kv/range", body: `{"key":"` + b64("a") + `"}`})
-		body, err := io.ReadAll(answer.Body)
-		if err != nil || answer.StatusCode != http.StatusOK || !strings.Contains(string(body), b64("1")) {
-			t.Fatalf("%d %q, %v", answer.StatusCode, body, err)
+		response := s.send(request{method: "POST", path: "/v3/kv/range", body: `{"key":"` + b64("a") + `"}`})
+		body, err := io.ReadAll(response.Body)
+		if err != nil || response.StatusCode != http.StatusOK || !strings.Contains(string(body), b64("1")) {
+			t.Fatalf("%d %q, %v", response.StatusCode, body, err)
 		}
 	}
 }

@@ -49,28 +49,28 @@ type step struct {
 
 func grant(id, ttl int64) step {
 	return step{fmt.Sprintf("grant %d for %d s", id, ttl), func(s *server) string {
-		answer, err := s.lease.LeaseGrant(context.Background(), &etcdserverpb.LeaseGrantRequest{ID: id, TTL: ttl})
+		response, err := s.lease.LeaseGrant(context.Background(), &etcdserverpb.LeaseGrantRequest{ID: id, TTL: ttl})
 		if err != nil {
 			return daemon.Failure(err)
 		}
-		shown := fmt.Sprint(answer.ID)
+		shown := fmt.Sprint(response.ID)
 		if id == 0 {
-			shown = fmt.Sprintf("positive %v", answer.ID > 0)
-			if _, err := s.lease.LeaseRevoke(context.Background(), &etcdserverpb.LeaseRevokeRequest{ID: answer.ID}); err != nil {
+			shown = fmt.Sprintf("positive %v", response.ID > 0)
+			if _, err := s.lease.LeaseRevoke(context.Background(), &etcdserverpb.LeaseRevokeRequest{ID: response.ID}); err != nil {
 				return daemon.Failure(err)
 			}
 		}
-		return fmt.Sprintf("%s, id %s, %d s, %q", daemon.Header(answer.Header), shown, answer.TTL, answer.Error)
+		return fmt.Sprintf("%s, id %s, %d s, %q", daemon.Header(response.Header), shown, response.TTL, response.Error)
 	}}
 }
 
 func revoke(id int64) step {
 	return step{fmt.Sprintf("revoke %d", id), func(s *server) string {
-		answer, err := s.lease.LeaseRevoke(context.Background(), &etcdserverpb.LeaseRevokeRequest{ID: id})
+		response, err := s.lease.LeaseRevoke(context.Background(), &etcdserverpb.LeaseRevokeRequest{ID: id})
 		if err != nil {
 			return daemon.Failure(err)
 		}
-		return daemon.Header(answer.Header)
+		return daemon.Header(response.Header)
 	}}
 }
 
@@ -90,11 +90,11 @@ func keepAlive(ids ...int64) step {
 		stream.CloseSend()
 		said := ""
 		for {
-			answer, err := stream.Recv()
+			response, err := stream.Recv()
 			if err != nil {
 				return said + fmt.Sprint(err)
 			}
-			said += fmt.Sprintf("%s, %d: %d s\n", daemon.Header(answer.Header), answer.ID, answer.TTL)
+			said += fmt.Sprintf("%s, %d: %d s\n", daemon.Header(response.Header), response.ID, response.TTL)
 		}
 	}}
 }
@@ -102,56 +102,56 @@ func keepAlive(ids ...int64) step {
 func timeToLive(id int64, keys bool) step {
 	return step{fmt.Sprintf("time to live of %d, keys %v", id, keys), func(s *server) string {
 		request := &etcdserverpb.LeaseTimeToLiveRequest{ID: id, Keys: keys}
-		answer, err := s.lease.LeaseTimeToLive(context.Background(), request)
+		response, err := s.lease.LeaseTimeToLive(context.Background(), request)
 		if err != nil {
 			return daemon.Failure(err)
 		}
 		found := []string{}
-		for _, key := range answer.Keys {
+		for _, key := range response.Keys {
 			found = append(found, string(key))
 		}
 		sort.Strings(found)
 		// The two servers granted the lease at slightly different times.
-		left := fmt.Sprint(answer.TTL)
-		if answer.TTL > 0 {
-			left = fmt.Sprintf("nearly all %v", answer.GrantedTTL-answer.TTL <= 5)
+		left := fmt.Sprint(response.TTL)
+		if response.TTL > 0 {
+			left = fmt.Sprintf("nearly all %v", response.GrantedTTL-response.TTL <= 5)
 		}
-		return fmt.Sprintf("%s, %d: %s of %d s, keys %q", daemon.Header(answer.Header), answer.ID, left, answer.GrantedTTL, found)
+		return fmt.Sprintf("%s, %d: %s of %d s, keys %q", daemon.Header(response.Header), response.ID, left, response.GrantedTTL, found)
 	}}
 }
 
 func leases() step {
 	return step{"all leases", func(s *server) string {
-		answer, err := s.lease.LeaseLeases(context.Background(), &etcdserverpb.LeaseLeasesRequest{})
+		response, err := s.lease.LeaseLeases(context.Background(), &etcdserverpb.LeaseLeasesRequest{})
 		if err != nil {
 			return daemon.Failure(err)
 		}
 		ids := []int64{}
-		for _, lease := range answer.Leases {
+		for _, lease := range response.Leases {
 			ids = append(ids, lease.ID)
 		}
 		sort.Slice(ids, func(i, j int) bool { return ids[i] < ids[j] })
-		return fmt.Sprintf("%s: %v", daemon.Header(answer.Header), ids)
+		return fmt.Sprintf("%s: %v", daemon.Header(response.Header), ids)
 	}}
 }
 
 func put(request *etcdserverpb.PutRequest) step {
 	return step{fmt.Sprintf("put %v", request), func(s *server) string {
-		answer, err := s.kv.Put(context.Background(), request)
+		response, err := s.kv.Put(context.Background(), request)
 		if err != nil {
 			return daemon.Failure(err)
 		}
-		return fmt.Sprintf("%s, before %v", daemon.Header(answer.Header), answer.PrevKv)
+		return fmt.Sprintf("%s, before %v", daemon.Header(response.Header), response.PrevKv)
 	}}
 }
 
 func get() step {
 	return step{"get all", func(s *server) string {
-		answer, err := s.kv.Range(context.Background(), &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+		response, err := s.kv.Range(context.Background(), &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 		if err != nil {
 			return daemon.Failure(err)
 		}
-		return fmt.Sprintf("%s: %v", daemon.Header(answer.Header), answer.Kvs)
+		return fmt.Sprintf("%s: %v", daemon.Header(response.Header), response.Kvs)
 	}}
 }
 
@@ -161,13 +161,13 @@ func putTwo(first, second int64) step {
 			request := &etcdserverpb.PutRequest{Key: []byte(key), Value: []byte("t"), Lease: lease}
 			return &etcdserverpb.RequestOp{Request: &etcdserverpb.RequestOp_RequestPut{RequestPut: request}}
 		}
-		answer, err := s.kv.Txn(context.Background(), &etcdserverpb.TxnRequest{
+		response, err := s.kv.Txn(context.Background(), &etcdserverpb.TxnRequest{
 			Success: []*etcdserverpb.RequestOp{op("t1", first), op("t2", second)},
 		})
 		if err != nil {
 			return daemon.Failure(err)
 		}
-		return daemon.Header(answer.Header)
+		return daemon.Header(response.Header)
 	}}
 }
 
@@ -179,7 +179,7 @@ func compare(t *testing.T, servers [2]*server, steps []step) {
 			t.Errorf("step %d, %s:\n etcd    %s\n quorate %s", number, step.name, theirs, ours)
 		}
 	}
-	t.Logf("%d answers compared", len(steps))
+	t.Logf("%d responses compared", len(steps))
 }
 
 func with(key string, lease int64) *etcdserverpb.PutRequest {
@@ -187,7 +187,7 @@ func with(key string, lease int64) *etcdserverpb.PutRequest {
 }
 
 // All valid requests, and all kinds of invalid ones.
-func TestAnswersAreEqual(t *testing.T) {
+func TestResponsesAreEqual(t *testing.T) {
 	compare(t, both(t), []step{
 		// A lease with a very short TTL is revoked at once. Otherwise one server might list it and the other not.
 		leases(), grant(7, 60), grant(7, 60), grant(7, 0), grant(0, 60), grant(8, 0), grant(9, -5), grant(10, 1), revoke(10),
@@ -255,16 +255,16 @@ func TestLeasesEnd(t *testing.T) {
 	for {
 		time.Sleep(100 * time.Millisecond)
 		keepAlive(2).run(s)
-		answer, err := s.kv.Range(context.Background(), &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+		response, err := s.kv.Range(context.Background(), &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		lived := time.Since(granted)
-		if len(answer.Kvs) == 3 && lived < 6*time.Second {
+		if len(response.Kvs) == 3 && lived < 6*time.Second {
 			continue
 		}
-		if len(answer.Kvs) != 1 || answer.Header.Revision != before.Header.Revision+1 || lived < 3*time.Second {
-			t.Errorf("after %s there is %v", lived, answer)
+		if len(response.Kvs) != 1 || response.Header.Revision != before.Header.Revision+1 || lived < 3*time.Second {
+			t.Errorf("after %s there is %v", lived, response)
 		}
 		t.Logf("a lease of 3 s lived %.1f s", lived.Seconds())
 		break
@@ -321,19 +321,19 @@ func TestManyLeases(t *testing.T) {
 			stream.CloseSend()
 		}()
 		for id := worker; id < count; id += workers {
-			answer, err := stream.Recv()
+			response, err := stream.Recv()
 			if err != nil {
 				return err
 			}
-			if answer.ID != int64(id)+1 || answer.TTL != 600 {
-				return fmt.Errorf("lease %d: %v", id+1, answer)
+			if response.ID != int64(id)+1 || response.TTL != 600 {
+				return fmt.Errorf("lease %d: %v", id+1, response)
 			}
 		}
 		return nil
 	})
-	answer, err := s.lease.LeaseLeases(context.Background(), &etcdserverpb.LeaseLeasesRequest{})
-	if err != nil || len(answer.Leases) != count {
-		t.Errorf("the server lists %d leases, %v", len(answer.GetLeases()), err)
+	response, err := s.lease.LeaseLeases(context.Background(), &etcdserverpb.LeaseLeasesRequest{})
+	if err != nil || len(response.Leases) != count {
+		t.Errorf("the server lists %d leases, %v", len(response.GetLeases()), err)
 	}
 	t.Logf("memory: %.0f MiB before, %.0f MiB with them", before, ours.MemoryMiB(t))
 }

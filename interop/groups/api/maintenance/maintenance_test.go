@@ -47,11 +47,11 @@ func (s *server) put(t *testing.T, key string, bytes int) {
 
 func (s *server) status(t *testing.T) *etcdserverpb.StatusResponse {
 	t.Helper()
-	answer, err := s.maintenance.Status(context.Background(), &etcdserverpb.StatusRequest{})
+	response, err := s.maintenance.Status(context.Background(), &etcdserverpb.StatusRequest{})
 	if err != nil {
 		t.Fatalf("%s: %v", s.Name, err)
 	}
-	return answer
+	return response
 }
 
 // A step sends a request, and returns the response as text. Values that always differ are masked: ids of cluster and
@@ -63,21 +63,21 @@ type step struct {
 
 func downgrade(action etcdserverpb.DowngradeRequest_DowngradeAction, version string) step {
 	return step{fmt.Sprintf("downgrade %v %q", action, version), func(s *server) string {
-		answer, err := s.maintenance.Downgrade(context.Background(), &etcdserverpb.DowngradeRequest{Action: action, Version: version})
+		response, err := s.maintenance.Downgrade(context.Background(), &etcdserverpb.DowngradeRequest{Action: action, Version: version})
 		if err != nil {
 			return daemon.Failure(err)
 		}
-		return fmt.Sprintf("%s, version %q", daemon.Header(answer.Header), answer.Version)
+		return fmt.Sprintf("%s, version %q", daemon.Header(response.Header), response.Version)
 	}}
 }
 
 func statusOfDowngrade() step {
 	return step{"status", func(s *server) string {
-		answer, err := s.maintenance.Status(context.Background(), &etcdserverpb.StatusRequest{})
+		response, err := s.maintenance.Status(context.Background(), &etcdserverpb.StatusRequest{})
 		if err != nil {
 			return daemon.Failure(err)
 		}
-		return fmt.Sprintf("%s, %v %q", daemon.Header(answer.Header), answer.DowngradeInfo.Enabled, answer.DowngradeInfo.TargetVersion)
+		return fmt.Sprintf("%s, %v %q", daemon.Header(response.Header), response.DowngradeInfo.Enabled, response.DowngradeInfo.TargetVersion)
 	}}
 }
 
@@ -88,12 +88,12 @@ func alarm(action etcdserverpb.AlarmRequest_AlarmAction, kind etcdserverpb.Alarm
 		if raised, err := s.maintenance.Alarm(ctx, &etcdserverpb.AlarmRequest{}); err == nil && len(raised.Alarms) > 0 {
 			of = raised.Alarms[0].MemberID
 		}
-		answer, err := s.maintenance.Alarm(ctx, &etcdserverpb.AlarmRequest{Action: action, MemberID: of, Alarm: kind})
+		response, err := s.maintenance.Alarm(ctx, &etcdserverpb.AlarmRequest{Action: action, MemberID: of, Alarm: kind})
 		if err != nil {
 			return daemon.Failure(err)
 		}
-		shown := daemon.Header(answer.Header)
-		for _, raised := range answer.Alarms {
+		shown := daemon.Header(response.Header)
+		for _, raised := range response.Alarms {
 			shown += fmt.Sprintf(", %v", raised.Alarm)
 		}
 		return shown
@@ -102,29 +102,29 @@ func alarm(action etcdserverpb.AlarmRequest_AlarmAction, kind etcdserverpb.Alarm
 
 func put(key string) step {
 	return step{"put " + key, func(s *server) string {
-		answer, err := s.kv.Put(context.Background(), &etcdserverpb.PutRequest{Key: []byte(key)})
+		response, err := s.kv.Put(context.Background(), &etcdserverpb.PutRequest{Key: []byte(key)})
 		if err != nil {
 			return daemon.Failure(err)
 		}
-		return daemon.Header(answer.Header)
+		return daemon.Header(response.Header)
 	}}
 }
 
 var steps = []step{
 	put("a"),
 	{"defragment", func(s *server) string {
-		answer, err := s.maintenance.Defragment(context.Background(), &etcdserverpb.DefragmentRequest{})
+		response, err := s.maintenance.Defragment(context.Background(), &etcdserverpb.DefragmentRequest{})
 		if err != nil {
 			return daemon.Failure(err)
 		}
-		return daemon.Header(answer.Header)
+		return daemon.Header(response.Header)
 	}},
 	{"hash", func(s *server) string {
-		answer, err := s.maintenance.Hash(context.Background(), &etcdserverpb.HashRequest{})
+		response, err := s.maintenance.Hash(context.Background(), &etcdserverpb.HashRequest{})
 		if err != nil {
 			return daemon.Failure(err)
 		}
-		return fmt.Sprintf("%s, a hash %v", daemon.Header(answer.Header), answer.Hash != 0)
+		return fmt.Sprintf("%s, a hash %v", daemon.Header(response.Header), response.Hash != 0)
 	}},
 	{"move the leader to an unknown member", func(s *server) string {
 		_, err := s.maintenance.MoveLeader(context.Background(), &etcdserverpb.MoveLeaderRequest{TargetID: 5})
@@ -166,9 +166,9 @@ func ask(t *testing.T, servers [2]*server, steps []step) {
 	}
 }
 
-func TestAnswersAreEqual(t *testing.T) {
+func TestResponsesAreEqual(t *testing.T) {
 	ask(t, both(t), steps)
-	t.Logf("%d answers compared", len(steps))
+	t.Logf("%d responses compared", len(steps))
 }
 
 // The cluster's version is lowered by one minor version, and raised again.

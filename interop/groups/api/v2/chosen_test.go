@@ -156,7 +156,7 @@ func TestKeys(t *testing.T) {
 		PUT    /v2/keys/ttl value=bar&ttl=18446744073709551615
 	`)
 	both(t).compare(t, requests)
-	t.Logf("%d answers compared", len(requests))
+	t.Logf("%d responses compared", len(requests))
 }
 
 // TestEveryParameter sends each parameter with valid and invalid values by each method.
@@ -184,7 +184,7 @@ func TestEveryParameter(t *testing.T) {
 		}
 	}
 	p.compare(t, requests)
-	t.Logf("%d answers compared", len(requests))
+	t.Logf("%d responses compared", len(requests))
 }
 
 // TestUnusualRequests has paths, bodies and methods that clients rarely send.
@@ -269,7 +269,7 @@ func TestUnusualRequests(t *testing.T) {
 		requests = append(requests, r)
 	}
 	both(t).compare(t, requests)
-	t.Logf("%d answers compared", len(requests))
+	t.Logf("%d responses compared", len(requests))
 }
 
 // TestOtherPages reads members, machines and statistics, and sends invalid changes of members.
@@ -330,7 +330,7 @@ func TestOtherPages(t *testing.T) {
 		requests = append(requests, r)
 	}
 	p.compare(t, requests)
-	t.Logf("%d answers compared", len(requests))
+	t.Logf("%d responses compared", len(requests))
 }
 
 // TestUsers is a story of users and roles, before and after logins are needed.
@@ -389,7 +389,7 @@ func TestUsers(t *testing.T) {
 	}
 	story = append(story, do("DELETE", "/enable"), do("DELETE", "/users/root"), do("GET", "/users"))
 	both(t).compare(t, story)
-	t.Logf("%d answers compared", len(story))
+	t.Logf("%d responses compared", len(story))
 }
 
 // TestStatisticsOfTheStore compares the counts after the same requests.

@@ -21,11 +21,11 @@ var goJSONError = regexp.MustCompile(`end of JSON input|invalid character '|json
 
 var differences = []difference{
 	{
-		"keys are UTF-8: otherwise two keys could look alike in every answer, because JSON cannot show their bytes",
+		"keys are UTF-8: otherwise two keys could look alike in every response, because JSON cannot show their bytes",
 		func(_ request, _, quorate string) bool { return strings.Contains(quorate, "the path is no UTF-8") },
 	},
 	{
-		"keys have at most 500 levels: answers nest as deep as keys do, and many JSON parsers refuse more",
+		"keys have at most 500 levels: responses nest as deep as keys do, and many JSON parsers refuse more",
 		func(_ request, _, quorate string) bool { return strings.Contains(quorate, "has more than 500 levels") },
 	},
 	{
@@ -55,7 +55,7 @@ var differences = []difference{
 		},
 	},
 	{
-		"a login without a name is refused: etcd's handler crashes, and the connection ends without an answer",
+		"a login without a name is refused: etcd's handler crashes, and the connection ends without a response",
 		func(r request, etcd, quorate string) bool {
 			return r.login == ":" && strings.HasSuffix(etcd, "EOF") && strings.HasPrefix(quorate, "401")
 		},
@@ -63,9 +63,9 @@ var differences = []difference{
 }
 
 // known returns the reason why the responses may differ. It is empty if there is none.
-func known(r request, answers [2]string) string {
+func known(r request, responses [2]string) string {
 	for _, difference := range differences {
-		if difference.is(r, answers[0], answers[1]) {
+		if difference.is(r, responses[0], responses[1]) {
 			return difference.reason
 		}
 	}

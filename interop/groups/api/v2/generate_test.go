@@ -42,7 +42,7 @@ func TestGeneratedRequests(t *testing.T) {
 		}
 	}
 	for what, times := range reached {
-		t.Logf("%6d answers: %s", times, what)
+		t.Logf("%6d responses: %s", times, what)
 	}
 	for reason, times := range reasons {
 		t.Logf("%6d known differences: %s", times, reason)
@@ -72,12 +72,12 @@ func (p pair) play(t *testing.T, requests []request, reached, reasons map[string
 	first := p.level(t)
 	for number, r := range requests {
 		r = r.from(first)
-		answers := p.ask(r)
-		reached[kindOf(answers[0])]++
-		if answers[0] == answers[1] {
+		responses := p.ask(r)
+		reached[kindOf(responses[0])]++
+		if responses[0] == responses[1] {
 			continue
 		}
-		reason := known(r, answers)
+		reason := known(r, responses)
 		if reason == "" {
 			return number
 		}
@@ -89,11 +89,11 @@ func (p pair) play(t *testing.T, requests []request, reached, reasons map[string
 var kinds = regexp.MustCompile(`^(\d+).*?(?:errorCode\\":(\d+)|action\\":\\"(\w+))`)
 
 // kindOf returns the status of a response, with its action or error.
-func kindOf(answer string) string {
-	if found := kinds.FindStringSubmatch(answer); found != nil {
+func kindOf(response string) string {
+	if found := kinds.FindStringSubmatch(response); found != nil {
 		return found[1] + " " + found[2] + found[3]
 	}
-	return answer[:3]
+	return response[:3]
 }
 
 // reduce shortens a sequence that ends in a difference as far as possible.

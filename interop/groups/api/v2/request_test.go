@@ -49,7 +49,7 @@ func short(text string) string {
 	return text
 }
 
-type answer struct {
+type response struct {
 	status int
 	header http.Header
 	body   []byte
@@ -58,7 +58,7 @@ type answer struct {
 }
 
 // send makes a request, and reads the whole response.
-func (s *server) send(r request) (*answer, error) {
+func (s *server) send(r request) (*response, error) {
 	limit := patience
 	if r.waits {
 		limit = waitTime
@@ -92,14 +92,14 @@ func (s *server) send(r request) (*answer, error) {
 	if err != nil && !errors.Is(err, context.Canceled) {
 		return nil, err
 	}
-	return &answer{got.StatusCode, got.Header, body, err != nil}, nil
+	return &response{got.StatusCode, got.Header, body, err != nil}, nil
 }
 
 // ask makes a request, and returns the response as a text without the values that always differ.
 func (s *server) ask(r request) string {
 	got, err := s.send(r)
 	if err != nil {
-		return "no answer: " + strings.ReplaceAll(err.Error(), s.url, "CLIENT")
+		return "no response: " + strings.ReplaceAll(err.Error(), s.url, "CLIENT")
 	}
 	end := ""
 	if got.isOpen {

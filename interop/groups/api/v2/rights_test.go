@@ -25,8 +25,8 @@ func TestTheV3UsersGuardTheMembers(t *testing.T) {
 	s := newServer(t, "quorate", d.Endpoint)
 	check := func(expected string, r request) {
 		t.Helper()
-		if answer := s.ask(r); !strings.HasPrefix(answer, expected) {
-			t.Errorf("%s: expected %s, got %s", r, expected, answer)
+		if response := s.ask(r); !strings.HasPrefix(response, expected) {
+			t.Errorf("%s: expected %s, got %s", r, expected, response)
 		}
 	}
 	user := func(login string) request {
@@ -76,8 +76,8 @@ func TestTheAPICanBeSwitchedOff(t *testing.T) {
 	d.Start(t)
 	s := &server{name: "quorate", url: d.Endpoint, client: newClient(t), masked: strings.NewReplacer(), own: strings.NewReplacer()}
 	for _, path := range []string{"/v2/keys", "/v2/keys/a", "/v2/members", "/v2/machines", "/v2/stats/self", "/v2/auth/enable"} {
-		if answer := s.ask(request{method: "GET", path: path}); !strings.HasPrefix(answer, "404") || !strings.Contains(answer, "404 page not found") {
-			t.Errorf("%s: %s", path, answer)
+		if response := s.ask(request{method: "GET", path: path}); !strings.HasPrefix(response, "404") || !strings.Contains(response, "404 page not found") {
+			t.Errorf("%s: %s", path, response)
 		}
 	}
 }

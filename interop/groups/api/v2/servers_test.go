@@ -160,27 +160,27 @@ func (p pair) level(t *testing.T) uint64 {
 
 // ask sends a request to both servers, and returns their responses.
 func (p pair) ask(r request) [2]string {
-	var answers [2]string
+	var responses [2]string
 	done := make(chan struct{})
 	go func() {
-		answers[0] = p[0].ask(r)
+		responses[0] = p[0].ask(r)
 		close(done)
 	}()
-	answers[1] = p[1].ask(r)
+	responses[1] = p[1].ask(r)
 	<-done
-	return answers
+	return responses
 }
 
 // compare sends requests to both servers, and reports each difference that is not known.
 func (p pair) compare(t *testing.T, requests []request) {
 	t.Helper()
 	for number, r := range requests {
-		answers := p.ask(r)
-		if answers[0] == answers[1] {
+		responses := p.ask(r)
+		if responses[0] == responses[1] {
 			continue
 		}
-		if known(r, answers) == "" {
-			t.Errorf("request %d: %s\n%s", number, r, explain(answers))
+		if known(r, responses) == "" {
+			t.Errorf("request %d: %s\n%s", number, r, explain(responses))
 		} else if strings.HasPrefix(r.path, "/v2/keys") {
 			// One of the servers may have written something.
 			p.level(t)
@@ -188,6 +188,6 @@ func (p pair) compare(t *testing.T, requests []request) {
 	}
 }
 
-func explain(answers [2]string) string {
-	return fmt.Sprintf("etcd:    %s\nquorate: %s", short(answers[0]), short(answers[1]))
+func explain(responses [2]string) string {
+	return fmt.Sprintf("etcd:    %s\nquorate: %s", short(responses[0]), short(responses[1]))
 }

@@ -12,9 +12,9 @@ import (
 
 // watcher reads the events of one request, line by line.
 type watcher struct {
-	s      *server
-	answer *http.Response
-	lines  *bufio.Reader
+	s        *server
+	response *http.Response
+	lines    *bufio.Reader
 }
 
 // watch begins to wait for changes. It returns when the headers have come.
@@ -26,12 +26,12 @@ func (s *server) watch(t *testing.T, path string) *watcher {
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer, err := s.client.Do(asked)
+	response, err := s.client.Do(asked)
 	if err != nil {
 		t.Fatalf("%s: %v", s.name, err)
 	}
-	t.Cleanup(func() { answer.Body.Close() })
-	return &watcher{s, answer, bufio.NewReader(answer.Body)}
+	t.Cleanup(func() { response.Body.Close() })
+	return &watcher{s, response, bufio.NewReader(response.Body)}
 }
 
 // next returns the next event, or why there is none.
@@ -55,7 +55,7 @@ func (p pair) story(t *testing.T, tell func(s *server, note func(format string, 
 	if theirs, ours := strings.Join(notes[0], "\n"), strings.Join(notes[1], "\n"); theirs != ours {
 		t.Errorf("etcd:\n%s\nquorate:\n%s", theirs, ours)
 	}
-	t.Logf("%d answers compared", len(notes[0]))
+	t.Logf("%d responses compared", len(notes[0]))
 }
 
 func TestWatches(t *testing.T) {
@@ -66,7 +66,7 @@ func TestWatches(t *testing.T) {
 		one, below := s.watch(t, "/v2/keys/a?wait=true"), s.watch(t, "/v2/keys/d?wait=true&recursive=true")
 		all, file := s.watch(t, "/v2/keys/?wait=true&recursive=true&stream=true"), s.watch(t, "/v2/keys/d/x?wait=true&stream=true")
 		for _, w := range []*watcher{one, below, all, file} {
-			note("%d %s %q", w.answer.StatusCode, show(w.answer.Header), w.answer.TransferEncoding)
+			note("%d %s %q", w.response.StatusCode, show(w.response.Header), w.response.TransferEncoding)
 		}
 		do("PUT", "/b?value=1")
 		do("PUT", "/_h?value=hidden")
@@ -109,8 +109,8 @@ func TestHistory(t *testing.T) {
 	p := both(t)
 	first := p.level(t)
 	for number := range 1010 {
-		if answers := p.ask(request{method: "PUT", path: fmt.Sprintf("/v2/keys/k%d", number%7)}); answers[0] != answers[1] {
-			t.Fatal(explain(answers))
+		if responses := p.ask(request{method: "PUT", path: fmt.Sprintf("/v2/keys/k%d", number%7)}); responses[0] != responses[1] {
+			t.Fatal(explain(responses))
 		}
 	}
 	var requests []request

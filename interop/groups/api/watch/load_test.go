@@ -86,8 +86,8 @@ func openLoad(t *testing.T, client etcdserverpb.WatchClient) etcdserverpb.Watch_
 		}
 	}
 	for i := 0; i < loadWatches; i++ {
-		if answer, err := stream.Recv(); err != nil || !answer.Created {
-			t.Fatalf("no watch %d: %v, %v", i, answer, err)
+		if response, err := stream.Recv(); err != nil || !response.Created {
+			t.Fatalf("no watch %d: %v, %v", i, response, err)
 		}
 	}
 	return stream
@@ -100,15 +100,15 @@ func readLoad(stream etcdserverpb.Watch_WatchClient, first int64, events int) er
 		next[i] = first
 	}
 	for left := loadWatches * events; left > 0; {
-		answer, err := stream.Recv()
+		response, err := stream.Recv()
 		if err != nil {
 			return err
 		}
-		for _, event := range answer.Events {
-			if event.Kv.ModRevision != next[answer.WatchId] {
-				return fmt.Errorf("watch %d got revision %d instead of %d", answer.WatchId, event.Kv.ModRevision, next[answer.WatchId])
+		for _, event := range response.Events {
+			if event.Kv.ModRevision != next[response.WatchId] {
+				return fmt.Errorf("watch %d got revision %d instead of %d", response.WatchId, event.Kv.ModRevision, next[response.WatchId])
 			}
-			next[answer.WatchId]++
+			next[response.WatchId]++
 			left--
 		}
 	}

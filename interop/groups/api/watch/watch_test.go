@@ -43,11 +43,11 @@ type server struct {
 }
 
 type stream struct {
-	client  etcdserverpb.Watch_WatchClient
-	cancel  context.CancelFunc
-	answers chan string
-	ids     chan int64
-	heard   []line // The responses of the current step.
+	client    etcdserverpb.Watch_WatchClient
+	cancel    context.CancelFunc
+	responses chan string
+	ids       chan int64
+	heard     []line // The responses of the current step.
 }
 
 type line struct {
@@ -75,7 +75,7 @@ func connect(t *testing.T, name, endpoint string) *server {
 			return s
 		}
 		if time.Now().After(deadline) {
-			t.Fatalf("%s does not answer: %v", name, err)
+			t.Fatalf("%s does not respond: %v", name, err)
 		}
 	}
 }
@@ -95,19 +95,19 @@ func (s *server) stream(t *testing.T, name string) *stream {
 	if err != nil {
 		t.Fatal(err)
 	}
-	opened := &stream{client: client, cancel: cancel, answers: make(chan string, 1<<20), ids: make(chan int64, 1<<20)}
+	opened := &stream{client: client, cancel: cancel, responses: make(chan string, 1<<20), ids: make(chan int64, 1<<20)}
 	go func() {
 		for {
-			answer, err := client.Recv()
+			response, err := client.Recv()
 			if err != nil {
 				if ctx.Err() == nil {
 					opened.ids <- 1 << 40
-					opened.answers <- fmt.Sprintf("ended: %v", err)
+					opened.responses <- fmt.Sprintf("ended: %v", err)
 				}
 				return
 			}
-			opened.ids <- answer.WatchId
-			opened.answers <- show(answer)
+			opened.ids <- response.WatchId
+			opened.responses <- show(response)
 		}
 	}()
 	s.streams[name] = opened
@@ -119,7 +119,7 @@ func (s *stream) listen() {
 	for {
 		select {
 		case id := <-s.ids:
-			s.heard = append(s.heard, line{id, <-s.answers})
+			s.heard = append(s.heard, line{id, <-s.responses})
 		case <-time.After(quiet):
 			return
 		}
@@ -139,16 +139,16 @@ func (s *server) said() []string {
 	return all
 }
 
-func show(answer *etcdserverpb.WatchResponse) string {
+func show(response *etcdserverpb.WatchResponse) string {
 	var text strings.Builder
-	header := answer.Header
-	fmt.Fprintf(&text, "id=%d revision=%d", answer.WatchId, header.GetRevision())
+	header := response.Header
+	fmt.Fprintf(&text, "id=%d revision=%d", response.WatchId, header.GetRevision())
 	if header.GetClusterId() == 0 || header.GetMemberId() == 0 || header.GetRaftTerm() == 0 {
 		text.WriteString(" incomplete header")
 	}
 	fmt.Fprintf(&text, " created=%t canceled=%t compact=%d reason=%q fragment=%t events=%d",
-		answer.Created, answer.Canceled, answer.CompactRevision, answer.CancelReason, answer.Fragment, len(answer.Events))
-	for number, event := range answer.Events {
+		response.Created, response.Canceled, response.CompactRevision, response.CancelReason, response.Fragment, len(response.Events))
+	for number, event := range response.Events {
 		if number == 40 {
 			text.WriteString(" ...")
 			break
@@ -159,8 +159,8 @@ func show(answer *etcdserverpb.WatchResponse) string {
 		}
 		text.WriteString("]")
 	}
-	if last := len(answer.Events) - 1; last >= 40 {
-		fmt.Fprintf(&text, " last %s", showKV(answer.Events[last].Kv))
+	if last := len(response.Events) - 1; last >= 40 {
+		fmt.Fprintf(&text, " last %s", showKV(response.Events[last].Kv))
 	}
 	return text.String()
 }
@@ -267,7 +267,7 @@ func with(request *etcdserverpb.WatchCreateRequest, filters ...etcdserverpb.Watc
 
 // compare runs the steps on both servers, compares the responses, and returns their number.
 func compare(t *testing.T, servers [2]*server, steps []step) int {
-	answers, repeated := 0, -1
+	responses, repeated := 0, -1
 	for number := 0; number < len(steps); number++ {
 		each := steps[number]
 		var streams []*stream
@@ -293,9 +293,9 @@ func compare(t *testing.T, servers [2]*server, steps []step) int {
 				break
 			}
 		}
-		answers += len(ours)
+		responses += len(ours)
 		// etcd does not split events that are ready before it has sent the response `created`. That race is rare.
-		isFragment := func(answer string) bool { return strings.Contains(answer, "fragment=true") }
+		isFragment := func(response string) bool { return strings.Contains(response, "fragment=true") }
 		if repeated != number && strings.HasPrefix(each.name, "create") && slices.ContainsFunc(ours, isFragment) && !slices.ContainsFunc(theirs, isFragment) {
 			repeated = number
 			number--
@@ -305,7 +305,7 @@ func compare(t *testing.T, servers [2]*server, steps []step) int {
 			t.Fatalf("step %d, %s:\netcd:\n  %s\nquorate:\n  %s", number, each.name, strings.Join(theirs, "\n  "), strings.Join(ours, "\n  "))
 		}
 	}
-	return answers
+	return responses
 }
 
 const (
@@ -315,7 +315,7 @@ const (
 
 func TestStepByStep(t *testing.T) {
 	t.Parallel()
-	answers := compare(t, both(t), []step{
+	responses := compare(t, both(t), []step{
 		progress("s"),
 		create("s", on("a", "")),
 		create("s", on("a", "c")),
@@ -347,7 +347,7 @@ func TestStepByStep(t *testing.T) {
 		send("nothing", "s", &etcdserverpb.WatchRequest{}),
 		put("x=2"),
 	})
-	t.Logf("%d answers are equal", answers)
+	t.Logf("%d responses are equal", responses)
 }
 
 func TestThePast(t *testing.T) {
@@ -389,7 +389,7 @@ func TestThePast(t *testing.T) {
 		create("t", on("q", "")),
 		progress("t"),
 	}
-	t.Logf("%d answers are equal", compare(t, both(t), steps))
+	t.Logf("%d responses are equal", compare(t, both(t), steps))
 }
 
 func TestLongHistories(t *testing.T) {
@@ -407,7 +407,7 @@ func TestLongHistories(t *testing.T) {
 		create("s", from(1502, on("k", "l"))),
 		create("s", from(1503, on("k", "l"))),
 	}
-	t.Logf("%d answers are equal", compare(t, both(t), steps))
+	t.Logf("%d responses are equal", compare(t, both(t), steps))
 }
 
 func TestFragments(t *testing.T) {
@@ -432,7 +432,7 @@ func TestFragments(t *testing.T) {
 		create("s", fragment(from(2, on("k", "l")))),
 		create("s", fragment(with(from(2, on("k", "l"))))),
 	}
-	t.Logf("%d answers are equal", compare(t, both(t), steps))
+	t.Logf("%d responses are equal", compare(t, both(t), steps))
 }
 
 func TestGenerated(t *testing.T) {
@@ -487,5 +487,5 @@ func TestGenerated(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d steps, %d answers are equal", len(steps), compare(t, both(t), steps))
+	t.Logf("%d steps, %d responses are equal", len(steps), compare(t, both(t), steps))
 }

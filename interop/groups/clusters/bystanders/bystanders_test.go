@@ -37,14 +37,14 @@ func ctl(t *testing.T, at *cluster.Member, words ...string) (string, int) {
 
 // page returns an error with the text of a page, unless its status is 200.
 func page(m *cluster.Member, path string) error {
-	answer, err := m.HTTP().Get(m.ClientURL + path)
+	response, err := m.HTTP().Get(m.ClientURL + path)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(answer.Body)
-	if answer.StatusCode != 200 {
-		return fmt.Errorf("%s of %s: %s: %s", path, m, answer.Status, text)
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	if response.StatusCode != 200 {
+		return fmt.Errorf("%s of %s: %s: %s", path, m, response.Status, text)
 	}
 	return err
 }
@@ -67,11 +67,11 @@ func apply(t *testing.T, at *cluster.Member, count int, operation func(int) clie
 			op := operation(next)
 			batch, size = append(batch, op), size+len(op.KeyBytes())+len(op.ValueBytes())
 		}
-		answer, err := at.Client().Txn(t.Context()).Then(batch...).Commit()
+		response, err := at.Client().Txn(t.Context()).Then(batch...).Commit()
 		if err != nil {
 			t.Fatalf("before operation %d of %d: %v", next, count, err)
 		}
-		revision = answer.Header.Revision
+		revision = response.Header.Revision
 	}
 	return revision
 }

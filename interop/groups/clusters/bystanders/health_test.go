@@ -109,9 +109,9 @@ func TestStreamsOfAFullFollowerEnd(t *testing.T) {
 			method, path, _ := strings.Cut(path, " ")
 			call, _ := http.NewRequestWithContext(ctx, method, full.ClientURL+path, strings.NewReader(body))
 			began := time.Now()
-			if answer, err := full.HTTP().Do(call); err == nil {
-				io.Copy(io.Discard, answer.Body)
-				answer.Body.Close()
+			if response, err := full.HTTP().Do(call); err == nil {
+				io.Copy(io.Discard, response.Body)
+				response.Body.Close()
 			}
 			if t.Logf("%s has ended %s after the volume was filled", path, since(began)-time.Second); ctx.Err() != nil || since(began) < time.Second {
 				t.Fail()
@@ -138,8 +138,8 @@ func TestManyLeasesAtADistantFollower(t *testing.T) {
 		for range leases {
 			running.Go(func() {
 				if lease, err := client.Grant(ctx, ttl); err == nil {
-					if answers, err := client.KeepAlive(ctx, lease.ID); err == nil {
-						for range answers {
+					if responses, err := client.KeepAlive(ctx, lease.ID); err == nil {
+						for range responses {
 						}
 					}
 				}

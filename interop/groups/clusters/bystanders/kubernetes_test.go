@@ -68,8 +68,8 @@ func TestAPIServerRestarts(t *testing.T) {
 		lock := concurrency.NewMutex(session, "/locks/"+m.Name)
 		c.Must(lock.Lock(t.Context()))
 		defer watchOver(t, "the holder of a lock at "+m.Name, leaseSecs*time.Second, func() error {
-			answer, err := m.Client().Txn(t.Context()).If(lock.IsOwner()).Then(clientv3.OpPut("guarded", "")).Commit()
-			if err == nil && !answer.Succeeded {
+			response, err := m.Client().Txn(t.Context()).If(lock.IsOwner()).Then(clientv3.OpPut("guarded", "")).Commit()
+			if err == nil && !response.Succeeded {
 				err = concurrency.ErrSessionExpired
 			}
 			return err

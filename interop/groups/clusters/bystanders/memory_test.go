@@ -46,7 +46,7 @@ var loads = []load{
 	{"retrying listers", retryingListers(true)},
 	{"retrying listers that state no deadline", retryingListers(false)},
 	{"one list", oneList},
-	{"other large answers", otherLargeAnswers},
+	{"other large responses", otherLargeResponses},
 	{"Txns with lists", txnsWithLists},
 	{"old watchers", oldWatchers},
 }
@@ -264,16 +264,16 @@ func drainStating(statesDeadline bool, m *cluster.Member, method string, request
 	transport := &http.Transport{Protocols: new(http.Protocols)}
 	transport.Protocols.SetUnencryptedHTTP2(true)
 	defer transport.CloseIdleConnections()
-	answer, err := transport.RoundTrip(call)
+	response, err := transport.RoundTrip(call)
 	if err != nil {
 		return err
 	}
-	defer answer.Body.Close()
+	defer response.Body.Close()
 	began, buffer := time.Now(), make([]byte, 256<<10)
 	for got := 0; got < wanted; {
-		count, err := answer.Body.Read(buffer)
+		count, err := response.Body.Read(buffer)
 		if got += count; err != nil && got < wanted {
-			return fmt.Errorf("after %d bytes: %w: %s%s", got, err, answer.Header.Get("Grpc-Message"), answer.Trailer.Get("Grpc-Message"))
+			return fmt.Errorf("after %d bytes: %w: %s%s", got, err, response.Header.Get("Grpc-Message"), response.Trailer.Get("Grpc-Message"))
 		}
 		if rate > 0 {
 			time.Sleep(time.Until(began.Add(time.Duration(got) * time.Second / time.Duration(rate))))
@@ -323,7 +323,7 @@ func retryingListers(statesDeadline bool) func(*testing.T, *cluster.Member) (str
 func listAndRetry(statesDeadline bool, m *cluster.Member) (string, error) {
 	var attempts atomic.Int64
 	began, gets := time.Now(), getting(m)
-	answered, _ := together(150, func() (err error) {
+	served, _ := together(150, func() (err error) {
 		for time.Since(began) < 30*time.Second && m.Runs() {
 			attempts.Add(1)
 			if err = drainStating(statesDeadline, m, "KV/Range", first(40*mb), 5*time.Second, 40*mb, 0); err == nil {
@@ -331,13 +331,13 @@ func listAndRetry(statesDeadline bool, m *cluster.Member) (string, error) {
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
-		return errors.New("never answered")
+		return errors.New("never responded")
 	})
 	figures, err := gets()
-	if answered < 75 {
-		err = errors.New("fewer than half are answered")
+	if served < 75 {
+		err = errors.New("fewer than half are served")
 	}
-	return fmt.Sprintf("%d of 150 answered in %v with %d attempts; %s", answered, since(began), attempts.Load(), figures), err
+	return fmt.Sprintf("%d of 150 served in %v with %d attempts; %s", served, since(began), attempts.Load(), figures), err
 }
 
 func since(began time.Time) time.Duration { return time.Since(began).Round(10 * time.Millisecond) }
@@ -349,14 +349,14 @@ func oneList(_ *testing.T, m *cluster.Member) (string, error) {
 }
 
 // The same keys sorted, in a stream, and as JSON.
-func otherLargeAnswers(_ *testing.T, m *cluster.Member) (string, error) {
+func otherLargeResponses(_ *testing.T, m *cluster.Member) (string, error) {
 	began, sorted := time.Now(), first(250*mb)
 	sorted.SortOrder, sorted.SortTarget = pb.RangeRequest_DESCEND, pb.RangeRequest_MOD
 	failure := errors.Join(drain(m, "KV/Range", sorted, time.Minute, 250*mb, 0), drain(m, "KV/RangeStream", first(250*mb), time.Minute, 250*mb, 0))
-	answer, err := http.Post(m.ClientURL+"/v3/kv/range", "application/json", strings.NewReader(`{"key":"AA==","range_end":"AA=="}`))
+	response, err := http.Post(m.ClientURL+"/v3/kv/range", "application/json", strings.NewReader(`{"key":"AA==","range_end":"AA=="}`))
 	if err == nil {
-		defer answer.Body.Close()
-		_, err = io.CopyN(io.Discard, answer.Body, storedBytes/3*4)
+		defer response.Body.Close()
+		_, err = io.CopyN(io.Discard, response.Body, storedBytes/3*4)
 	}
 	return fmt.Sprint("sorted, streamed and as JSON in ", since(began)), errors.Join(failure, err)
 }
@@ -368,8 +368,8 @@ func txnsWithLists(_ *testing.T, m *cluster.Member) (string, error) {
 		{Request: &pb.RequestOp_RequestRange{RequestRange: first(40 * mb)}},
 	}}
 	began := time.Now()
-	answered, err := together(40, func() error { return drain(m, "KV/Txn", txn, time.Minute, 40*mb, 0) })
-	return fmt.Sprintf("%d of 40 answered in %v", answered, since(began)), err
+	served, err := together(40, func() error { return drain(m, "KV/Txn", txn, time.Minute, 40*mb, 0) })
+	return fmt.Sprintf("%d of 40 served in %v", served, since(began)), err
 }
 
 // 64 watchers each read 40 MB of history.

@@ -32,12 +32,12 @@ func slowWrite(m *cluster.Member, door string) func(context.Context) error {
 	})
 	return func(ctx context.Context) error {
 		call, _ := http.NewRequestWithContext(ctx, "POST", m.ClientURL+"/v3/kv/txn", strings.NewReader(string(txn)))
-		answer, err := m.HTTP().Do(call)
+		response, err := m.HTTP().Do(call)
 		if err != nil {
 			return err
 		}
-		defer answer.Body.Close()
-		if text, _ := io.ReadAll(answer.Body); answer.StatusCode != 200 {
+		defer response.Body.Close()
+		if text, _ := io.ReadAll(response.Body); response.StatusCode != 200 {
 			return errors.New(string(text))
 		}
 		return nil
@@ -48,13 +48,13 @@ func slowWrite(m *cluster.Member, door string) func(context.Context) error {
 func retrying(t *testing.T, clients int, timeout, over time.Duration, call func(context.Context) error) float64 {
 	ctx, end := context.WithTimeout(t.Context(), over)
 	defer end()
-	var begun, answers atomic.Int64
+	var begun, responses atomic.Int64
 	together(clients, func() error {
 		time.Sleep(timeout * time.Duration(begun.Add(1)-1) / time.Duration(max(clients, 100)))
 		for ctx.Err() == nil {
 			limited, cancel := context.WithTimeout(ctx, timeout)
 			if call(limited) == nil {
-				answers.Add(1)
+				responses.Add(1)
 			} else if limited.Err() == nil {
 				time.Sleep(100 * time.Millisecond)
 			}
@@ -62,7 +62,7 @@ func retrying(t *testing.T, clients int, timeout, over time.Duration, call func(
 		}
 		return nil
 	})
-	return float64(answers.Load()) / over.Seconds()
+	return float64(responses.Load()) / over.Seconds()
 }
 
 // TestOverloadOfWrites sends three times the capacity: on one connection of gRPC, or on one of HTTP/1.1 for each call.
@@ -103,7 +103,7 @@ func TestOverloadOfWrites(t *testing.T) {
 						failed++
 					}
 				})
-				answered := retrying(t, int(3*capacity*timeout.Seconds()), timeout, 15*time.Second, slowWrite(m, door))
+				served := retrying(t, int(3*capacity*timeout.Seconds()), timeout, 15*time.Second, slowWrite(m, door))
 				ended := time.Now()
 				stop()
 				for began := time.Now(); put() != nil || time.Since(began) > 200*time.Millisecond; began = time.Now() {
@@ -112,9 +112,9 @@ func TestOverloadOfWrites(t *testing.T) {
 					}
 				}
 				recovery, elections := since(ended), termOf(t, c)-term
-				t.Logf("%.1f of %.1f answers a second; %d of %d quiet puts failed; lease lost: %t; %d elections; normal after %s",
-					answered, capacity, failed, puts, isLost.Load(), elections, recovery)
-				return 2*answered >= capacity && failed == 0 && !isLost.Load() && elections == 0 && recovery < 5*time.Second
+				t.Logf("%.1f of %.1f responses a second; %d of %d quiet puts failed; lease lost: %t; %d elections; normal after %s",
+					served, capacity, failed, puts, isLost.Load(), elections, recovery)
+				return 2*served >= capacity && failed == 0 && !isLost.Load() && elections == 0 && recovery < 5*time.Second
 			})
 		})
 	}

@@ -269,15 +269,15 @@ func TestTenantsAtTheirLimit(t *testing.T) {
 	refused("a lock", err)
 	_, err = v3electionpb.NewElectionClient(client.ActiveConnection()).Campaign(ctx, &v3electionpb.CampaignRequest{Name: name, Lease: int64(lease.ID)})
 	refused("a campaign", err)
-	answer, err := m.HTTP().Post(m.ClientURL+"/v3/kv/put", "application/json", strings.NewReader(`{"key":"L3QvYS9tb3Jl"}`))
+	response, err := m.HTTP().Post(m.ClientURL+"/v3/kv/put", "application/json", strings.NewReader(`{"key":"L3QvYS9tb3Jl"}`))
 	c.Must(err)
-	defer answer.Body.Close()
-	text, _ := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	text, _ := io.ReadAll(response.Body)
 	refused("the JSON gateway", errors.New(string(text)))
 	after, err := m.Status(ctx)
 	c.Must(err)
-	if after.RaftIndex != before.RaftIndex || answer.StatusCode != 429 {
-		t.Errorf("the log has gone from %d to %d, and the gateway has answered %s", before.RaftIndex, after.RaftIndex, answer.Status)
+	if after.RaftIndex != before.RaftIndex || response.StatusCode != 429 {
+		t.Errorf("the log has gone from %d to %d, and the gateway has responded with %s", before.RaftIndex, after.RaftIndex, response.Status)
 	}
 
 	setRules("/t/* bytes=200kB\n/slow/ puts=1")

@@ -46,7 +46,7 @@ type stranger struct {
 func newStranger(t *testing.T, c *cluster.Cluster, target *cluster.Member) *stranger {
 	t.Helper()
 	s := &stranger{t: t, c: c, target: target}
-	c.Eventually("the members answer with their ids", func(ctx context.Context) error {
+	c.Eventually("the members respond with their ids", func(ctx context.Context) error {
 		own, err := target.Status(ctx)
 		if err != nil {
 			return err
@@ -80,17 +80,17 @@ func (s *stranger) send(method, path string, body io.Reader, change func(http.He
 	if change != nil {
 		change(header)
 	}
-	answer, err := http.DefaultTransport.RoundTrip(request)
+	response, err := http.DefaultTransport.RoundTrip(request)
 	if err != nil {
 		return 0, "", err
 	}
-	defer answer.Body.Close()
-	text, err := io.ReadAll(io.LimitReader(answer.Body, 4096))
+	defer response.Body.Close()
+	text, err := io.ReadAll(io.LimitReader(response.Body, 4096))
 	if err != nil && len(text) == 0 {
-		return answer.StatusCode, "", nil
+		return response.StatusCode, "", nil
 	}
 	line, _, _ := strings.Cut(string(text), "\n")
-	return answer.StatusCode, line, nil
+	return response.StatusCode, line, nil
 }
 
 func (s *stranger) expect(what string, status int, line string, method, path string, body io.Reader, change func(http.Header)) {
@@ -297,7 +297,7 @@ func smallEnough(t *testing.T, m *cluster.Member) {
 
 // One of three founding members responds to every request with garbage, for example with an endless stream of frames.
 // The other two are a majority, and must serve.
-func TestMemberThatAnswersGarbage(t *testing.T) {
+func TestMemberThatRespondsWithGarbage(t *testing.T) {
 	dice := drawSeed(t)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -319,7 +319,7 @@ func TestMemberThatAnswersGarbage(t *testing.T) {
 	if served.Load() < 20 {
 		t.Errorf("the fake member got only %d requests", served.Load())
 	}
-	t.Logf("the fake member answered %d requests", served.Load())
+	t.Logf("the fake member responded to %d requests", served.Load())
 	c.EqualHashes()
 	for _, m := range c.Members {
 		smallEnough(t, m)
@@ -339,7 +339,7 @@ func babble(listener net.Listener, dice *rand.Rand, served *atomic.Int64) {
 			noise[index] = byte(dice.Uint32())
 		}
 		const ok = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.1\r\nTransfer-Encoding: chunked\r\n\r\n"
-		answers := [][]byte{
+		responses := [][]byte{
 			noise,
 			append([]byte(ok), noise...),
 			fmt.Appendf([]byte(ok), "%x\r\n%s\r\n", len(noise), noise),
@@ -350,12 +350,12 @@ func babble(listener net.Listener, dice *rand.Rand, served *atomic.Int64) {
 			[]byte("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 999 x\r\n\r\n"),
 			nil,
 		}
-		answer := answers[dice.IntN(len(answers))]
+		response := responses[dice.IntN(len(responses))]
 		go func() {
 			defer connection.Close()
 			connection.SetDeadline(time.Now().Add(exchangeTimeout))
 			connection.Read(make([]byte, 4096))
-			connection.Write(answer)
+			connection.Write(response)
 		}()
 	}
 }

@@ -135,12 +135,12 @@ func putOp(key, value []byte) *etcdserverpb.RequestOp {
 // reads it again.
 func (one *client) compareAndPut(m *cluster.Member) {
 	key := one.key()
-	answer, ok := one.call(m, &etcdserverpb.RangeRequest{Key: key})
+	response, ok := one.call(m, &etcdserverpb.RangeRequest{Key: key})
 	if !ok {
 		return
 	}
 	var seen int64
-	if rows := answer.(*etcdserverpb.RangeResponse).Kvs; len(rows) == 1 {
+	if rows := response.(*etcdserverpb.RangeResponse).Kvs; len(rows) == 1 {
 		seen = rows[0].ModRevision
 	}
 	get := &etcdserverpb.RequestOp{
@@ -187,11 +187,11 @@ func (one *client) read() {
 
 // call returns false if there was no response.
 func (one *client) call(m *cluster.Member, request message) (message, bool) {
-	answer, err := one.history.call(one.number, m, callTimeout, request)
+	response, err := one.history.call(one.number, m, callTimeout, request)
 	if err != nil && refusalOf(err) == nil {
 		one.avoid[m] = time.Now().Add(avoidAfter)
 	}
-	return answer, err == nil
+	return response, err == nil
 }
 
 // finish ends the test after all faults are over. It checks that every client is served, reads the revisions that no
@@ -248,7 +248,7 @@ func (all *clients) explain(auditor *client) {
 	for _, revision := range all.history.unexplained(all.history.newestRevision()) {
 		before, after := all.readAt(auditor, revision-1), all.readAt(auditor, revision)
 		if after == nil {
-			all.t.Errorf("revision %d, which no answered write claims, could not be read", revision)
+			all.t.Errorf("revision %d, which no served write claims, could not be read", revision)
 			return
 		}
 		all.history.tap(revision, before.Kvs, after.Kvs)
@@ -266,9 +266,9 @@ func (all *clients) readAt(auditor *client, revision int64) *etcdserverpb.RangeR
 			time.Sleep(noMemberPause)
 			continue
 		}
-		answer, ok := auditor.call(m, &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Revision: revision})
+		response, ok := auditor.call(m, &etcdserverpb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Revision: revision})
 		if ok {
-			return answer.(*etcdserverpb.RangeResponse)
+			return response.(*etcdserverpb.RangeResponse)
 		}
 	}
 	return nil

@@ -97,7 +97,7 @@ func failover(t *testing.T, c *cluster.Cluster, victim *cluster.Member, round in
 	cancel()
 	running.Wait()
 	if len(first) == 0 {
-		c.Must(fmt.Errorf("no put was answered within %s after %s was killed", failoverPutTimeout, victim))
+		c.Must(fmt.Errorf("no put was served within %s after %s was killed", failoverPutTimeout, victim))
 	}
 	elapsed := <-first
 	t.Logf("round %d: %s killed after %d puts, first write after %s", round+1, victim, puts.Load(), elapsed.Round(time.Millisecond))

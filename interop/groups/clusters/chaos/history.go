@@ -43,7 +43,7 @@ type history struct {
 // counts are the numbers of records that the checker must find in the file.
 type counts struct {
 	Operations int `json:"operations"`
-	Answered   int `json:"answered"`
+	Served     int `json:"answered"`
 	Refused    int `json:"refused"`
 	Unknown    int `json:"unknown"`
 	Writes     int `json:"writes"`
@@ -78,15 +78,15 @@ type refusal struct {
 }
 
 type operation struct {
-	Type    string   `json:"type"`
-	Client  int      `json:"client"`
-	StartNs int64    `json:"start_ns"`
-	EndNs   int64    `json:"end_ns"`
-	Call    string   `json:"call"`
-	Request string   `json:"request"`
-	Answer  *string  `json:"answer,omitempty"`
-	Refused *refusal `json:"refused,omitempty"`
-	Unknown bool     `json:"unknown,omitempty"`
+	Type     string   `json:"type"`
+	Client   int      `json:"client"`
+	StartNs  int64    `json:"start_ns"`
+	EndNs    int64    `json:"end_ns"`
+	Call     string   `json:"call"`
+	Request  string   `json:"request"`
+	Response *string  `json:"answer,omitempty"`
+	Refused  *refusal `json:"refused,omitempty"`
+	Unknown  bool     `json:"unknown,omitempty"`
 }
 
 // refusals are the errors that guarantee that nothing was changed, so that the checkers can judge them. The simulator
@@ -114,7 +114,7 @@ func (h *history) call(client int, m *cluster.Member, limit time.Duration, reque
 	record := operation{Type: "operation", Client: client}
 	kv := m.KV()
 	record.StartNs = h.nowNs()
-	answer, err := func() (proto.Message, error) {
+	response, err := func() (proto.Message, error) {
 		switch request := request.(type) {
 		case *etcdserverpb.RangeRequest:
 			record.Call = "range"
@@ -142,10 +142,10 @@ func (h *history) call(client int, m *cluster.Member, limit time.Duration, reque
 	h.counts.Operations++
 	switch refused := refusalOf(err); {
 	case err == nil:
-		h.counts.Answered++
-		encoded := encode(answer)
-		record.Answer = &encoded
-		revision, wrote := effect(answer)
+		h.counts.Served++
+		encoded := encode(response)
+		record.Response = &encoded
+		revision, wrote := effect(response)
 		h.newest = max(h.newest, revision)
 		if wrote {
 			h.counts.Writes++
@@ -159,7 +159,7 @@ func (h *history) call(client int, m *cluster.Member, limit time.Duration, reque
 		record.Unknown = true
 	}
 	h.write(record)
-	return answer, err
+	return response, err
 }
 
 func encode(message proto.Message) string {
@@ -171,28 +171,28 @@ func encode(message proto.Message) string {
 }
 
 // effect returns the revision of a response, and whether the call has made that revision.
-func effect(answer proto.Message) (int64, bool) {
-	switch answer := answer.(type) {
+func effect(response proto.Message) (int64, bool) {
+	switch response := response.(type) {
 	case *etcdserverpb.RangeResponse:
-		return answer.Header.GetRevision(), false
+		return response.Header.GetRevision(), false
 	case *etcdserverpb.PutResponse:
-		return answer.Header.GetRevision(), true
+		return response.Header.GetRevision(), true
 	case *etcdserverpb.DeleteRangeResponse:
-		return answer.Header.GetRevision(), answer.Deleted > 0
+		return response.Header.GetRevision(), response.Deleted > 0
 	case *etcdserverpb.TxnResponse:
-		return answer.Header.GetRevision(), txnWrote(answer)
+		return response.Header.GetRevision(), txnWrote(response)
 	case *etcdserverpb.CompactionResponse:
-		return answer.Header.GetRevision(), false
+		return response.Header.GetRevision(), false
 	}
 	return 0, false
 }
 
-func txnWrote(answer *etcdserverpb.TxnResponse) bool {
-	for _, response := range answer.Responses {
-		if response.GetResponsePut() != nil || response.GetResponseDeleteRange().GetDeleted() > 0 {
+func txnWrote(response *etcdserverpb.TxnResponse) bool {
+	for _, resp := range response.Responses {
+		if resp.GetResponsePut() != nil || resp.GetResponseDeleteRange().GetDeleted() > 0 {
 			return true
 		}
-		if inner := response.GetResponseTxn(); inner != nil && txnWrote(inner) {
+		if inner := resp.GetResponseTxn(); inner != nil && txnWrote(inner) {
 			return true
 		}
 	}
@@ -206,10 +206,10 @@ func (h *history) newestRevision() int64 {
 	return h.newest
 }
 
-func (h *history) answered() int {
+func (h *history) served() int {
 	h.mutex.Lock()
 	defer h.mutex.Unlock()
-	return h.counts.Answered
+	return h.counts.Served
 }
 
 // crash records that a member was killed.

@@ -61,17 +61,17 @@ func forgeHistory(t *testing.T, h *history, forge func([]operation) operation) s
 	if err != nil {
 		t.Fatal(err)
 	}
-	var answered []operation
+	var served []operation
 	for _, line := range bytes.Split(bytes.TrimSpace(text), []byte("\n")) {
 		var record operation
 		if err := json.Unmarshal(line, &record); err != nil {
 			t.Fatal(err)
 		}
-		if record.Type == "operation" && record.Answer != nil {
-			answered = append(answered, record)
+		if record.Type == "operation" && record.Response != nil {
+			served = append(served, record)
 		}
 	}
-	line, err := json.Marshal(forge(answered))
+	line, err := json.Marshal(forge(served))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,23 +83,23 @@ func forgeHistory(t *testing.T, h *history, forge func([]operation) operation) s
 }
 
 // lostWrite returns a put that was acknowledged in the middle of the history, but that no read has seen.
-func (h *history) lostWrite(answered []operation) operation {
-	forged := answered[len(answered)/2]
+func (h *history) lostWrite(served []operation) operation {
+	forged := served[len(served)/2]
 	forged.Client, forged.Call = 1, "put"
 	forged.Request = encode(&etcdserverpb.PutRequest{Key: []byte(keyName(0)), Value: []byte("forged")})
 	header := &etcdserverpb.ResponseHeader{ClusterId: 1, MemberId: 1, Revision: h.newestRevision() + 1, RaftTerm: 1}
-	answer := encode(&etcdserverpb.PutResponse{Header: header})
-	forged.Answer = &answer
+	response := encode(&etcdserverpb.PutResponse{Header: header})
+	forged.Response = &response
 	return forged
 }
 
 // staleRead returns the last linearizable read of a key, with the response of an early one.
-func staleRead(answered []operation) operation {
+func staleRead(served []operation) operation {
 	var early, late *operation
-	for index := range answered {
-		each := &answered[index]
-		request, answer := &etcdserverpb.RangeRequest{}, &etcdserverpb.RangeResponse{}
-		if each.Call != "range" || decode(each.Request, request) != nil || decode(*each.Answer, answer) != nil {
+	for index := range served {
+		each := &served[index]
+		request, response := &etcdserverpb.RangeRequest{}, &etcdserverpb.RangeResponse{}
+		if each.Call != "range" || decode(each.Request, request) != nil || decode(*each.Response, response) != nil {
 			continue
 		}
 		if request.Serializable || request.Revision != 0 || len(request.RangeEnd) > 0 {
@@ -113,7 +113,7 @@ func staleRead(answered []operation) operation {
 		}
 	}
 	forged := *late
-	forged.Answer = early.Answer
+	forged.Response = early.Response
 	return forged
 }
 

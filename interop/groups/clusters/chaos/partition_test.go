@@ -19,7 +19,7 @@ const (
 	// refusedWithin is slightly longer than etcd's time limit for a request (5 s plus two election timeouts).
 	refusedWithin = 9 * time.Second
 	// silentFor is how long the short form waits to see that there is no response.
-	unansweredFor = 2 * time.Second
+	silentFor = 2 * time.Second
 )
 
 // partition is a network failure.
@@ -160,8 +160,8 @@ func refuses(t *testing.T, c *cluster.Cluster, partition string, m *cluster.Memb
 		what string
 		err  error
 	}
-	answers := make(chan refused, 2)
-	limit := unansweredFor
+	responses := make(chan refused, 2)
+	limit := silentFor
 	if full() {
 		limit = refusedWithin
 	}
@@ -169,11 +169,11 @@ func refuses(t *testing.T, c *cluster.Cluster, partition string, m *cluster.Memb
 	defer cancel()
 	go func() {
 		_, err := m.Client().Delete(ctx, "minority")
-		answers <- refused{"a write", err}
+		responses <- refused{"a write", err}
 	}()
 	go func() {
 		_, err := m.Client().Get(ctx, "minority")
-		answers <- refused{"a linearizable read", err}
+		responses <- refused{"a linearizable read", err}
 	}()
 	got, err := m.Client().Get(ctx, keyName(0), clientv3.WithSerializable())
 	if err != nil {
@@ -182,13 +182,13 @@ func refuses(t *testing.T, c *cluster.Cluster, partition string, m *cluster.Memb
 	if got.Header.Revision < 2 {
 		t.Errorf("%s: %s shows revision %d", partition, m, got.Header.Revision)
 	}
-	for range cap(answers) {
-		answer := <-answers
+	for range cap(responses) {
+		response := <-responses
 		switch {
-		case answer.err == nil:
-			t.Errorf("%s: %s of %s was answered", partition, answer.what, m)
+		case response.err == nil:
+			t.Errorf("%s: %s of %s was served", partition, response.what, m)
 		case full() && ctx.Err() != nil:
-			t.Errorf("%s: %s of %s was not refused within %s", partition, answer.what, m, limit)
+			t.Errorf("%s: %s of %s was not refused within %s", partition, response.what, m, limit)
 		}
 	}
 }

@@ -19,7 +19,7 @@ const (
 	faultMin, faultMax      = 200 * time.Millisecond, 3 * time.Second
 	calmMin, calmMax        = 300 * time.Millisecond, 1500 * time.Millisecond
 	compactEvery            = 5
-	answeredUnderFaults     = 50
+	servedUnderFaults       = 50
 )
 
 // fault is a temporary failure of some members.
@@ -92,18 +92,18 @@ func TestRoundsOfFaults(t *testing.T) {
 			chosen = faults[round]
 		}
 		victims := chosen.victims(c, dice)
-		before := h.answered()
+		before := h.served()
 		for _, m := range victims {
 			c.Must(chosen.begin(h, m))
 		}
 		length := draw(dice, faultMin, faultMax)
 		time.Sleep(length)
-		during := h.answered() - before
+		during := h.served() - before
 		for _, m := range victims {
 			c.Must(chosen.end(m))
 		}
 		c.AwaitReady()
-		t.Logf("round %d: %s for %s: %v; %d operations answered meanwhile", round+1, chosen.name, length.Round(time.Millisecond), victims, during)
+		t.Logf("round %d: %s for %s: %v; %d operations served meanwhile", round+1, chosen.name, length.Round(time.Millisecond), victims, during)
 		if len(victims) == 1 {
 			underFaults += during
 		}
@@ -113,8 +113,8 @@ func TestRoundsOfFaults(t *testing.T) {
 		}
 	}
 	all.finish()
-	if underFaults < answeredUnderFaults || h.counts.Unknown == 0 {
-		t.Errorf("the faults had no effect: %d operations answered meanwhile, %+v", underFaults, h.counts)
+	if underFaults < servedUnderFaults || h.counts.Unknown == 0 {
+		t.Errorf("the faults had no effect: %d operations served meanwhile, %+v", underFaults, h.counts)
 	}
 	installed := 0
 	for _, m := range c.Members {

@@ -139,11 +139,11 @@ func (g *goClient) watch(ctx context.Context, event func(int)) error {
 	}
 	for next := int64(0); ; time.Sleep(retryPause) {
 		err := errors.New("its channel was closed")
-		for answer := range g.client.Watch(ctx, g.key(0), clientv3.WithPrevKV(), clientv3.WithRev(next)) {
-			if answer.Err() != nil {
-				err = answer.Err()
+		for response := range g.client.Watch(ctx, g.key(0), clientv3.WithPrevKV(), clientv3.WithRev(next)) {
+			if response.Err() != nil {
+				err = response.Err()
 			}
-			for _, change := range answer.Events {
+			for _, change := range response.Events {
 				digits, _, _ := bytes.Cut(change.Kv.Value, []byte(" "))
 				number, _ := strconv.Atoi(string(digits))
 				event(number)

@@ -119,10 +119,10 @@ func (d *disk) serve(listener uintptr) {
 		if _, _, errno := unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&asked))); errno != 0 {
 			continue
 		}
-		answer, wait := d.decide(asked)
+		response, wait := d.decide(asked)
 		send := func() {
 			for errno := unix.EINTR; errno == unix.EINTR; {
-				_, _, errno = unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&answer)))
+				_, _, errno = unix.Syscall(unix.SYS_IOCTL, listener, unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&response)))
 			}
 		}
 		if wait == 0 {
@@ -133,15 +133,15 @@ func (d *disk) serve(listener uintptr) {
 	}
 }
 
-func (d *disk) decide(asked notice) (answer reply, wait time.Duration) {
+func (d *disk) decide(asked notice) (response reply, wait time.Duration) {
 	d.mutex.Lock()
 	defer d.mutex.Unlock()
 	if asked.call == unix.SYS_FSYNC || asked.call == unix.SYS_FDATASYNC {
 		return reply{id: asked.id}, d.sync
 	}
-	answer = reply{id: asked.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
+	response = reply{id: asked.id, flags: unix.SECCOMP_USER_NOTIF_FLAG_CONTINUE}
 	if d.read == 0 {
-		return answer, 0
+		return response, 0
 	}
 	file, _ := os.Readlink(fmt.Sprintf("/proc/%d/fd/%d", asked.thread, asked.parameters[0]))
 	length, offset := asked.parameters[2], asked.parameters[3]
@@ -149,9 +149,9 @@ func (d *disk) decide(asked notice) (answer reply, wait time.Duration) {
 	if asked.call == unix.SYS_PREADV2 {
 		// Quorate uses this call only with RWF_NOWAIT, to read what is cached.
 		if !isCached {
-			answer = reply{id: asked.id, errno: -int32(unix.EAGAIN)}
+			response = reply{id: asked.id, errno: -int32(unix.EAGAIN)}
 		}
-		return answer, 0
+		return response, 0
 	}
 	for number := offset / pageBytes; number*pageBytes < offset+length; number++ {
 		d.cached[page{file, number}] = true
@@ -159,5 +159,5 @@ func (d *disk) decide(asked notice) (answer reply, wait time.Duration) {
 	if asked.call == unix.SYS_PREAD64 && !isCached {
 		wait = d.read
 	}
-	return answer, wait
+	return response, wait
 }

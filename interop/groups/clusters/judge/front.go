@@ -102,8 +102,8 @@ func (p *play) service(first int) func() *cluster.Member {
 		go func() {
 			for ticks := time.Tick(probePeriod); p.t.Context().Err() == nil; <-ticks {
 				failed := failures[n].Load() + 1
-				if answer, err := prober.Get(m.ClientURL + "/readyz"); err == nil {
-					if answer.Body.Close(); answer.StatusCode == http.StatusOK {
+				if response, err := prober.Get(m.ClientURL + "/readyz"); err == nil {
+					if response.Body.Close(); response.StatusCode == http.StatusOK {
 						failed = 0
 					}
 				}

@@ -34,7 +34,7 @@ func startWorker(t *testing.T, command []string) *worker {
 	process := exec.Command(command[0], command[1:]...)
 	process.Stderr, process.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL, Setsid: true}
 	orders, inErr := process.StdinPipe()
-	answers, outErr := process.StdoutPipe()
+	responses, outErr := process.StdoutPipe()
 	if err := errors.Join(inErr, outErr, process.Start()); err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func startWorker(t *testing.T, command []string) *worker {
 	})
 	go func() {
 		defer close(ended)
-		for lines := bufio.NewScanner(answers); lines.Scan(); {
+		for lines := bufio.NewScanner(responses); lines.Scan(); {
 			number, rest, _ := strings.Cut(lines.Text(), " ")
 			word, text, _ := strings.Cut(rest, " ")
 			id, _ := strconv.Atoi(number)

@@ -34,15 +34,15 @@ func v2(m *cluster.Member, method, path string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	answer, err := m.HTTP().Do(request)
+	response, err := m.HTTP().Do(request)
 	if err != nil {
 		return "", err
 	}
-	defer answer.Body.Close()
-	if answer.StatusCode >= 500 {
-		return "", fmt.Errorf("status %s", answer.Status)
+	defer response.Body.Close()
+	if response.StatusCode >= 500 {
+		return "", fmt.Errorf("status %s", response.Status)
 	}
-	body, err := io.ReadAll(answer.Body)
+	body, err := io.ReadAll(response.Body)
 	return string(body), err
 }
 
@@ -54,18 +54,18 @@ func putV2(c *cluster.Cluster, value string) {
 }
 
 // responses reads all data of the member. It fails the test at the first response that differs from `wanted`.
-func answers(t *testing.T, c *cluster.Cluster, m *cluster.Member, wanted []string) (all []string) {
+func responses(t *testing.T, c *cluster.Cluster, m *cluster.Member, wanted []string) (all []string) {
 	ask := func(question func(context.Context) (string, error)) {
-		var answer string
-		await(t, c, "an answer of "+m.Name, func(ctx context.Context) (err error) {
+		var response string
+		await(t, c, "a response of "+m.Name, func(ctx context.Context) (err error) {
 			mustRun(c, m)
-			answer, err = question(ctx)
+			response, err = question(ctx)
 			return err
 		})
-		if wanted != nil && answer != wanted[len(all)] {
-			t.Fatalf("answer %d of %s is wrong: %.300s", len(all), m, answer)
+		if wanted != nil && response != wanted[len(all)] {
+			t.Fatalf("response %d of %s is wrong: %.300s", len(all), m, response)
 		}
-		all = append(all, answer)
+		all = append(all, response)
 	}
 	for number := range keyCount {
 		ask(func(context.Context) (string, error) { return v2(m, "GET", fmt.Sprint("lock-", number)) })
@@ -101,7 +101,7 @@ func TestRandomDamage(t *testing.T) {
 				_, err := m.Client().Put(t.Context(), fmt.Sprint("large/", number), string(random(number*40)))
 				c.Must(err)
 			}
-			wanted := answers(t, c, m, nil)
+			wanted := responses(t, c, m, nil)
 			c.Must(m.Stop())
 			intact := content(c, m)
 			place := func() int {
@@ -131,7 +131,7 @@ func TestRandomDamage(t *testing.T) {
 				// Only three repairs a day are allowed.
 				c.Must(os.WriteFile(filepath.Join(m.DataDir, "member/allow-repairs"), nil, 0o600))
 				c.Must(m.Spawn())
-				answers(t, c, m, wanted)
+				responses(t, c, m, wanted)
 				c.Must(m.Kill())
 			}
 			t.Logf("%d damages, %d repairs", rounds, strings.Count(m.Log(), "repaired the database"))
@@ -164,20 +164,20 @@ func TestOutdatedPageOfV2KeysDoesNotSpread(t *testing.T) {
 	for _, page := range pages {
 		copy(page, old[0])
 	}
-	wanted := answers(t, c, c.Members[2], nil)
+	wanted := responses(t, c, c.Members[2], nil)
 	c.Must(os.WriteFile(database(donor), file, 0o600))
 	c.Must(lost.Kill())
 	c.Must(os.Truncate(database(lost), 0))
 	each(c, c.Members[:2], (*cluster.Member).Spawn)
-	answers(t, c, lost, wanted)
-	answers(t, c, donor, wanted)
+	responses(t, c, lost, wanted)
+	responses(t, c, donor, wanted)
 }
 
 func TestFlippedBitInAV2NameFreesNoLock(t *testing.T) {
 	c := filled(t, "--scrub-interval=0")
 	m, name := c.Members[0], []byte("/1/lock-7")
 	putV2(c, "owner")
-	wanted := answers(t, c, m, nil)
+	wanted := responses(t, c, m, nil)
 	c.Must(m.Stop())
 	if !bytes.Contains(content(c, m), name) {
 		t.Fatal("the database lacks the name")
@@ -185,13 +185,13 @@ func TestFlippedBitInAV2NameFreesNoLock(t *testing.T) {
 	c.Must(os.WriteFile(database(m), bytes.ReplaceAll(content(c, m), name, []byte("/1/lock-w")), 0o600))
 	c.Must(m.Spawn())
 	await(t, c, "a try to take the lock", func(context.Context) error {
-		answer, err := v2(m, "PUT", "lock-7?value=thief&prevExist=false")
-		if err == nil && !strings.Contains(answer, "Key already exists") {
-			t.Fatalf("the lock has a second owner: %s", answer)
+		response, err := v2(m, "PUT", "lock-7?value=thief&prevExist=false")
+		if err == nil && !strings.Contains(response, "Key already exists") {
+			t.Fatalf("the lock has a second owner: %s", response)
 		}
 		return err
 	})
-	answers(t, c, m, wanted)
+	responses(t, c, m, wanted)
 }
 
 func TestTwoDamagedMembersKeepTheirVotes(t *testing.T) {

@@ -159,7 +159,7 @@ func TestRolledBackMajorityLeavesTheThirdItsData(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
 	if _, err := third.Client().Get(ctx, "any"); err == nil {
-		t.Error("the third member answers linearizable reads")
+		t.Error("the third member serves linearizable reads")
 	}
 	// The manual's way to keep its data.
 	each(c, two, (*cluster.Member).Kill)

@@ -65,10 +65,10 @@ func TestTwoLostVolumesFoundNoCluster(t *testing.T) {
 	}
 	for _, m := range lost {
 		awaitLine(t, c, m, began, "waiting for a majority")
-		answer, err := m.HTTP().Get(m.ClientURL + "/health")
+		response, err := m.HTTP().Get(m.ClientURL + "/health")
 		c.Must(err)
-		if answer.Body.Close(); answer.StatusCode != 503 {
-			t.Errorf("/health of %s is %s", m, answer.Status)
+		if response.Body.Close(); response.StatusCode != 503 {
+			t.Errorf("/health of %s is %s", m, response.Status)
 		}
 	}
 	doctorSays(t, c.Members[0], "CRITICAL (no-quorum)", "Only a majority can repair or replace m2 and m3", "member-mending")

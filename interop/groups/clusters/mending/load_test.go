@@ -74,9 +74,9 @@ func (w *writers) nothingIsLost(t *testing.T, c *cluster.Cluster, pods int, vict
 	w.mutex.Unlock()
 	for _, m := range c.Members {
 		get := func(key string, options ...clientv3.OpOption) *clientv3.GetResponse {
-			answer, err := m.Client().Get(t.Context(), key, options...)
+			response, err := m.Client().Get(t.Context(), key, options...)
 			c.Must(err)
-			return answer
+			return response
 		}
 		has := map[string]bool{}
 		for _, pair := range get(configMaps, clientv3.WithPrefix(), clientv3.WithKeysOnly()).Kvs {
@@ -149,9 +149,9 @@ func equalHashes(t *testing.T, c *cluster.Cluster) {
 		hashes, compactions := map[uint32]bool{}, map[int64]bool{}
 		for _, m := range c.Members {
 			c.Must(m.AwaitReady())
-			answer, err := m.Client().HashKV(t.Context(), m.ClientURL, written.Header.Revision)
+			response, err := m.Client().HashKV(t.Context(), m.ClientURL, written.Header.Revision)
 			c.Must(err)
-			hashes[answer.Hash], compactions[answer.CompactRevision] = true, true
+			hashes[response.Hash], compactions[response.CompactRevision] = true, true
 		}
 		if len(compactions) > 1 {
 			return errors.New("a compaction came in between")
@@ -178,7 +178,7 @@ func TestUnderAPIServer(t *testing.T) {
 		_, err := api.Call("POST", "configmaps", `{"metadata":{"name":"`+name+`"}}`)
 		return err
 	}), pods, victim)
-	doctorSays(t, c.Members[0], "3 of 3 members answer", "m2 replaced its damaged or outdated files")
+	doctorSays(t, c.Members[0], "3 of 3 members respond", "m2 replaced its damaged or outdated files")
 }
 
 func TestWithTLSAndLogins(t *testing.T) {

@@ -60,6 +60,6 @@ func putLarge(s *steps, m *cluster.Member) {
 	got, err := client.Get(ctx, "large")
 	s.must(err, "reading it through %s", m)
 	if got.Count != 1 || !bytes.Equal(got.Kvs[0].Value, value) {
-		s.t.Fatalf("%s answers another value", m)
+		s.t.Fatalf("%s responds with another value", m)
 	}
 }

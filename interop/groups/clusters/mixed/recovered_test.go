@@ -70,9 +70,9 @@ func TestQuorateJoinsARestoredCluster(t *testing.T) {
 	c.AwaitReady()
 	hash := c.EqualHashes()
 	other := restored(t, save(t, c, joiner, "given-on.db"), 0).Members[0]
-	answer, err := other.Client().HashKV(context.Background(), other.ClientURL, hash.Revision)
-	if err != nil || answer.Hash != hash.Hash || answer.CompactRevision != hash.CompactRevision {
-		t.Errorf("restored from %s: HashKV is %+v (%v), the cluster has %+v", joiner, answer, err, hash)
+	response, err := other.Client().HashKV(context.Background(), other.ClientURL, hash.Revision)
+	if err != nil || response.Hash != hash.Hash || response.CompactRevision != hash.CompactRevision {
+		t.Errorf("restored from %s: HashKV is %+v (%v), the cluster has %+v", joiner, response, err, hash)
 	}
 }
 
@@ -159,12 +159,12 @@ func TestQuorateJoinsAnEtcdThatWasKilled(t *testing.T) {
 	c.Eventually("etcd lists the new member", func(ctx context.Context) error {
 		request, err := http.NewRequestWithContext(ctx, http.MethodGet, c.Members[0].PeerURL+"/members", http.NoBody)
 		c.Must(err)
-		answer, err := http.DefaultClient.Do(request)
+		response, err := http.DefaultClient.Do(request)
 		if err != nil {
 			return err
 		}
-		defer answer.Body.Close()
-		if list, _ := io.ReadAll(answer.Body); !strings.Contains(string(list), joiner.PeerURL) {
+		defer response.Body.Close()
+		if list, _ := io.ReadAll(response.Body); !strings.Contains(string(list), joiner.PeerURL) {
 			return fmt.Errorf("its list is %s", list)
 		}
 		return nil
@@ -184,8 +184,8 @@ func TestQuorateJoinsAnEtcdThatWasKilled(t *testing.T) {
 	c.EqualHashes()
 }
 
-func hashText(answer *clientv3.HashKVResponse) string {
-	return fmt.Sprintf("%x (compacted %d)", answer.Hash, answer.CompactRevision)
+func hashText(response *clientv3.HashKVResponse) string {
+	return fmt.Sprintf("%x (compacted %d)", response.Hash, response.CompactRevision)
 }
 
 // Two compactions follow each other at once. Each creates a hash, and members are later compared by these hashes.
@@ -218,19 +218,19 @@ func TestQuickCompactionsLeaveEqualHashes(t *testing.T) {
 		time.Sleep(50 * time.Millisecond)
 		first, err := etcd.Client().HashKV(ctx, etcd.ClientURL, revision)
 		c.Must(err)
-		answer, err := etcd.Client().HashKV(ctx, etcd.ClientURL, second)
+		response, err := etcd.Client().HashKV(ctx, etcd.ClientURL, second)
 		c.Must(err)
-		if answer.CompactRevision != revision {
+		if response.CompactRevision != revision {
 			// etcd had not finished the first compaction when the second one came. Then it creates no hash for the first one.
 			continue
 		}
 		compared++
 		for at, want := range map[int64]string{
-			revision: hashText(first), second: hashText(answer),
+			revision: hashText(first), second: hashText(response),
 		} {
-			answer, err := quorate.Client().HashKV(ctx, quorate.ClientURL, at)
+			response, err := quorate.Client().HashKV(ctx, quorate.ClientURL, at)
 			c.Must(err)
-			if found := hashText(answer); found != want {
+			if found := hashText(response); found != want {
 				t.Errorf("HashKV at the compacted revision %d: %s has %s, %s has %s", at, etcd, want, quorate, found)
 			}
 		}

@@ -111,12 +111,12 @@ func TestEtcdutlRestoresASavedSnapshot(t *testing.T) {
 		t.Errorf("%d bytes are no pages and a digest", size)
 	}
 	revision := savedRevision(t, file)
-	answer, err := source.Client().HashKV(ctx, source.ClientURL, revision)
+	response, err := source.Client().HashKV(ctx, source.ClientURL, revision)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Logf("%d bytes, at revision %d", size, revision)
-	restoreAndCompare(t, c.Members[0], file, cluster.MemberHash{Revision: revision, Hash: answer.Hash, CompactRevision: answer.CompactRevision}, false)
+	restoreAndCompare(t, c.Members[0], file, cluster.MemberHash{Revision: revision, Hash: response.Hash, CompactRevision: response.CompactRevision}, false)
 }
 
 func savedRevision(t *testing.T, file string) int64 {
@@ -157,13 +157,13 @@ func restoreAndCompare(t *testing.T, other *cluster.Member, file string, hash cl
 		t.Fatalf("etcdutl snapshot restore: %v", err)
 	}
 	restored.Start()
-	answer, err := m.Client().HashKV(ctx, m.ClientURL, hash.Revision)
+	response, err := m.Client().HashKV(ctx, m.ClientURL, hash.Revision)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if answer.Hash != hash.Hash || answer.CompactRevision != hash.CompactRevision {
-		t.Errorf("the restored etcd has %x (compacted %d), the cluster had %x (compacted %d) at revision %d", answer.Hash,
-			answer.CompactRevision, hash.Hash, hash.CompactRevision, hash.Revision)
+	if response.Hash != hash.Hash || response.CompactRevision != hash.CompactRevision {
+		t.Errorf("the restored etcd has %x (compacted %d), the cluster had %x (compacted %d) at revision %d", response.Hash,
+			response.CompactRevision, hash.Hash, hash.CompactRevision, hash.Revision)
 	}
 	leases, err := m.Client().Leases(ctx)
 	if err != nil || len(leases.Leases) == 0 {

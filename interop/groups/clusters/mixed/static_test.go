@@ -148,7 +148,7 @@ func (s *steps) everyMemberServes(prefix string) {
 			got, err := reader.Client().Get(ctx, key)
 			s.must(err, "linearizable read through %s", reader)
 			if got.Count != 1 || string(got.Kvs[0].Value) != "second" || got.Kvs[0].ModRevision != txn.Header.Revision {
-				s.t.Fatalf("%s answers %v after %s had acknowledged revision %d", reader, got.Kvs, writer, txn.Header.Revision)
+				s.t.Fatalf("%s responds with %v after %s had acknowledged revision %d", reader, got.Kvs, writer, txn.Header.Revision)
 			}
 		}
 		deleted, err := writer.Client().Delete(ctx, key+"/beside")
@@ -350,15 +350,15 @@ func clusterVersion(ctx context.Context, m *cluster.Member) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	answer, err := http.DefaultClient.Do(request)
+	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		return "", err
 	}
-	defer answer.Body.Close()
+	defer response.Body.Close()
 	var versions struct {
 		Cluster string `json:"etcdcluster"`
 	}
-	if err := json.NewDecoder(answer.Body).Decode(&versions); err != nil {
+	if err := json.NewDecoder(response.Body).Decode(&versions); err != nil {
 		return "", err
 	}
 	return versions.Cluster, nil

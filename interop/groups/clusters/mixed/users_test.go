@@ -335,13 +335,13 @@ func (s *steps) tokens() {
 	ctx, cancel := s.context()
 	defer cancel()
 	for _, issuer := range s.c.Members {
-		answer, err := issuer.Client().Authenticate(ctx, clerk, clerk)
+		response, err := issuer.Client().Authenticate(ctx, clerk, clerk)
 		s.must(err, "login through %s", issuer)
 		for _, m := range s.c.Members {
 			// etcd refuses a token until it has applied the login. A linearizable read waits for that.
 			_, err := m.Client().Get(ctx, "public")
 			s.must(err, "get through %s", m)
-			client, err := clientv3.New(clientv3.Config{Endpoints: []string{m.ClientURL}, Token: answer.Token, Logger: zap.NewNop()})
+			client, err := clientv3.New(clientv3.Config{Endpoints: []string{m.ClientURL}, Token: response.Token, Logger: zap.NewNop()})
 			s.c.Must(err)
 			_, err = client.Put(ctx, clerk+"/"+issuer.Name, m.Name)
 			s.must(err, "put through %s with a token of %s", m, issuer)

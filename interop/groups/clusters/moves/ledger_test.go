@@ -75,9 +75,9 @@ func (c *trial) progress() {
 func (c *trial) checkLedger(m *cluster.Member) {
 	stored := map[string]string{}
 	c.Eventually(fmt.Sprintf("reading %s", m), func(ctx context.Context) error {
-		answer, err := m.Client().Get(ctx, ledgerPrefix, clientv3.WithPrefix())
+		response, err := m.Client().Get(ctx, ledgerPrefix, clientv3.WithPrefix())
 		if err == nil {
-			for _, pair := range answer.Kvs {
+			for _, pair := range response.Kvs {
 				stored[string(pair.Key)] = string(pair.Value)
 			}
 		}

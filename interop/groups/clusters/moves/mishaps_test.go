@@ -113,8 +113,8 @@ func TestEtcdAfterTheV2API(t *testing.T) {
 }
 
 func (c *trial) v2(method, path, expected string) {
-	if answer := c.request(c.Members[0], method, path); !strings.Contains(answer, expected) {
-		c.t.Fatalf("%s %s: %s, without %s", method, path, answer, expected)
+	if response := c.request(c.Members[0], method, path); !strings.Contains(response, expected) {
+		c.t.Fatalf("%s %s: %s, without %s", method, path, response, expected)
 	}
 }
 

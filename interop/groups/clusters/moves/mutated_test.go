@@ -175,6 +175,6 @@ func TestVeryDeepTransactionToTheEtcdMember(t *testing.T) {
 	c.Must(c.Members[1].Kill())
 	c.start(c.Members[1])
 	if hash := c.EqualHashes(); hash.Revision < 2 {
-		t.Errorf("the revision is %d, after the answer %v", hash.Revision, err)
+		t.Errorf("the revision is %d, after the response %v", hash.Revision, err)
 	}
 }

@@ -205,10 +205,10 @@ func (c *trial) awaitVersion(version string) {
 func (c *trial) request(m *cluster.Member, method, path string) string {
 	request, err := http.NewRequestWithContext(c.t.Context(), method, m.ClientURL+path, nil)
 	c.Must(err)
-	answer, err := m.HTTP().Do(request)
+	response, err := m.HTTP().Do(request)
 	c.Must(err)
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
 	c.Must(err)
 	return string(body)
 }

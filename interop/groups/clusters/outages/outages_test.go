@@ -68,7 +68,7 @@ func write(t *testing.T, at *cluster.Member, patience time.Duration, during func
 		t.Fatal(err)
 	}
 	if version := found.Kvs[0].Version; version < int64(len(gaps)) || version > tried {
-		t.Errorf("%d of %d puts were answered, and %d have taken effect", len(gaps), tried, version)
+		t.Errorf("%d of %d puts were served, and %d have taken effect", len(gaps), tried, version)
 	}
 	slices.Sort(gaps)
 	return gaps

@@ -38,11 +38,11 @@ func TestEtcdReadsALogAfterACleanStop(t *testing.T) {
 	var header *etcdserverpb.ResponseHeader
 	for _, length := range []int{0, 1, 7, 8, 9, 100, 511, 512, 513, 4095, 4096, 4097, 100_000, 1_000_000} {
 		key, value := "length", strings.Repeat("v", length)
-		answer, err := client.Put(ctx, key, value)
+		response, err := client.Put(ctx, key, value)
 		if err != nil {
 			t.Fatal(err)
 		}
-		header = answer.Header
+		header = response.Header
 		want = append(want, &etcdserverpb.InternalRaftRequest{
 			Put: &etcdserverpb.PutRequest{Key: []byte(key), Value: []byte(value)}})
 	}
@@ -194,7 +194,7 @@ func checkWellFormed(t *testing.T, found contents) {
 func checkBegin(t *testing.T, found contents, header *etcdserverpb.ResponseHeader) {
 	t.Helper()
 	if found.metadata.GetNodeID() != header.MemberId || found.metadata.GetClusterID() != header.ClusterId {
-		t.Errorf("the metadata say member %x of cluster %x, answers say %x of %x",
+		t.Errorf("the metadata say member %x of cluster %x, responses say %x of %x",
 			found.metadata.GetNodeID(), found.metadata.GetClusterID(), header.MemberId, header.ClusterId)
 	}
 	first := found.entries[0]

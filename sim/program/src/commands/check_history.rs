@@ -37,7 +37,7 @@ pub fn execute(matches: &ArgMatches) -> Ending {
         println!("{}: {}", violation.checker, violation.what);
     }
     if counts["answered"] == 0 {
-        return Err(format!("not judged: {file} has no answered request"));
+        return Err(format!("not judged: {file} has no served request"));
     }
     Ok(exit_code(violations.is_empty()))
 }

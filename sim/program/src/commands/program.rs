@@ -176,8 +176,8 @@ fn result(call: &Call) -> String {
         End::Served if call.method == "LeaseKeepAlive" && call.lease != 0 && call.ttl <= 0 => {
             "no such lease".to_owned()
         }
-        End::Served => "answered".to_owned(),
-        End::ResponseLost => "took effect, and the answer was lost".to_owned(),
+        End::Served => "served".to_owned(),
+        End::ResponseLost => "took effect, and the response was lost".to_owned(),
         End::Failed(error) => cut(error, 120),
         End::Abandoned => "cancelled by the program".to_owned(),
     }

@@ -146,7 +146,7 @@ impl Worlds {
         };
         match &self.programs_for(scenario).iter().map(name).collect::<Vec<_>>()[..] {
             [] => "These figures are of a simulated Quorate. etcd can do much worse, above all with a slow disk: \
-                   for its answer add --real PATH-OF-ETCD."
+                   for its behaviour add --real PATH-OF-ETCD."
                 .to_owned(),
             names => format!("These figures are of real processes of {}.", names.join(" and ")),
         }

@@ -151,7 +151,7 @@ impl Observer {
     }
 }
 
-const NO_RESPONSE: &str = "no answer in time";
+const NO_RESPONSE: &str = "no response in time";
 
 fn everything() -> pb::RangeRequest {
     let zero = Bytes::from_static(b"\0");

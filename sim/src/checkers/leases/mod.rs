@@ -112,7 +112,7 @@ impl LeaseJudge<'_> {
             }
             (LeaseRequest::KeepAlive(asked), LeaseResponse::KeepAlive(response)) => {
                 if asked.id != response.id || response.ttl < 0 {
-                    return wrong("an answer about another lease, or a negative TTL");
+                    return wrong("a response about another lease, or a negative TTL");
                 }
                 if response.ttl == 0 {
                     let must_be_there = life.is_some_and(|life| !self.may_be_gone(life, call.start, call.end));
@@ -135,7 +135,7 @@ impl LeaseJudge<'_> {
                 let extension_secs = self.evidence.election_timeout_ms.div_ceil(1000) as i64;
                 let ttl_max = (response.granted_ttl + extension_secs).max(-1);
                 if asked.id != response.id || !(-1..=ttl_max).contains(&response.ttl) {
-                    return wrong("an answer about another lease, or a TTL that cannot be");
+                    return wrong("a response about another lease, or a TTL that cannot be");
                 }
                 if response.ttl == -1 {
                     return Ok(());
@@ -165,7 +165,7 @@ impl LeaseJudge<'_> {
                     None => Ok(()),
                 }
             }
-            _ => wrong("an answer to another call"),
+            _ => wrong("a response to another call"),
         }
     }
 

@@ -175,7 +175,7 @@ fn an_existing_lease_that_is_not_found_is_reported() {
 #[test]
 fn wrong_responses_are_reported() {
     fn doctor(call: &mut LeaseCall, change: impl FnOnce(&mut LeaseResponse)) {
-        let Outcome::Served(response) = &mut call.outcome else { panic!("it was answered") };
+        let Outcome::Served(response) = &mut call.outcome else { panic!("it was served") };
         change(response);
     }
     must_say("another lease than was asked for", |history| {

@@ -14,7 +14,7 @@ use crate::model::Model;
 /// The changes of `revision`, as the model derives them from the committed request. `model` is at the previous
 /// revision.
 pub(super) fn diff(model: &Model, revision: i64, evidence: &Evidence) -> Result<RevisionDiff, String> {
-    let unread = || format!("no answer claims revision {revision}, and it was not read before it was compacted");
+    let unread = || format!("no response claims revision {revision}, and it was not read before it was compacted");
     // To read the changes of a revision, the harness also needs the state before it. So a compaction at the revision
     // itself hides them, too.
     // A response from before the declaration of a loss stops counting, perhaps after a client has decided to compact.

@@ -460,5 +460,5 @@ pub(super) fn show(diff: &RevisionDiff) -> String {
 
 /// The error text for an operation whose response differs from the model's response `expected`.
 pub(super) fn wrong_response(operation: &Operation, expected: &KvResponse) -> String {
-    format!("a wrong answer: {}\n  the model answers {expected:?}", operation.describe())
+    format!("a wrong response: {}\n  the model responds with {expected:?}", operation.describe())
 }

@@ -232,7 +232,7 @@ fn check_order(evidence: &Evidence, sightings: &Sightings) -> Result<(), String>
             let is_write = matches!(&call.request, V2Request::Do { request, .. } if request.method != "QGET")
                 && matches!(response.told, V2Told::Event(_));
             if index < known + u64::from(is_write) {
-                return Err(format!("an old answer: index {known} was known before: {}", call.describe()));
+                return Err(format!("an old response: index {known} was known before: {}", call.describe()));
             }
         }
         of_process.entry(response.process).or_default().push((call.end, index));

@@ -141,7 +141,7 @@ fn old_responses_are_reported() {
     let quorum_read = Request { method: "QGET".into(), path: "/1/a/b".into(), ..Request::default() };
     let old = event_of(&mut stale.evidence.v2[3]).clone();
     stale.call(V2Request::Do { request: quorum_read, ttl_secs: None }, V2Told::Event(Box::new(old.clone())));
-    assert_found(&stale, "an old answer");
+    assert_found(&stale, "an old response");
     let mut back = history();
     back.call(V2Request::Get { path: "/1/a/b".into(), is_recursive: false }, V2Told::Event(Box::new(old.clone())));
     assert_found(&back, "a member goes back");

@@ -138,7 +138,7 @@ impl Call {
 
     /// The next response, which must come.
     pub async fn more(&mut self) -> CallResult {
-        Ok(self.next().await?.ok_or(format!("{} ended without an answer", self.method.name()))?)
+        Ok(self.next().await?.ok_or(format!("{} ended without a response", self.method.name()))?)
     }
 
     /// The next response, decoded.
@@ -149,7 +149,7 @@ impl Call {
     /// The only response.
     pub async fn only(mut self) -> CallResult {
         let response = self.more().await?;
-        demand(self.next().await?.is_none(), "a call has two answers")?;
+        demand(self.next().await?.is_none(), "a call has two responses")?;
         Ok(response)
     }
 }

@@ -168,7 +168,7 @@ impl Examiner {
     pub async fn refuses(&self, method: Method, request: &serde_json::Value, refusal: impl Into<Refusal>) -> Verdict {
         let got = self.response(method, message(method, request)).await;
         let got = got.map(|response| json::response_for_report(method, response));
-        same(&format!("the answer to {}", method.name()), got, Err(refusal.into()))
+        same(&format!("the response to {}", method.name()), got, Err(refusal.into()))
     }
 }
 
@@ -179,7 +179,7 @@ pub fn encoded(message: &impl Message) -> Bytes {
 
 /// Decodes a response.
 pub fn decoded<A: Message + Default>(response: Bytes) -> Result<A, Refusal> {
-    Ok(A::decode(response).map_err(|error| format!("an answer does not decode: {error}"))?)
+    Ok(A::decode(response).map_err(|error| format!("a response does not decode: {error}"))?)
 }
 
 /// Bytes as JSON has them.

@@ -43,7 +43,7 @@ pub fn of(options: &Options, report: &Report, observed: &Observed) -> Page {
             verdict: Verdict::Good,
             headline: "The cluster kept all its promises.".to_owned(),
             summary: format!(
-                "In {:.0} simulated seconds {} calls were answered, {} were refused, and {} got no answer. No checker found a violation.",
+                "In {:.0} simulated seconds {} calls were served, {} were refused, and {} got no response. No checker found a violation.",
                 report.seconds, report.acked, report.refused, report.unknown
             ),
             timeline: Timeline { clock: Clock::Run, moment: None, lanes },

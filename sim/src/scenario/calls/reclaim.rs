@@ -46,7 +46,7 @@ impl TimelineCaller {
 }
 
 fn in_time<T, E>(result: Result<Result<T, String>, E>) -> Result<T, String> {
-    result.unwrap_or_else(|_| Err("no answer in time".to_owned()))
+    result.unwrap_or_else(|_| Err("no response in time".to_owned()))
 }
 
 impl ClusterCalls for TimelineCaller {

@@ -61,7 +61,7 @@ impl TimelineCaller {
         let client = self.client_for(Some(at));
         let (number, recorder, limit) = (client.number, client.recorder.clone(), client.options.timeout);
         let opening = Box::pin(self.open(request(key, from), at, requires_leader));
-        let mut watch = clock::by(clock::now().plus(limit), opening).await.ok_or("no answer in time")??;
+        let mut watch = clock::by(clock::now().plus(limit), opening).await.ok_or("no response in time")??;
         let ticket = recorder.begin_watch(number, number << 32 | stream, request(key, from));
         watch.record = Some((recorder, ticket));
         watch.read().await;

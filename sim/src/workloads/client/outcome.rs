@@ -52,7 +52,7 @@ impl SimClient {
                 self.classify::<Q>(&status)
             }
             None => {
-                self.last_error = "no answer in time".to_owned();
+                self.last_error = "no response in time".to_owned();
                 Outcome::Unknown
             }
         };

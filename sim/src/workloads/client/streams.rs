@@ -102,7 +102,7 @@ impl SimClient {
         is_broken: bool,
     ) -> Outcome<LeaseResponse> {
         let result = if is_broken { None } else { within(self.options.timeout, stream.next()).await };
-        let ended = || tonic::Status::unavailable("the stream ended without an answer");
+        let ended = || tonic::Status::unavailable("the stream ended without a response");
         let response = result
             .map(|response| response.and_then(|response| response.ok_or_else(ended)).map(LeaseResponse::KeepAlive));
         self.end_call(ticket, response)

@@ -51,9 +51,9 @@ fn operation(path: &str, method: Method, schemas: &mut Map<String, Value>) -> Va
     let (request, response) = (reference(&types.input(), schemas), reference(&types.output(), schemas));
     let error = json!({"$ref": format!("#/components/schemas/{ERROR}")});
     let (told, schema) = match method.kind() {
-        CallKind::Unary => ("The answer.", response),
+        CallKind::Unary => ("The response.", response),
         _ => (
-            "A line of JSON for each answer.",
+            "A line of JSON for each response.",
             json!({"type": "object", "properties": {"result": response, "error": error}}),
         ),
     };

@@ -96,7 +96,7 @@ impl KeySource {
             let code =
                 field("<Code>").filter(|code| code.bytes().all(|byte| byte.is_ascii_alphabetic())).unwrap_or_default();
             let (kind, advice) = trouble(status, &code);
-            return Err(failed(kind, format!("the token service answers {} {code}: {advice}", status.as_u16())));
+            return Err(failed(kind, format!("the token service responds with {} {code}: {advice}", status.as_u16())));
         };
         let expires_secs = field("<Expiration>")
             .and_then(|text| text.parse::<Timestamp>().ok())

@@ -155,7 +155,7 @@ impl ObjectStore for S3Store {
 /// Reads a listing of the keys that begin with `prefix`.
 fn page_of(body: &str, prefix: &str) -> Result<Page, &'static str> {
     let root = body.split_once("<ListBucketResult").and_then(|(_, rest)| rest.split_once('>'));
-    let (_, content) = root.ok_or("the answer is no listing of S3: check the endpoint")?;
+    let (_, content) = root.ok_or("the response is no listing of S3: check the endpoint")?;
     // The parser demands AWS's namespace. Google has another one, and some servers have none.
     let body = format!("<ListBucketResult xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{content}");
     let listing = ListObjectsV2::parse_response(&body)
@@ -195,7 +195,10 @@ fn refusal(status: StatusCode, body: &str) -> io::Error {
         _ => (ErrorKind::InvalidInput, ""),
     };
     let reason = if reason.is_empty() { reason } else { format!(" ({reason})") };
-    io::Error::new(kind, format!("S3 answers {}{reason}{advice}", format!("{} {code}", status.as_u16()).trim_end()))
+    io::Error::new(
+        kind,
+        format!("S3 responds with {}{reason}{advice}", format!("{} {code}", status.as_u16()).trim_end()),
+    )
 }
 
 #[cfg(test)]
@@ -225,7 +228,7 @@ mod tests {
         let body =
             format!("<Code>InvalidRequest</Code><Message>Content-MD5 is\nrequired {token} \x1b</Message><X>key</X>");
         let error = refusal(StatusCode::BAD_REQUEST, &body);
-        assert_eq!(error.to_string(), "S3 answers 400 InvalidRequest (Content-MD5 is required … …)");
+        assert_eq!(error.to_string(), "S3 responds with 400 InvalidRequest (Content-MD5 is required … …)");
         assert_eq!(refusal(StatusCode::SERVICE_UNAVAILABLE, "<Code>SlowDown</Code>").kind(), ErrorKind::ResourceBusy);
     }
 }

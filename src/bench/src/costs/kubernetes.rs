@@ -175,7 +175,7 @@ impl ApiServer {
         }
         ensure!(
             head.status.is_success(),
-            "kube-apiserver answers {method} {path} with {}: {:?}",
+            "kube-apiserver responds to {method} {path} with {}: {:?}",
             head.status,
             String::from_utf8_lossy(&response[..response.len().min(500)])
         );

@@ -71,7 +71,7 @@ impl Step {
     /// Why the step is not carried, apart from its latency.
     fn trouble(&self) -> Option<String> {
         match self.run.refused.values().sum::<u64>() {
-            0 if self.run.operations == 0 => Some("no call is answered".to_owned()),
+            0 if self.run.operations == 0 => Some("no call is served".to_owned()),
             0 if self.watch_lag < WATCH_LAG_MAX => None,
             0 => Some(format!("watchers are {:.1} s late", self.watch_lag.as_secs_f64())),
             refused => Some(format!("{refused} calls are refused")),
@@ -281,7 +281,7 @@ async fn compact(trial: &Trial<'_>, length: Duration) -> anyhow::Result<Instant>
 /// Returns the revision of the put.
 async fn put(channel: &mut Channel, key: String) -> anyhow::Result<i64> {
     let response = channel.call(Rpc::Put, &pb::PutRequest { key: key.into(), ..Default::default() }).await?;
-    Ok(pb::PutResponse::decode(response)?.header.context("an answer without a header")?.revision)
+    Ok(pb::PutResponse::decode(response)?.header.context("a response without a header")?.revision)
 }
 
 #[cfg(test)]

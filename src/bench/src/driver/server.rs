@@ -196,7 +196,7 @@ impl MeasuredServer {
                 Ok(Ok(Some(()))) => return Ok(()),
                 Ok(Ok(None)) => bail!("{} does not have the key {key:?} that it had acknowledged", self.kind.name()),
                 _ if started.elapsed() > PATIENCE => {
-                    bail!("{} does not answer; its output is in {}", self.kind.name(), self.output.display());
+                    bail!("{} does not respond; its output is in {}", self.kind.name(), self.output.display());
                 }
                 _ => thread::sleep(Duration::from_millis(1)),
             }

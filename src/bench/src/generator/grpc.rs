@@ -304,7 +304,7 @@ impl Channel {
         let trailers = body.trailers().await?.unwrap_or(head.headers);
         check_status(&trailers)?;
         if response.len() < MESSAGE_PREFIX_BYTES {
-            return Err(CallError::Broken("an answer without a message".to_owned()));
+            return Err(CallError::Broken("a response without a message".to_owned()));
         }
         response.advance(MESSAGE_PREFIX_BYTES);
         Ok(response)
@@ -402,6 +402,6 @@ fn check_status(headers: &HeaderMap) -> Result<(), CallError> {
                 .map(|text| String::from_utf8_lossy(text.as_bytes()).into_owned())
                 .unwrap_or_default(),
         }),
-        None => Err(CallError::Broken("an answer without a gRPC status".to_owned())),
+        None => Err(CallError::Broken("a response without a gRPC status".to_owned())),
     }
 }

@@ -453,7 +453,7 @@ fn monitor(run: &RunState, reactors: &[ReactorHandle]) -> anyhow::Result<Measure
     while !all_ended() {
         interrupt::check()?;
         if end.elapsed() > STOP_GRACE {
-            bail!("some calls had no answer {} s after the end of the measurement", STOP_GRACE.as_secs());
+            bail!("some calls had no response {} s after the end of the measurement", STOP_GRACE.as_secs());
         }
         thread::sleep(Duration::from_millis(1));
     }

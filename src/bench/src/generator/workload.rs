@@ -494,7 +494,7 @@ fn compare_mod_revision(key: Bytes, result: compare::CompareResult, revision: i6
 }
 
 fn decode<M: prost::Message + Default>(response: Bytes) -> Result<M, CallError> {
-    M::decode(response).map_err(|error| CallError::Broken(format!("an answer that cannot be decoded: {error}")))
+    M::decode(response).map_err(|error| CallError::Broken(format!("a response that cannot be decoded: {error}")))
 }
 
 fn missing(key: &[u8]) -> CallError {

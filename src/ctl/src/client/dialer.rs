@@ -28,7 +28,7 @@ const EXPLANATION_LIMIT: Duration = Duration::from_secs(1);
 const AT_PEER_PORT: &str = "this port is for other members (--listen-peer-urls); clients use another one, usually 2379";
 
 /// The end of the reason if a server accepts a connection and does not respond.
-pub const NO_RESPONSE: &str = "no answer";
+pub const NO_RESPONSE: &str = "no response";
 
 /// The result of asking for a page.
 pub struct PageVisit {

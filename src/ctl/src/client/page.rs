@@ -60,7 +60,7 @@ impl Page {
     pub fn into_content(self) -> Result<String, String> {
         match self.status() {
             200 => Ok(self.body),
-            _ => Err(format!("the server answered {}", self.status)),
+            _ => Err(format!("the server responded with {}", self.status)),
         }
     }
 }

@@ -41,7 +41,7 @@ pub async fn examine(rt: &Rt, connecting: impl Future<Output = Result<Connection
     let asked = timeout(&**rt, LIMIT, asking).await;
     let cause = match asked {
         Err(_) if is_connected => {
-            "it accepts connections, but answers nothing: it hangs, or it has started and waits for its cluster".into()
+            "it accepts connections, but does not respond: it hangs, or it has started and waits for its cluster".into()
         }
         Ok(Some(Err(status))) if status.message() == Error::NoLeader.message() => {
             "the member has no leader: it reaches less than a majority of the voters, or they are electing one".into()

@@ -110,7 +110,7 @@ async fn of_cluster(
         Ok(page) if page.status() == 200 => {
             let usage = serde_json::from_str(&page.body);
             return Ok((
-                usage.map_err(|error| Failure::error(format!("the member's answer is not valid: {error}")))?,
+                usage.map_err(|error| Failure::error(format!("the member's response is not valid: {error}")))?,
                 status,
             ));
         }

@@ -145,7 +145,7 @@ async fn check_health(rt: &Rt, options: &GlobalOptions, member: &Member) -> Resu
     let client = GrpcClient::start(rt, options, &member.client_ur_ls).await?;
     let status = status_of(&client).await?;
     if status.header.is_none_or(|header| header.member_id != member.id) {
-        return Err(Failure::error("another member answers at its client URL"));
+        return Err(Failure::error("another member responds at its client URL"));
     }
     if !status.errors.is_empty() {
         return Err(Failure::error(status.errors.join(", ")));

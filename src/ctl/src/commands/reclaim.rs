@@ -110,7 +110,7 @@ async fn unless_stuck<T>(client: &GrpcClient, call: impl Future<Output = Result<
 fn reason(error: CallError) -> String {
     match error {
         CallError::Status(status) => status.message().to_owned(),
-        CallError::TimedOut(reason) => reason.unwrap_or_else(|| "no answer in time".into()),
+        CallError::TimedOut(reason) => reason.unwrap_or_else(|| "no response in time".into()),
     }
 }
 
@@ -134,7 +134,7 @@ impl ClusterCalls for UsersCalls<'_> {
         let client = self.client_of(member).await?;
         let mut status = status_of(&client).await.map_err(reason)?;
         if status.header.is_none_or(|header| header.member_id != member.id) {
-            return Err(format!("another member answers at {}", member.client_ur_ls.join(",")));
+            return Err(format!("another member responds at {}", member.client_ur_ls.join(",")));
         }
         // Before 3.6, etcd tells its quota only as a metric.
         if status.db_size_quota == 0
@@ -252,8 +252,8 @@ fn refused(refusal: Refusal) -> Failure {
             "there is an alarm CORRUPT, so nothing was changed: `doctor --hashes` finds the member to replace".into()
         }
         Refusal::Absent(member, why) => format!(
-            "{} does not answer ({why}), and a defragmentation could cost the quorum, so nothing was changed: start or \
-             remove that member first",
+            "{} does not respond ({why}), and a defragmentation could cost the quorum, so nothing was changed: start \
+             or remove that member first",
             member.name
         ),
     }))

@@ -79,7 +79,7 @@ impl Asker<'_> {
             Ok(call(connection).await?.into_inner())
         };
         let called = timeout(&**self.rt, limit, Box::pin(calling)).await;
-        called.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")))
+        called.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time")))
     }
 
     /// Reads a page with the user's certificate.

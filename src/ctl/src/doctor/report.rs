@@ -43,10 +43,10 @@ impl Report<'_> {
         };
         let what = if facts.is_listed { "members" } else { "endpoints" };
         match responding {
-            0 => "no member answers.".into(),
-            1 if all == 1 && facts.is_listed => format!("the only member answers, and {leader}."),
-            1 => format!("1 of {all} {what} answers, and {leader}."),
-            _ => format!("{responding} of {all} {what} answer, and {leader}."),
+            0 => "no member responds.".into(),
+            1 if all == 1 && facts.is_listed => format!("the only member responds, and {leader}."),
+            1 => format!("1 of {all} {what} responds, and {leader}."),
+            _ => format!("{responding} of {all} {what} respond, and {leader}."),
         }
     }
 
@@ -167,7 +167,7 @@ fn state(member: &MemberFacts) -> &'static str {
         Err(Absence::NotStarted | Absence::Silent) if member.has_peer_port => "waits",
         Err(Absence::NotStarted) => "not started",
         Err(Absence::Silent) => "hangs",
-        Err(Absence::Unreachable(_)) => "no answer",
+        Err(Absence::Unreachable(_)) => "no response",
     }
 }
 

@@ -87,7 +87,7 @@ impl ServiceClient {
         });
         let response = response.await?;
         let pairs = response.kvs.into_iter().map(KeyValue::decode).collect::<Result<Vec<_>, _>>();
-        let pairs = pairs.map_err(|error| ServiceError::Failed(format!("the answer is not a key-value: {error}")))?;
+        let pairs = pairs.map_err(|error| ServiceError::Failed(format!("the response is not a key-value: {error}")))?;
         Ok((pairs, response.header.map_or(0, |header| header.revision)))
     }
 

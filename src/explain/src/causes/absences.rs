@@ -167,7 +167,7 @@ fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
         }
         Some(Failure::Name) => (Cause::UnresolvedName, format!("{by} could not connect to {name}{time}.")),
         Some(Failure::Closed) => (Cause::MemberUnreachable, format!("{by} lost the connection to {name}{time}.")),
-        _ => (Cause::MemberUnreachable, format!("{by} got no answer from {name}{time}.")),
+        _ => (Cause::MemberUnreachable, format!("{by} got no response from {name}{time}.")),
     };
     let member = &night.members[about];
     let began = member.events.first().map(|first| first.at).filter(|first| *first > from - 2 * SECOND);

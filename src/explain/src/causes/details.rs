@@ -70,7 +70,7 @@ pub fn name(text: &str) -> Option<Detail> {
     let (name, server) = (host.unwrap_or("in the peer URL"), server.map_or(String::new(), |at| format!(" {at}")));
     let is_silent = ["timeout", "unreachable", "refused", "misbehaving"].iter().any(|word| text.contains(word));
     if is_silent && !text.contains("no such host") {
-        let what = format!("The name {name} does not resolve: the DNS server{server} gives no answer.");
+        let what = format!("The name {name} does not resolve: the DNS server{server} gives no response.");
         let hosts = "Entries in /etc/hosts make the members independent of it.";
         return detail(
             Cause::UnresolvedName,

@@ -66,13 +66,13 @@ impl Silence {
             }
             Some(end) => unreachable(
                 format!(
-                    "{role}{name} did not answer for about {}. Its log has no line of that time.",
+                    "{role}{name} did not respond for about {}. Its log has no line of that time.",
                     span(end - from)
                 ),
                 "Whether it was paused or partitioned, and whether lines of its log are missing.",
             ),
             None => unreachable(
-                format!("{role}{name} stopped answering, and has logged nothing since."),
+                format!("{role}{name} stopped responding, and has logged nothing since."),
                 "Whether it is paused, its machine is gone, or its log was only cut off.",
             ),
         };

@@ -266,7 +266,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         Exit::Failed(Ending::Removed) if most_believe_a_removal(night) => {
             let what =
                 format!("{name} exited as if it had been removed. Most members did so, but no log shows a removal.");
-            fault(Cause::MemberCrashed, what).doubting("Who answered at the peer URLs.")
+            fault(Cause::MemberCrashed, what).doubting("Who responded at the peer URLs.")
         }
         Exit::Failed(Ending::Removed) => {
             let began = start.map_or(down.from - RESTART, |(_, event)| event.at);

@@ -355,7 +355,7 @@ fn foreign_cluster(night: &Night, lines: &Lines<'_>) -> Trouble {
     let asks = |event: &Event| event.text.contains("request sent") || event.text.contains("dial");
     let first = night.name(lines[0].0.member);
     let (members, gravity, what) = if !replaced.is_empty() {
-        let what = format!("At the peer URL of {} answers a member of another cluster.", names(night, &replaced));
+        let what = format!("A member of another cluster responds at the peer URL of {}.", names(night, &replaced));
         (replaced, Gravity::Fault, what)
     } else if !strangers.is_empty() {
         let what =

@@ -86,7 +86,7 @@ fn a_name_that_does_not_resolve_is_no_cut_network() {
     let night = night_with([probes.collect(), others.to_vec(), alone(2, 60.0)].concat());
     assert_says(
         &night,
-        &["Likely cause: a DNS failure", "the DNS server 192.0.2.10:53 gives no answer"],
+        &["Likely cause: a DNS failure", "the DNS server 192.0.2.10:53 gives no response"],
         &["partitioned from ash and birch"],
     );
 
@@ -279,7 +279,7 @@ fn errors_are_named_whichever_message_has_them() {
         (
             "lookup db.example on 192.0.2.10:53: server misbehaving",
             Cause::UnresolvedName,
-            "the DNS server 192.0.2.10:53 gives no answer",
+            "the DNS server 192.0.2.10:53 gives no response",
         ),
         ("open /data/0.tmp: too many open files", Cause::FileLimit, "LimitNOFILE"),
     ] {

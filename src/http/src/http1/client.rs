@@ -95,7 +95,7 @@ async fn tunnel(stream: BoxStream, proxy: &Proxy, server: &str) -> io::Result<Bo
         let response = sender.send_request(request).await.map_err(|error| failure(&error))?;
         if !response.status().is_success() {
             return Err(io::Error::other(format!(
-                "it answers {} for {server}: check the proxy's URL and rules",
+                "it responds with {} for {server}: check the proxy's URL and rules",
                 response.status()
             )));
         }
@@ -185,7 +185,7 @@ mod tests {
             assert_eq!(through_proxy(response).as_deref(), Ok("hello"), "{response}");
         }
         let refused = through_proxy("HTTP/1.1 407 Who\r\nContent-Length: 9\r\n\r\n").unwrap_err();
-        assert!(refused.starts_with("it answers 407 Proxy Authentication Required for h:443"), "{refused}");
+        assert!(refused.starts_with("it responds with 407 Proxy Authentication Required for h:443"), "{refused}");
         assert!(through_proxy("SSH-2.0\r\n").unwrap_err().contains("invalid HTTP"));
     }
 }

@@ -104,7 +104,7 @@ pub(super) async fn whole(response: Response<Incoming>, limit_bytes: usize) -> i
     match Limited::new(body, limit_bytes).collect().await {
         Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
         Err(error) if error.is::<LengthLimitError>() => {
-            Err(io::Error::other(format!("the answer has more than {limit_bytes} bytes")))
+            Err(io::Error::other(format!("the response has more than {limit_bytes} bytes")))
         }
         Err(error) => Err(failure(&*error)),
     }

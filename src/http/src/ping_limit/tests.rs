@@ -135,7 +135,7 @@ fn a_client_that_pings_too_often_gets_goaway_and_its_connection_ends() {
         assert_eq!(connection.ends_after(Duration::from_secs(4)), Some(4), "the first and three more");
         let written = &connection.limit.inner.written;
         let goaway = [&[0, 0, 22, 7, 0, 0, 0, 0, 0], &[0, 0, 0, 1][..], &[0, 0, 0, 0xb], b"too_many_pings"].concat();
-        assert_eq!(written[3 * PING_ACK.len()..], goaway, "after the answers to the others");
+        assert_eq!(written[3 * PING_ACK.len()..], goaway, "after the responses to the others");
         assert!(!connection.receive(PING_FRAME), "it stays so");
     }
 }

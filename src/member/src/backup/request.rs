@@ -28,7 +28,7 @@ const PIECE_BYTES: u64 = 1 << 20;
 pub enum SnapshotRequestError {
     /// The member has not opened the request, or has stopped writing.
     #[error(
-        "the member does not answer: it is still starting, or is busy with another backup. Try \
+        "the member does not respond: it is still starting, or is busy with another backup. Try \
          again later, stop it first, or use `quoratectl snapshot save`"
     )]
     NoResponse,

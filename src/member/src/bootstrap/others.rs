@@ -65,9 +65,9 @@ pub async fn members(rt: &Rt, url: &str, limit: Duration) -> Result<ClusterListi
     let (status, headers, body) = get(rt, url, "/members", limit).await?;
     let strange = |why: &str| format!("GET {url}/members: {why} (status {status})");
     let mut members: Vec<StoredMember> = serde_json::from_slice(&body)
-        .map_err(|error| strange(&format!("the answer is no list of members: {error}")))?;
+        .map_err(|error| strange(&format!("the response is no list of members: {error}")))?;
     let id = headers.get(CLUSTER_ID).and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
-    let id = ClusterId(id.ok_or_else(|| strange("the answer names no cluster"))?);
+    let id = ClusterId(id.ok_or_else(|| strange("the response names no cluster"))?);
     members.sort_by_key(|member| member.id);
     members.dedup_by_key(|member| member.id);
     if members.is_empty() {

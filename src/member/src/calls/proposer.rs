@@ -171,7 +171,7 @@ impl Proposer {
         let outcome = self.submit(request.id, conditions, self.rt.mono_now(), ProposalBody::Request(data)).await?;
         match outcome.result? {
             Response::V2(response) => Ok(response),
-            response => unreachable!("the answer to a request about v2 keys is {response:?}"),
+            response => unreachable!("the response to a request about v2 keys is {response:?}"),
         }
     }
 

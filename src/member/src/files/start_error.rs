@@ -139,7 +139,7 @@ impl StartError {
                 "compare the versions in `quoratectl endpoint status --cluster` with `quorate --version`"
             }
             Self::TooManyLearners => {
-                "promote or remove a learner, or raise --max-learners. A standby counts as a learner while it does not answer"
+                "promote or remove a learner, or raise --max-learners. A standby counts as a learner while it does not respond"
             }
             _ => return None,
         })

@@ -311,7 +311,7 @@ impl Reconfigurer {
                 );
                 Ok(members)
             }
-            other => unreachable!("a membership change is answered with the members, not with {other:?}"),
+            other => unreachable!("the response to a membership change has the members, not {other:?}"),
         }
     }
 }

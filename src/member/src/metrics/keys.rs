@@ -42,7 +42,7 @@ impl KeyMetrics {
                 "Keys and values that were put since this member's start, in bytes.",
             ),
             deletes: counter("etcd_mvcc_delete_total", "Deletes applied by this member."),
-            txns: counter("etcd_mvcc_txn_total", "Transactions of more than one operation, answered by this member."),
+            txns: counter("etcd_mvcc_txn_total", "Transactions of more than one operation, served by this member."),
             ranges: counter("etcd_mvcc_range_total", "Ranges read by this member."),
             current_revision: gauge("etcd_debugging_mvcc_current_revision", "The store's revision."),
             compact_revision: gauge("etcd_debugging_mvcc_compact_revision", "The last compacted revision."),

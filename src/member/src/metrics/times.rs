@@ -243,7 +243,7 @@ impl RequestTimes {
         let fine = || prometheus::exponential_buckets(0.0001, 2.0, 20);
         let served = histograms(
             "etcd_server_request_duration_seconds",
-            "Time until a request is answered, for each type.",
+            "Time until a request is served, for each type.",
             prometheus::exponential_buckets(0.001, 2.0, 14),
             &["type", "success"],
         );

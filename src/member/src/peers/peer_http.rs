@@ -42,7 +42,7 @@ pub enum PeerHttpCause {
     #[error("the path cannot be used: {0}")]
     Path(#[from] http::uri::InvalidUri),
     /// The response is longer than any member's response should be.
-    #[error("the answer is longer than {RESPONSE_BYTES_MAX} bytes")]
+    #[error("the response is longer than {RESPONSE_BYTES_MAX} bytes")]
     ResponseTooLong,
 }
 

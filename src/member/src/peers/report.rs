@@ -191,7 +191,7 @@ impl Report {
 pub async fn ask_at(rt: &Rt, url: &str, question: &Question, limit: Duration) -> Result<Report, String> {
     match peer_http::call(rt, url, Method::GET, "/version", question.headers(), Bytes::new(), limit).await {
         Ok((StatusCode::OK, headers, body)) => Ok(Report::of(&headers, &body)),
-        Ok((status, ..)) => Err(format!("it answers with status {status}")),
+        Ok((status, ..)) => Err(format!("it responds with status {status}")),
         Err(error) => Err(error.to_string()),
     }
 }

@@ -155,7 +155,7 @@ impl Voter {
     fn turn(&mut self, id: u64, output: &mut String) {
         assert!(self.running.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop())).is_pending());
         self.waiting.retain(|number, response| {
-            response.try_recv().map(|result| writeln!(output, "    n{id} answers read {number}: {result:?}")).is_err()
+            response.try_recv().map(|result| writeln!(output, "    n{id} serves read {number}: {result:?}")).is_err()
         });
         while !self.hangs
             && let Ok(message) = self.from_raft.try_recv()

@@ -102,7 +102,7 @@ impl V2Readers {
             Some(report) => {
                 Err(format!("is an etcd {} without v2", report.release.as_deref().unwrap_or("of an unknown version")))
             }
-            None => Err("does not answer, and might be an etcd 3.6 or later without v2".to_owned()),
+            None => Err("does not respond, and might be an etcd 3.6 or later without v2".to_owned()),
         }
     }
 

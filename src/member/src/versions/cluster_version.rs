@@ -182,7 +182,7 @@ impl VersionMonitor {
 
     async fn ask(&self, url: &str) -> Result<String, String> {
         let report = report::ask_at(&self.rt, url, &Question::Release, self.request_timeout).await?;
-        report.release.ok_or_else(|| "its answer names no version".to_owned())
+        report.release.ok_or_else(|| "its response names no version".to_owned())
     }
 }
 

@@ -234,6 +234,6 @@ mod tests {
         for number in 0..100 {
             cache.add(name(number), large.clone(), range("a", ""), cache.write_count(), START);
         }
-        assert!(cache.bytes <= BYTES_MAX && cache.len() > 60, "{} answers", cache.len());
+        assert!(cache.bytes <= BYTES_MAX && cache.len() > 60, "{} responses", cache.len());
     }
 }

@@ -203,7 +203,7 @@ async fn first_message(response: Response<ResponseBody>, bytes_max: usize) -> Re
         return Err(status);
     }
     if !is_grpc(response.headers()) {
-        return Err(Status::unavailable(format!("a member answered with HTTP status {}", response.status())));
+        return Err(Status::unavailable(format!("a member responded with HTTP status {}", response.status())));
     }
     let mut body = pin!(response.into_body());
     let (mut message, mut joined) = (Bytes::new(), BytesMut::new());

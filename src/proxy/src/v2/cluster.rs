@@ -111,7 +111,7 @@ impl Cluster {
         let request = Request::get("/members").header(http::header::HOST, url.authority()).body(Full::default());
         let response = self.transport.send(&url, request.map_err(|error| error.to_string())?).await?;
         if !response.status().is_success() {
-            return Err(format!("the member answered {}", response.status()));
+            return Err(format!("the member responded with {}", response.status()));
         }
         let body = Limited::new(response.into_body(), LIST_BYTES_MAX).collect().await;
         let body = body.map_err(|error| error.to_string())?.to_bytes();

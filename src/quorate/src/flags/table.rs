@@ -353,7 +353,7 @@ const MENDING: &[Flag] = &[
     flag("auto-join-instance", Text, "", "Identifier of this instance, such as the UID of its pod. With --auto-join, a removed member joins again when the identifier changes."),
     flag("desired-state-file", Text, "", "Path to a JSON file that declares the members, the users and the disaster recovery steps. The member reloads the file while it runs."),
     flag("auto-promote", Bool, "false", "Promote this learner to a voter once it has caught up. The default is the value of --auto-join."),
-    flag("standby", Bool, "false", "Keep this learner as a standby. It is never promoted automatically, does not count towards --max-learners, and answers health checks."),
+    flag("standby", Bool, "false", "Keep this learner as a standby. It is never promoted automatically, does not count towards --max-learners, and responds to health checks."),
     flag("peer-secret-file", Text, "", "Path to a file with a secret of at least 16 bytes that all members share. While authentication is enabled, peers without verified certificates need it for --auto-repair, --auto-join and --auto-promote. The default is root's password in the desired state."),
 ];
 
@@ -627,7 +627,7 @@ const UNSAFE: &[Flag] = &[
         "force-new-cluster",
         Bool,
         "false",
-        "Force a new cluster with this member alone, for disaster recovery after quorum loss. All other members are removed, and uncommitted entries are discarded. No effect while a quorum answers, or if the last start had this flag too.",
+        "Force a new cluster with this member alone, for disaster recovery after quorum loss. All other members are removed, and uncommitted entries are discarded. No effect while a quorum responds, or if the last start had this flag too.",
     ),
     flag(
         "bump-revision",

@@ -41,7 +41,7 @@ pub async fn check_response(
             );
             Err(CallError::Refused(text))
         }
-        status => Err(CallError::Refused(format!("answered {status}: {text}"))),
+        status => Err(CallError::Refused(format!("responded with {status}: {text}"))),
     }
 }
 

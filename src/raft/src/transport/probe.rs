@@ -106,7 +106,7 @@ async fn ask(peer: &Peer, kept: &mut Option<Connection>) -> Result<ProbeResponse
     let (received, round_trip) = (rt.wall_now(), rt.mono_now().since(started));
     match (head.status, parse_response(&text)) {
         (StatusCode::OK, Some(theirs_ns)) => Ok(ProbeResponse { round_trip, theirs_ns, received }),
-        (status, _) => Err(CallError::Refused(format!("answered {status}: {text}"))),
+        (status, _) => Err(CallError::Refused(format!("responded with {status}: {text}"))),
     }
 }
 

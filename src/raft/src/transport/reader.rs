@@ -198,7 +198,7 @@ async fn dial(peer: &Peer, kind: StreamKind) -> Result<(Connection, Incoming), O
                     let theirs = headers::text(&head.headers, &headers::CLUSTER_ID).unwrap_or("");
                     return Err(OpenStreamError::OtherCluster(theirs.to_owned()));
                 }
-                Err(CallError::Refused(format!("the peer answered {status}: {text}")).into())
+                Err(CallError::Refused(format!("the peer responded with {status}: {text}")).into())
             }
         }
     }

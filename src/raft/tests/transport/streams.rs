@@ -121,8 +121,8 @@ fn an_unknown_sender_gets_responses_by_post() {
         assert_eq!(joiner.transport.active_since(leader.id), None);
         let responses: Vec<_> = (1..=20).map(|commit| heartbeat(&joiner, &leader, commit)).collect();
         joiner.transport.send(responses.clone());
-        let arrived =
-            leader.until("20 answers", |told| (told.messages.len() == 20).then(|| std::mem::take(&mut told.messages)));
+        let arrived = leader
+            .until("20 responses", |told| (told.messages.len() == 20).then(|| std::mem::take(&mut told.messages)));
         let mut arrived = arrived.await;
         // Posts may overtake each other.
         arrived.sort_by_key(raftpb::Message::commit);
@@ -134,7 +134,7 @@ fn an_unknown_sender_gets_responses_by_post() {
         leader.until_read_by(&joiner).await;
         assert!(joiner.transport.status()[&leader.id].is_member);
         joiner.transport.send(vec![responses[0].clone()]);
-        leader.until("an answer by stream", |told| told.messages.pop()).await;
+        leader.until("a response by stream", |told| told.messages.pop()).await;
     });
 }
 

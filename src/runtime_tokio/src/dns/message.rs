@@ -215,7 +215,7 @@ pub(super) mod tests {
         for other in &others {
             assert_eq!(read_response(&query, &response(other, 3, &[])), None);
         }
-        assert_eq!(read_response(&query, &query), None, "a query is no answer");
+        assert_eq!(read_response(&query, &query), None, "a query is no response");
         let upper = write_query(7, &NAME.to_uppercase()).unwrap();
         assert_eq!(read_response(&query, &response(&upper, 3, &[])), Some(DnsResponse::NoSuchName));
     }

@@ -63,7 +63,7 @@ fn names_in_hosts(hosts: &str, address: IpAddr) -> Vec<String> {
 async fn ask_for_names(settings: &DnsSettings, address: IpAddr, id: u16) -> io::Result<Vec<String>> {
     match ask_all(settings, &write_reverse_query(id, address), &address.to_string()).await? {
         DnsResponse::Names(names) => Ok(names),
-        _ => unreachable!("an answer has the type of its query"),
+        _ => unreachable!("a response has the type of its query"),
     }
 }
 
@@ -86,7 +86,7 @@ async fn lookup(settings: &DnsSettings, name: &str, random: &impl Fn() -> u64) -
         let Some(query) = write_query(random() as u16, &candidate) else { continue };
         match ask_all(settings, &query, name).await {
             Ok(DnsResponse::Records(records)) => return Ok(records),
-            Ok(_) => unreachable!("an answer has the type of its query"),
+            Ok(_) => unreachable!("a response has the type of its query"),
             Err(error) => failure = error,
         }
     }

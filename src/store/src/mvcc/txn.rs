@@ -268,7 +268,7 @@ impl TxnExecution {
                     None => return Ok(None),
                 }
             } else {
-                let level = self.levels.last_mut().expect("a transaction remains until it is answered");
+                let level = self.levels.last_mut().expect("a transaction remains until it has its response");
                 match level.ops.next().map(|op| op.request) {
                     Some(Some(Request::RequestRange(request))) => {
                         let (response, looked_at) = writes.range(state, request)?;
@@ -299,7 +299,7 @@ impl TxnExecution {
                     }
                 }
             };
-            let level = self.levels.last_mut().expect("an answered operation belongs to a transaction");
+            let level = self.levels.last_mut().expect("a finished operation belongs to a transaction");
             level.response.responses.push(ResponseOp { response });
             if is_spent {
                 return Ok(None);

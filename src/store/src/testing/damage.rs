@@ -293,7 +293,7 @@ fn a_damaged_value_is_reported_and_other_rows_stay_readable() {
     let view = store.reader().view();
     let get = |key: &'static str| view.range(&RangeRequest { key: key.into(), ..RangeRequest::default() });
     assert_eq!(get("key-18").expect("undamaged").kvs.len(), 1);
-    let Err(ReadError::Damaged(error)) = get("key-19") else { panic!("a damaged value was answered") };
+    let Err(ReadError::Damaged(error)) = get("key-19") else { panic!("a damaged value was returned") };
     let text = error.to_string();
     assert!(
         text.starts_with("member/snap/db: damaged: table key, row 61.0: checksum mismatch in 71 bytes at offset "),

@@ -143,7 +143,7 @@ fn show_txn(response: &TxnResponse, indent: &str) -> String {
     let mut out = format!("{indent}rev={} {branch}\n", revision(response.header.as_ref()));
     let deeper = format!("{indent}  ");
     for op in &response.responses {
-        out += &match op.response.as_ref().expect("an answer") {
+        out += &match op.response.as_ref().expect("a response") {
             OpResponse::ResponseRange(response) => format!("{deeper}range\n{}", show_range(response, &deeper)),
             OpResponse::ResponsePut(response) => format!("{deeper}put\n{}", show_put(response, &deeper)),
             OpResponse::ResponseDeleteRange(response) => format!("{deeper}del\n{}", show_delete(response, &deeper)),

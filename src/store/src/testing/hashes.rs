@@ -179,7 +179,7 @@ fn run_script(script: &str, mut jobs: impl FnMut(&mut TestBench)) {
                 continue;
             }
             _ => {
-                let (_, expected) = line.split_once(" = ").expect("an answer");
+                let (_, expected) = line.split_once(" = ").expect("a response");
                 assert_eq!(ask(&bench, number(words[1])), expected, "{line}");
                 continue;
             }

@@ -40,12 +40,12 @@ const RULES: [(&str, Rule, &str); 11] = [
     (
         "compacted-revision",
         compacted_revision,
-        "After this error, read the keys again and go on from the revision of that answer.",
+        "After this error, read the keys again and go on from the revision of that response.",
     ),
     (
         "never-watched-again",
         never_watched_again,
-        "A watch can end at any time. Then read the keys, and watch from the revision after that answer.",
+        "A watch can end at any time. Then read the keys, and watch from the revision after that response.",
     ),
     (
         "skipped-changes",
@@ -55,7 +55,7 @@ const RULES: [(&str, Rule, &str); 11] = [
     (
         "future-revision",
         future_revision,
-        "Read the keys again when the revision in an answer goes back, or always restore with --bump-revision and --mark-compacted.",
+        "Read the keys again when the revision in a response goes back, or always restore with --bump-revision and --mark-compacted.",
     ),
     (
         "stale-watch",
@@ -65,12 +65,12 @@ const RULES: [(&str, Rule, &str); 11] = [
     (
         "stale-read",
         stale_read,
-        "Read linearizably, or ignore an answer whose revision is older than one that you have seen.",
+        "Read linearizably, or ignore a response whose revision is older than one that you have seen.",
     ),
     (
         "dead-lease",
         dead_lease,
-        "When a renewal is answered with TTL 0, or none is answered in time, get a new lease and put the keys again.",
+        "When a renewal gets TTL 0, or none is served in time, get a new lease and put the keys again.",
     ),
     (
         "written-twice",
@@ -145,7 +145,7 @@ fn seconds(time: Duration) -> String {
 fn why(call: &Call) -> String {
     match &call.end {
         End::Failed(error) => cut(&error.escape_debug().to_string(), 120),
-        _ => "no answer".to_owned(),
+        _ => "no response".to_owned(),
     }
 }
 
@@ -322,7 +322,7 @@ fn written_twice(journal: &Journal) -> Option<(Duration, String)> {
         let is_unique = values.len() == puts().count() && values.len() > 1;
         // A key with a lease goes away by itself.
         (is_unique && again.at > lost.at && second.key != first.key && first.lease == 0).then(|| {
-            let what = format!("Its write of {} took effect, and the answer was lost.", first.key);
+            let what = format!("Its write of {} took effect, and the response was lost.", first.key);
             (again.at, format!("{what} It wrote the same value again as {}, so it is there twice.", second.key))
         })
     })
@@ -336,7 +336,7 @@ fn waits_for_itself(journal: &Journal) -> Option<(Duration, String)> {
         let is_stuck = repeats.len() >= REPEATS_MIN && repeats.iter().all(|call| call.comparison_failed);
         (is_stuck && journal.reads_since(lost.ended_at, key).next().is_none()).then(|| {
             let what = format!(
-                "Its transaction on {key} took effect, and the answer was lost. It tried {} times more",
+                "Its transaction on {key} took effect, and the response was lost. It tried {} times more",
                 repeats.len()
             );
             (lost.ended_at, what + ", failed on its own write each time, and never read the key.")

@@ -208,7 +208,7 @@ fn calls(journal: &Journal, began: Duration) -> Recovery {
             None => failed.effect.reads.is_empty() || key_of(call).is_some(),
         };
         if !activities.values().flatten().any(|call| call.at > failed.at && works(call) && makes_up(call)) {
-            return Err(format!("Its {} failed, and no later call of that kind was answered.", described(failed)));
+            return Err(format!("Its {} failed, and no later call of that kind was served.", described(failed)));
         }
     }
     Ok(is_hit)

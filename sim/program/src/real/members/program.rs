@@ -63,7 +63,7 @@ impl Members {
                 };
                 if timeout(WAIT, losing).await.is_err() {
                     guest.journal().loses_response = false;
-                    note(&format!("The program made no write of the v3 API in {WAIT:?}, so no answer was lost."));
+                    note(&format!("The program made no write of the v3 API in {WAIT:?}, so no response was lost."));
                 }
             }
             ProgramDeed::IsolateMember => {

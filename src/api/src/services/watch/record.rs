@@ -49,7 +49,7 @@ impl WatchRecord {
         for response in responses {
             match response {
                 HubResponse::Created { watch_id, .. } => {
-                    let (watched, span) = self.asked.pop_front().expect("the hub answers each request once");
+                    let (watched, span) = self.asked.pop_front().expect("the hub responds to each request once");
                     watches.insert(*watch_id, watched, api.user_name());
                     self.spans.extend(span.map(|span| (*watch_id, span)));
                 }

@@ -173,7 +173,7 @@ impl<'a> Members<'a> {
             // Otherwise one member would count twice, for example if all advertise `localhost`.
             match member.id.is_none_or(|id| id == page.member_id) {
                 true => Ok(page),
-                false => Err(Trouble::Other("another member answers at its address".to_owned())),
+                false => Err(Trouble::Other("another member responds at its address".to_owned())),
             }
         };
         let counts = self
@@ -222,7 +222,7 @@ fn trouble(error: CallError) -> Trouble {
             Trouble::Other(status.message().to_owned())
         }
         CallError::Status(status) => Trouble::Other(status_text(&status)),
-        CallError::TimedOut(reason) => Trouble::Other(reason.unwrap_or_else(|| "no answer in time".to_owned())),
+        CallError::TimedOut(reason) => Trouble::Other(reason.unwrap_or_else(|| "no response in time".to_owned())),
     }
 }
 

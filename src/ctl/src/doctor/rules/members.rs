@@ -66,18 +66,18 @@ fn why(absence: &Absence) -> &str {
     match absence {
         Absence::NotStarted => "it has not started",
         Absence::Unreachable(reason) => reason,
-        Absence::Silent => "it accepts connections, but answers nothing",
-        Absence::Foreign => "a member of another cluster answers there",
+        Absence::Silent => "it accepts connections, but does not respond",
+        Absence::Foreign => "a member of another cluster responds there",
         Absence::Mending { is_repair: true } => "it is repairing its database",
         Absence::Mending { is_repair: false } => "it has no usable log, and asks to join",
     }
 }
 
 fn nothing_responds(endpoint: &MemberFacts) -> Finding {
-    let absence = endpoint.looks.as_ref().expect_err("no member answers");
+    let absence = endpoint.looks.as_ref().expect_err("no member responds");
     let advice = match absence {
         Absence::Silent => {
-            "It hangs, or it is an etcd that has started without a quorum. Such an etcd answers at its peer URL: give \
+            "It hangs, or it is an etcd that has started without a quorum. Such an etcd responds at its peer URL: give \
              that as the endpoint."
         }
         Absence::Mending { .. } => {
@@ -103,7 +103,7 @@ fn no_quorum(facts: &Facts) -> Finding {
     let mending: Vec<String> = facts.voters().filter(is_mending).map(MemberFacts::name).collect();
     let full = facts.voters().filter(|member| member.look().is_some_and(Look::has_stepped_aside)).count();
     let mut text = match running < needed {
-        _ if !facts.is_listed => "No member that answers has a leader, so they cannot serve.".to_owned(),
+        _ if !facts.is_listed => "No member that responds has a leader, so they cannot serve.".to_owned(),
         true if !mending.is_empty() => format!(
             "There is no leader: {needed} of {voters} voters are needed, and {running} can be seen with their data. Only \
              a majority can repair or replace {}.",
@@ -130,7 +130,7 @@ fn no_quorum(facts: &Facts) -> Finding {
     if let Some(best @ (newest, is_voter)) = facts.responding().map(|one| rank(&one)).max() {
         let names: Vec<String> = facts.responding().filter(|one| rank(one) == best).map(|(it, _)| it.name()).collect();
         let role = if is_voter { "" } else { "the learner " };
-        text += &format!(" Of those that answer, the newest data are on {role}{} (index {newest}).", listed(&names));
+        text += &format!(" Of those that respond, the newest data are on {role}{} (index {newest}).", listed(&names));
         if running < needed {
             let (of_archive, is_archive_newer) = archive::beyond(facts, newest);
             text += &of_archive;
@@ -159,7 +159,7 @@ fn absent(facts: &Facts, member: &MemberFacts, absence: &Absence) -> Finding {
         Absence::Foreign => (
             "foreign-member",
             format!(
-                "Another member answers at {url} in place of {name}: it has started with the data or the settings of \
+                "Another member responds at {url} in place of {name}: it has started with the data or the settings of \
                  another cluster. Stop it, and replace {name}."
             ),
         ),
@@ -181,7 +181,7 @@ fn absent(facts: &Facts, member: &MemberFacts, absence: &Absence) -> Finding {
         Absence::Silent => (
             "member-hangs",
             format!(
-                "{name} accepts connections at {url}, but answers nothing. Its process is stopped or hangs. Restart it."
+                "{name} accepts connections at {url} but does not respond. Its process is stopped or hangs. Restart it."
             ),
         ),
         Absence::NotStarted => {

@@ -138,7 +138,7 @@ fn understand(status: StatusCode, body: &[u8]) -> Result<HashReport, HashError> 
     let says = |error: Error| text.contains(error.message().trim_start_matches("etcdserver: "));
     match status {
         StatusCode::OK => {
-            serde_json::from_slice(body).map_err(|error| HashError::Failed(format!("unreadable answer: {error}")))
+            serde_json::from_slice(body).map_err(|error| HashError::Failed(format!("unreadable response: {error}")))
         }
         StatusCode::BAD_REQUEST if says(Error::Compacted) => Err(HashError::Compacted),
         StatusCode::BAD_REQUEST if says(Error::FutureRev) => Err(HashError::FutureRevision),

@@ -135,7 +135,7 @@ fn take_at(response: &mut TxnResponse, at: usize) -> Option<Response> {
 }
 
 fn unexpected() -> Status {
-    Status::internal("a member's answer does not fit the transaction")
+    Status::internal("a member's response does not fit the transaction")
 }
 
 impl Proxy {

@@ -413,7 +413,7 @@ impl HubTest {
                 assert!(revisions <= self.limits.response_revisions_max);
                 assert!(last <= revision && revision <= current);
                 if let Some(next) = history.events.get(watch.next) {
-                    assert!(next.revision > last || !watch.wants(next), "a revision is split over two answers");
+                    assert!(next.revision > last || !watch.wants(next), "a revision is split over two responses");
                 }
                 self.told += events.len();
             }

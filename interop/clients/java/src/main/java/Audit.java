@@ -37,7 +37,7 @@ final class Audit {
     private void watch() {
         WatchOption options = WatchOption.builder().isPrefix(true).withRevision(nextRevision).build();
         client.getWatchClient().watch(prefix, options, Watch.listener(
-            answer -> answer.getEvents().forEach(this::enter),
+            response -> response.getEvents().forEach(this::enter),
             Audit::onError,
             () -> CompletableFuture.delayedExecutor(PAUSE_MILLIS, TimeUnit.MILLISECONDS).execute(this::watch)));
     }

@@ -63,8 +63,8 @@ final class Checks {
         }
     }
 
-    static <T> T inTime(CompletableFuture<T> answer) throws Exception {
-        return answer.get(CALL_TIMEOUT_MILLIS, TimeUnit.MILLISECONDS);
+    static <T> T inTime(CompletableFuture<T> response) throws Exception {
+        return response.get(CALL_TIMEOUT_MILLIS, TimeUnit.MILLISECONDS);
     }
 
     /**

@@ -156,7 +156,7 @@ public final class Failover {
     private void keepAlive(Client with, long lease) {
         with.getLeaseClient().keepAlive(lease, new StreamObserver<LeaseKeepAliveResponse>() {
             @Override
-            public void onNext(LeaseKeepAliveResponse answer) {}
+            public void onNext(LeaseKeepAliveResponse response) {}
 
             /** Also called when a stream has ended, before the client opens the next one. */
             @Override
@@ -177,8 +177,8 @@ public final class Failover {
     private void observe() {
         other.getElectionClient().observe(ELECTION, new Election.Listener() {
             @Override
-            public void onNext(LeaderResponse answer) {
-                String value = answer.getKv().getValue().toString();
+            public void onNext(LeaderResponse response) {
+                String value = response.getKv().getValue().toString();
                 if (observed.isEmpty() || !observed.get(observed.size() - 1).equals(value)) {
                     observed.add(value);
                 }

@@ -26,7 +26,7 @@ public final class Judged {
     public static void main(String[] arguments) {
         new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8)).lines().forEach(line -> {
             String[] words = line.split(" ");
-            CompletableFuture.completedFuture(words).thenCompose(Judged::obey).whenComplete((answer, error) ->
+            CompletableFuture.completedFuture(words).thenCompose(Judged::obey).whenComplete((response, error) ->
                 System.out.println(words[0] + (error == null ? " ok" : " error " + error.toString().replace('\n', ' '))));
         });
         System.exit(0);
@@ -63,7 +63,7 @@ public final class Judged {
         CompletableFuture<?> ended = new CompletableFuture<>();
         AtomicReference<Throwable> last = new AtomicReference<>(new IllegalStateException("the watch is complete"));
         client.getWatchClient().watch(key, WatchOption.builder().withPrevKV(true).build(), Watch.listener(
-            answer -> answer.getEvents().forEach(event -> System.out.println(
+            response -> response.getEvents().forEach(event -> System.out.println(
                 order + " event " + event.getKeyValue().getValue().toString(StandardCharsets.ISO_8859_1).split(" ", 2)[0])),
             last::set,
             () -> ended.completeExceptionally(last.get())));

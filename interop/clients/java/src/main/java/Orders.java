@@ -47,9 +47,9 @@ final class Orders extends Thread {
             ? new Cmp(KEY, Cmp.Op.EQUAL, CmpTarget.version(0))
             : new Cmp(KEY, Cmp.Op.EQUAL, CmpTarget.value(Checks.bytes(count)));
         try {
-            TxnResponse answer = Checks.inTime(kv.txn().If(isNext).Then(Op.put(KEY, Checks.bytes(next), PutOption.DEFAULT)).commit());
-            if (answer.isSucceeded()) {
-                acknowledged.put(next, answer.getHeader().getRevision());
+            TxnResponse response = Checks.inTime(kv.txn().If(isNext).Then(Op.put(KEY, Checks.bytes(next), PutOption.DEFAULT)).commit());
+            if (response.isSucceeded()) {
+                acknowledged.put(next, response.getHeader().getRevision());
                 count = next;
                 return;
             }
