@@ -14,7 +14,7 @@ use quorate_sim::world::settings::{Setting, defaults};
 
 const PAUSE: Duration = Duration::from_secs(10);
 const RECORD: &str = "quorate.mending";
-const HISTORY: &str = "quorate.history";
+const LINEAGE: &str = "quorate.history";
 
 type Mishap = fn(&Rt, &Path);
 
@@ -37,7 +37,7 @@ async fn restart(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>, forces: b
 #[test]
 fn a_used_force_flag_stays_used_whichever_files_are_lost() {
     for (number, mishap) in (0..).zip(MISHAPS) {
-        for names in [&[RECORD][..], &[HISTORY], &[RECORD, HISTORY]] {
+        for names in [&[RECORD][..], &[LINEAGE], &[RECORD, LINEAGE]] {
             in_world(number, move |world| async move {
                 let limits =
                     Limits { depth: Depth::Full, reactors: 1, busy_percent: 0, has_tls: false, settings: defaults() };

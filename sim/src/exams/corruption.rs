@@ -11,9 +11,9 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::disk::{Disk, OpenMode};
 use quorate_runtime::{Rt, witness};
 use quorate_serve::Method;
-use quorate_store::{Store, StoreOptions, import_snapshot, write_history};
+use quorate_store::{Store, StoreOptions, import_snapshot, write_lineage};
 use quorate_types::Error;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use serde_json::json;
 
 use super::bench::{Bench, PEER_PORT, until};
@@ -55,7 +55,7 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     };
     bench.configure(|settings| settings.member.scrub_interval = None);
     let own_dir = bench.hosts[ODD].settings.member.data_dir.clone();
-    let odd = make_history(&mut bench, "odd", "/odd".as_ref()).await?;
+    let odd = make_lineage(&mut bench, "odd", "/odd".as_ref()).await?;
     same("the contradictions in the first cluster", witness::take(), [""; 0])?;
     bench.configure(|settings| {
         settings.member.initial_corrupt_check = check == Check::AtStart;
@@ -63,7 +63,7 @@ pub async fn sit(mut bench: Bench) -> Verdict {
         settings.member.compact_hash_check_time = (check == Check::AtCompactions).then_some(INTERVAL);
     });
     // After a split vote the logs have different terms, and Raft itself would notice the odd one.
-    if make_history(&mut bench, "even", &own_dir).await? != odd {
+    if make_lineage(&mut bench, "even", &own_dir).await? != odd {
         return Ok(());
     }
     bench.configure(|settings| settings.member.scrub_interval = (check == Check::Scrub).then_some(INTERVAL));
@@ -91,7 +91,7 @@ pub async fn sit(mut bench: Bench) -> Verdict {
 
     // The odd data is as old as a backup, which only a new leader can bring up to date.
     bench.founders().for_each(|host| bench.end(host, Death::Kill));
-    // Only the database: peers would refuse a whole directory of another history.
+    // Only the database: peers would refuse a whole directory of another lineage.
     witness::set_apart(id);
     give_odd_data(&bench).await?;
     if check == Check::Scrub {
@@ -159,7 +159,7 @@ async fn give_odd_data(bench: &Bench) -> Verdict {
     bench.refuses_to_start(ODD, "it names no lineage").await?;
     on_names(bench, |files, name| files.rename(&Path::new("/odd").join(name), &config.data_dir.join(name)))?;
     bench.refuses_to_start(ODD, "they began with different bootstraps").await?;
-    with_shell(bench, |rt| Ok(write_history(rt, &database, History::default(), &options)?))
+    with_shell(bench, |rt| Ok(write_lineage(rt, &database, Lineage::default(), &options)?))
 }
 
 fn with_shell(bench: &Bench, work: impl FnOnce(&Rt) -> Result<(), Box<dyn std::error::Error>>) -> Verdict {
@@ -244,10 +244,10 @@ async fn odd_one_is_repaired(bench: &mut Bench) -> Verdict {
 }
 
 /// Founds a cluster in `data_dir`, writes `name`, and kills all members. Returns the last term and index.
-async fn make_history(bench: &mut Bench, name: &str, data_dir: &Path) -> Verdict<(u64, u64)> {
+async fn make_lineage(bench: &mut Bench, name: &str, data_dir: &Path) -> Verdict<(u64, u64)> {
     const LAST_INDEX: u64 = 20;
     bench.configure(|settings| settings.member.data_dir = data_dir.to_owned());
-    // A start compares no request before the WAL's snapshot record, so only its history tells the database apart.
+    // A start compares no request before the WAL's snapshot record, so only its lineage tells the database apart.
     bench.configure(|settings| settings.member.snapshot_count = LAST_INDEX);
     bench.found().await?;
     let (examiner, is_of_roles) = (bench.examiner(ODD), bench.part(8) == OF_ROLES);

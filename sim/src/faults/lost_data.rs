@@ -71,7 +71,7 @@ impl LostData {
     }
 }
 
-/// An image from another era needs an operator: it has another release, a removed member, the history before a forced start,
+/// An image from another era needs an operator: it has another release, a removed member, the lineage before a forced start,
 /// or a term that its peers are about to forget.
 fn era_of(cluster: &Cluster, machine: &MemberMachine) -> (&'static str, usize, bool, u64) {
     let term = cluster.members().iter().filter_map(|it| Some(it.member()?.raft_status().term.0)).max().unwrap_or(0);
@@ -153,13 +153,13 @@ impl Fault for LostData {
                     false => 3,
                 };
                 let mishap = *dice.pick(&kinds[..count]);
-                // A converted directory learns its history from the peers. An image from before that proves nothing.
-                let may_lack_a_history = machine.lacks_its_history();
+                // A converted directory learns its lineage from the peers. An image from before that proves nothing.
+                let may_lack_a_lineage = machine.lacks_its_lineage();
                 if !self.strike(stage, &machine, mishap, &mut dice).await {
                     continue;
                 }
                 if mishap == ImageIsTaken {
-                    images.insert(machine.machine, (era, if may_lack_a_history { Vec::new() } else { peers }));
+                    images.insert(machine.machine, (era, if may_lack_a_lineage { Vec::new() } else { peers }));
                 }
                 last = Some(machine);
             }

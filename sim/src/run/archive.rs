@@ -152,7 +152,7 @@ impl ArchiveAuditor {
     }
 
     /// Takes the archive over if a member asks for that, and docs/backup.md names the cause: the store has no owner record, the
-    /// record has no address of today's voters, or a conversion has begun another history. In every other case the cluster must keep its archive
+    /// record has no address of today's voters, or a conversion has begun another lineage. In every other case the cluster must keep its archive
     /// by itself.
     async fn take_over_if_due(&self) -> bool {
         let mut members = self.cluster.members().into_iter().filter_map(|machine| machine.member());
@@ -161,11 +161,11 @@ impl ArchiveAuditor {
             Owner::read(&tools::open(&tools::runtime(&self.world), &self.bucket)).await.expect("a mended store");
         let view = member.view();
         let mut urls = view.members().iter().filter(|it| !it.is_learner).flat_map(|voter| &voter.peer_urls);
-        let has_other_history =
-            |owner: &Owner| owner.identity.as_ref().is_some_and(|it| it.history != member.history_id());
+        let has_other_lineage =
+            |owner: &Owner| owner.identity.as_ref().is_some_and(|it| it.lineage != member.lineage_id());
         let is_due = owner.is_none_or(|owner| {
             !urls.any(|url| owner.peer_urls.contains(url))
-                || (self.cluster.has_converted() && has_other_history(&owner))
+                || (self.cluster.has_converted() && has_other_lineage(&owner))
         });
         if is_due {
             tools::take_over(&self.world, &self.bucket, &member).await;
@@ -329,7 +329,7 @@ impl ArchiveAuditor {
                     && found.as_ref().is_err_and(|error| error.contains("has lost its name"))
             };
             let mut found = Box::pin(last_revision(rt, "")).await;
-            // etcd's files lose the identity of the history. So after a way through etcd, the operator names the series.
+            // etcd's files lose the lineage. So after a way through etcd, the operator names the series.
             if self.cluster.has_converted()
                 && found.as_ref().is_err_and(|error| error.contains("choose one with --series"))
                 && let Some(newest) = named.iter().max_by_key(|series| series.span().map(|(_, end)| end.index))

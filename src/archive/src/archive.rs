@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_runtime::{BoxFuture, Rt, clock};
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 use crate::encryption::Identities;
 use crate::error::ArchiveError;
@@ -160,25 +160,25 @@ impl Archive {
         self.list(&series.heads(), names::from_index(index), Stamp::parse).await
     }
 
-    /// The newest history of a series. It is empty for a series of release 0.3.0 or older.
-    pub async fn history(&self, series: SeriesId) -> Result<History, ArchiveError> {
-        let folder = series.histories();
+    /// The newest lineage of a series. It is empty for a series of release 0.3.0 or older.
+    pub async fn lineage(&self, series: SeriesId) -> Result<Lineage, ArchiveError> {
+        let folder = series.lineages();
         for name in self.names(&folder, String::new(), |_| false).await?.iter().rev() {
-            if let Some(history) = self.text(&format!("{folder}/{name}")).await?.and_then(|text| History::decode(&text))
+            if let Some(lineage) = self.text(&format!("{folder}/{name}")).await?.and_then(|text| Lineage::decode(&text))
             {
-                return Ok(history);
+                return Ok(lineage);
             }
         }
-        Ok(History::default())
+        Ok(Lineage::default())
     }
 
-    /// The history of a series whose pieces end at `last`. A writer adds a history before its first piece of each term. If
+    /// The lineage of a series whose pieces end at `last`. A writer adds a lineage before its first piece of each term. If
     /// that object is missing, the result conflicts with the real log, and so proves no successor.
-    pub(crate) async fn history_up_to(&self, series: SeriesId, last: u64) -> Result<History, ArchiveError> {
-        let mut history = self.history(series).await?;
-        let (index, term) = history.end();
-        history.reach(index.max(last), term);
-        Ok(history.up_to(last))
+    pub(crate) async fn lineage_up_to(&self, series: SeriesId, last: u64) -> Result<Lineage, ArchiveError> {
+        let mut lineage = self.lineage(series).await?;
+        let (index, term) = lineage.end();
+        lineage.reach(index.max(last), term);
+        Ok(lineage.up_to(last))
     }
 
     /// True if any series has a snapshot.

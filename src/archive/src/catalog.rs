@@ -3,7 +3,7 @@
 use std::fmt;
 
 use quorate_types::ClusterId;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 use crate::archive::Archive;
 use crate::error::ArchiveError;
@@ -176,29 +176,29 @@ impl Series {
         self.pieces.last().map(|piece| piece.last).or(self.snapshots.last().copied())
     }
 
-    /// The history up to the last piece. A stored history ends where its last term begins, so that term is taken to go on.
-    async fn whole_history(&self, archive: &Archive) -> Result<History, ArchiveError> {
-        let mut history = archive.history(self.id).await?;
-        history.reach(self.last_stamp().map_or(0, |last| last.index), history.end().1);
-        Ok(history)
+    /// The lineage up to the last piece. A stored lineage ends where its last term begins, so that term is taken to go on.
+    async fn whole_lineage(&self, archive: &Archive) -> Result<Lineage, ArchiveError> {
+        let mut lineage = archive.lineage(self.id).await?;
+        lineage.reach(self.last_stamp().map_or(0, |last| last.index), lineage.end().1);
+        Ok(lineage)
     }
 
-    /// The same with the term that the last piece has, if that can be read. The store may have lost the history of that term.
-    async fn checked_history(&self, archive: &Archive) -> Result<History, ArchiveError> {
-        let Some(name) = self.pieces.last() else { return self.whole_history(archive).await };
+    /// The same with the term that the last piece has, if that can be read. The store may have lost the lineage of that term.
+    async fn checked_lineage(&self, archive: &Archive) -> Result<Lineage, ArchiveError> {
+        let Some(name) = self.pieces.last() else { return self.whole_lineage(archive).await };
         let Some((last, _)) = readable(archive.piece(self.id, *name).await)?.and_then(|mut piece| piece.records.pop())
         else {
-            return self.whole_history(archive).await;
+            return self.whole_lineage(archive).await;
         };
-        let mut history = archive.history(self.id).await?;
-        history.reach(last.index, last.term);
-        Ok(history)
+        let mut lineage = archive.lineage(self.id).await?;
+        lineage.reach(last.index, last.term);
+        Ok(lineage)
     }
 
-    /// True if the histories of the two series conflict.
+    /// True if the lineages of the two series conflict.
     pub(crate) async fn conflicts_with(&self, other: &Series, archive: &Archive) -> Result<bool, ArchiveError> {
-        Ok(self.whole_history(archive).await?.conflict(&other.whole_history(archive).await?).is_some()
-            && self.checked_history(archive).await?.conflict(&other.checked_history(archive).await?).is_some())
+        Ok(self.whole_lineage(archive).await?.conflict(&other.whole_lineage(archive).await?).is_some()
+            && self.checked_lineage(archive).await?.conflict(&other.checked_lineage(archive).await?).is_some())
     }
 
     /// True if the two series are certainly of different logs.
@@ -215,7 +215,7 @@ impl Series {
 
     /// The last state of this series of which a name tells, and which `other` is proven to have had too.
     pub(crate) async fn last_shared(&self, other: &Series, archive: &Archive) -> Result<Option<Moment>, ArchiveError> {
-        let common_end = self.whole_history(archive).await?.common_end(&other.whole_history(archive).await?);
+        let common_end = self.whole_lineage(archive).await?.common_end(&other.whole_lineage(archive).await?);
         let shared = self.stamps().filter(|stamp| Some(stamp.index) <= common_end);
         Ok(shared.max_by_key(|stamp| stamp.index).map(Moment::from))
     }
@@ -290,8 +290,8 @@ impl Series {
     }
 
     async fn is_proven_to_contain(&self, other: &Series, archive: &Archive) -> Result<bool, ArchiveError> {
-        let others = other.whole_history(archive).await?;
-        Ok(others.id() != 0 && self.whole_history(archive).await?.contains(&others))
+        let others = other.whole_lineage(archive).await?;
+        Ok(others.id() != 0 && self.whole_lineage(archive).await?.contains(&others))
     }
 
     /// The entries that names tell of: the ends of the pieces, and then the snapshots.

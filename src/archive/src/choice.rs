@@ -205,9 +205,8 @@ async fn refuse_abandoned(
                 _ => {}
             }
             // After a rollback the cluster uses each later revision again, whether the archive has seen that or not.
-            let lineage = archive.history(newer.id).await?.id();
-            let is_rollback =
-                lineage == archive.history(chosen.series.id).await?.id() && (lineage != 0 || shared.is_some());
+            let id = archive.lineage(newer.id).await?.id();
+            let is_rollback = id == archive.lineage(chosen.series.id).await?.id() && (id != 0 || shared.is_some());
             is_rollback || (has_begun && newer.reached().is_some_and(|end| !point.includes(end) || point.is_at(end)))
         }
     };
@@ -232,7 +231,7 @@ async fn was_forced_from(
     earlier: &Candidate<'_>,
 ) -> Result<bool, ArchiveError> {
     // Both ids are 0 in the archives of older releases.
-    let (child, parent) = (archive.history(later.series.id).await?, archive.history(earlier.series.id).await?.id());
+    let (child, parent) = (archive.lineage(later.series.id).await?, archive.lineage(earlier.series.id).await?.id());
     let is_child = if parent == 0 { child.id() == 0 } else { child.parent() == parent };
     Ok(is_child
         && later.series.is_after(earlier.series)
@@ -249,7 +248,7 @@ async fn keep_the_owners(archive: &Archive, all: &mut Vec<&Series>, point: Point
     let mut writers = BTreeMap::new();
     for series in all.iter() {
         writers
-            .insert(series.id, Identity { cluster: series.cluster, history: archive.history(series.id).await?.id() });
+            .insert(series.id, Identity { cluster: series.cluster, lineage: archive.lineage(series.id).await?.id() });
     }
     while let Some(owner) = former.pop() {
         let is_of = |owner: &Identity, series: &Series| owner.may_be(writers[&series.id]);

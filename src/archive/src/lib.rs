@@ -10,8 +10,8 @@
 //!   lock.
 //! - Ids, indexes and terms do not identify a log: a restored or forced cluster uses them again. So a member continues a
 //!   series only if a piece ends with the [`Fingerprint`] that its own log has there. Otherwise it begins a new series.
-//! - Each series has the history of its log. Order and gaps are judged by index, and only within one history.
-//! - Which of two histories is the present one is recorded, as the *turns* of their series. No clock decides it.
+//! - Each series has the lineage of its log. Order and gaps are judged by index, and only within one lineage.
+//! - Which of two lineages is the present one is recorded, as the *turns* of their series. No clock decides it.
 //! - A write never waits for the archive. If entries are dropped before they were archived, a new series begins.
 //! - A store may lose what it has accepted. So writers check what is really there, and readers name what is not.
 //!

@@ -60,8 +60,8 @@ impl SeriesId {
         format!("{self}/parts")
     }
 
-    /// The folder of the histories of its writers. Each name begins with the history's last index.
-    pub(crate) fn histories(self) -> String {
+    /// The folder of the lineages of its writers. Each name begins with the lineage's last index.
+    pub(crate) fn lineages(self) -> String {
         format!("{self}/history")
     }
 

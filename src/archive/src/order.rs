@@ -1,4 +1,4 @@
-//! The order in which the series were written, which tells the present history from one that a rollback has abandoned.
+//! The order in which the series were written, which tells the present lineage from one that a rollback has abandoned.
 //!
 //! A series begins with a higher number than all others. But members also return to an earlier series, as when a rollback is
 //! undone, and two series can get one number. A writer whose series is not the only last one therefore records a later *turn*

@@ -1,13 +1,13 @@
 //! The record that says which cluster may write to an archive, and delete there.
 //!
-//! It names a history and peer URLs, because neither is enough: a clone has the history of its original, and a cluster
+//! It names a lineage and peer URLs, because neither is enough: a clone has the lineage of its original, and a cluster
 //! that was bootstrapped on empty volumes has the URLs of the lost one. Only an operator changes the owner: with
 //! `quorateutl archive take-over`, or with a restore or a forced start at the owner's own address.
 //!
 //! Some stores replace no object, so each change is written under a higher name, and the highest name counts.
 
 use quorate_types::ClusterId;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 use crate::archive::Archive;
 use crate::error::ArchiveError;
@@ -19,14 +19,14 @@ use crate::names::{OWNER, SeriesId};
 pub struct Identity {
     /// The id of the cluster.
     pub cluster: ClusterId,
-    /// The id of its history; 0 if it is unknown, as beside members of etcd.
-    pub history: u64,
+    /// The id of its lineage; 0 if it is unknown, as beside members of etcd.
+    pub lineage: u64,
 }
 
 impl Identity {
     /// False if the two certainly differ.
     pub(crate) fn may_be(self, other: Self) -> bool {
-        self.cluster == other.cluster && (self.history == other.history || self.history == 0 || other.history == 0)
+        self.cluster == other.cluster && (self.lineage == other.lineage || self.lineage == 0 || other.lineage == 0)
     }
 }
 
@@ -35,8 +35,8 @@ impl Identity {
 pub struct Claimant {
     /// The id of its cluster.
     pub cluster: ClusterId,
-    /// The history of its log.
-    pub history: History,
+    /// The lineage of its log.
+    pub lineage: Lineage,
     /// The peer URLs in its flags.
     pub advertised: Vec<String>,
     /// The peer URLs of the voters, as its data have them.
@@ -49,7 +49,7 @@ pub struct Claimant {
 
 impl Claimant {
     fn identity(&self) -> Identity {
-        Identity { cluster: self.cluster, history: self.history.id() }
+        Identity { cluster: self.cluster, lineage: self.lineage.id() }
     }
 
     /// Where the cluster runs. Several voters must reach each other at their stored URLs, but the only voter runs anywhere.
@@ -57,13 +57,13 @@ impl Claimant {
         self.advertised.iter().chain(self.voter_urls.iter().filter(|_| !self.is_only_voter))
     }
 
-    /// True if the history began on empty volumes.
+    /// True if the lineage began on empty volumes.
     fn began_empty(&self) -> bool {
-        self.history.parent() == 0 && self.history.may_begin_with(1, 0) && self.knows_its_beginning()
+        self.lineage.parent() == 0 && self.lineage.may_begin_with(1, 0) && self.knows_its_beginning()
     }
 
     fn knows_its_beginning(&self) -> bool {
-        self.history.parent() != 0 || [1, 2].into_iter().any(|revision| !self.history.may_begin_with(revision, 0))
+        self.lineage.parent() != 0 || [1, 2].into_iter().any(|revision| !self.lineage.may_begin_with(revision, 0))
     }
 }
 
@@ -105,7 +105,7 @@ impl Owner {
     pub(crate) async fn presumed(archive: &Archive, member: &Claimant) -> Result<Option<Self>, ArchiveError> {
         for name in archive.series().await?.into_iter().rev() {
             if !archive.snapshots(name.id).await?.is_empty() {
-                let identity = Identity { cluster: name.cluster, history: archive.history(name.id).await?.id() };
+                let identity = Identity { cluster: name.cluster, lineage: archive.lineage(name.id).await?.id() };
                 return Ok(Some(Self {
                     identity: Some(identity),
                     peer_urls: member.voter_urls.clone(),
@@ -118,9 +118,9 @@ impl Owner {
 
     /// True if the cluster of `member` is the owner.
     pub(crate) fn is(&self, member: &Claimant) -> bool {
-        // A history that has just begun gets its id with its first request.
-        let is_newborn = member.history.id() == 0 && member.knows_its_beginning();
-        self.identity.is_some_and(|own| own.may_be(member.identity()) && !(is_newborn && own.history != 0))
+        // A lineage that has just begun gets its id with its first request.
+        let is_newborn = member.lineage.id() == 0 && member.knows_its_beginning();
+        self.identity.is_some_and(|own| own.may_be(member.identity()) && !(is_newborn && own.lineage != 0))
             && member.places().any(|url| self.lists(url))
     }
 
@@ -133,7 +133,7 @@ impl Owner {
     pub(crate) fn yields_to(&self, member: &Claimant) -> bool {
         // Every machine has the default address.
         let is_owners_place = |url: &String| self.lists(url) && !address(url).starts_with("localhost:");
-        let is_recovered = member.history.id() != 0 && !member.began_empty();
+        let is_recovered = member.lineage.id() != 0 && !member.began_empty();
         match self.identity {
             None => self.is_offered_to(&member.advertised),
             Some(_) => {
@@ -163,7 +163,7 @@ impl Owner {
     pub(crate) fn held_by(&self, member: &Claimant, restore: u32) -> Self {
         let (mut next, mut identity) = (self.clone(), member.identity());
         match self.identity.filter(|own| own.may_be(identity)) {
-            Some(own) => identity.history = identity.history.max(own.history),
+            Some(own) => identity.lineage = identity.lineage.max(own.lineage),
             None => {
                 next.is_unasked = self.identity.is_some() && !self.former.contains(&identity);
                 next.former.extend(self.identity);
@@ -180,7 +180,7 @@ impl Owner {
     }
 
     fn encode(&self) -> String {
-        let ids = |word: &str, of: &Identity| format!("{word} {} {:x}\n", of.cluster, of.history);
+        let ids = |word: &str, of: &Identity| format!("{word} {} {:x}\n", of.cluster, of.lineage);
         let owner = self.identity.iter().map(|own| ids("owner", own));
         let urls = self.peer_urls.iter().map(|url| format!("peer-url {url}\n"));
         let former = self.former.iter().map(|former| ids("former", former));
@@ -191,9 +191,9 @@ impl Owner {
 
     fn decode(text: &str) -> Option<Self> {
         let ids = |text: &str| {
-            let (cluster, history) = text.split_once(' ')?;
-            let [cluster, history] = [cluster, history].map(|id| u64::from_str_radix(id, 16).ok());
-            Some(Identity { cluster: ClusterId(cluster?), history: history? })
+            let (cluster, lineage) = text.split_once(' ')?;
+            let [cluster, lineage] = [cluster, lineage].map(|id| u64::from_str_radix(id, 16).ok());
+            Some(Identity { cluster: ClusterId(cluster?), lineage: lineage? })
         };
         let mut owner = Self::default();
         for line in text.lines() {
@@ -216,8 +216,8 @@ impl std::fmt::Display for Owner {
         match self.identity {
             None if self.peer_urls.is_empty() => return f.write_str("no cluster, because its owner record is damaged"),
             None => f.write_str("the member")?,
-            Some(Identity { cluster, history: 0 }) => write!(f, "cluster {cluster}")?,
-            Some(Identity { cluster, history }) => write!(f, "cluster {cluster} with lineage {history:x}")?,
+            Some(Identity { cluster, lineage: 0 }) => write!(f, "cluster {cluster}")?,
+            Some(Identity { cluster, lineage }) => write!(f, "cluster {cluster} with lineage {lineage:x}")?,
         }
         write!(f, " at {}", self.peer_urls.join(", "))
     }
@@ -232,13 +232,13 @@ fn address(url: &str) -> &str {
 mod tests {
     use super::*;
 
-    /// The first of the voters at `hosts`. Its history began at `revision`, and has the id `id`.
+    /// The first of the voters at `hosts`. Its lineage began at `revision`, and has the id `id`.
     fn member(hosts: &[&str], revision: i64, parent: u64, id: u64) -> Claimant {
-        let mut history = History::begin(revision, 3, parent);
-        history.note(4, 2, id);
+        let mut lineage = Lineage::begin(revision, 3, parent);
+        lineage.note(4, 2, id);
         let voter_urls = Vec::from_iter(hosts.iter().map(|host| format!("http://{host}:2380")));
         let (advertised, is_only_voter) = (voter_urls[..1].to_vec(), hosts.len() == 1);
-        Claimant { cluster: ClusterId(1), history, advertised, voter_urls, learner_urls: Vec::new(), is_only_voter }
+        Claimant { cluster: ClusterId(1), lineage, advertised, voter_urls, learner_urls: Vec::new(), is_only_voter }
     }
 
     fn standing(owner: &Owner, member: &Claimant) -> &'static str {

@@ -1,7 +1,7 @@
 //! What an archive tells about recoveries: the revisions above which a cluster must begin, and the entry that has raised them.
 
 use quorate_types::ClusterId;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 use crate::archive::Archive;
 use crate::error::ArchiveError;
@@ -19,8 +19,8 @@ pub struct Highest {
 }
 
 impl Archive {
-    /// The highest revisions, for a member of `cluster` with `history`. Reads only the end of each series, and tries once.
-    pub async fn highest(mut self, cluster: ClusterId, history: &History) -> Result<Highest, ArchiveError> {
+    /// The highest revisions, for a member of `cluster` with `lineage`. Reads only the end of each series, and tries once.
+    pub async fn highest(mut self, cluster: ClusterId, lineage: &Lineage) -> Result<Highest, ArchiveError> {
         self.insists = false;
         let (mut highest, mut has_begun) = (Highest::default(), false);
         for name in self.series().await? {
@@ -30,7 +30,7 @@ impl Archive {
             let (revision, index) = ends.map(|end| (end.revision, end.index)).max().unwrap_or_default();
             // A member that has just joined may not know its lineage yet.
             let is_own =
-                name.cluster == cluster && history.id() != 0 && !self.history(name.id).await?.is_unrelated_to(history);
+                name.cluster == cluster && lineage.id() != 0 && !self.lineage(name.id).await?.is_unrelated_to(lineage);
             // A restored cluster that has followed this one has served the same clients, but has indexes of its own.
             has_begun |= is_own;
             highest.of_all = highest.of_all.max(revision);

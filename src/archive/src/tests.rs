@@ -141,20 +141,20 @@ async fn rolled_back(archive: &Archive, has_stayed_in_its_term: bool, fork_seen_
     let head = Some(Stamp { time_ms: fork_seen_ms, ..fork.stamp(8) });
     let bare = Series { snapshots: Vec::new(), head, ..fork.series(archive, 2, 5..=8).await };
     for (series, request) in [(&abandoned, (!has_stayed_in_its_term).then_some(77)), (&bare, Some(78))] {
-        let mut history = quorate_types::history::History::begin(1, 1, 0);
-        history.note(2, 2, 76);
+        let mut lineage = quorate_types::lineage::Lineage::begin(1, 1, 0);
+        lineage.note(2, 2, 76);
         if let Some(request) = request {
-            history.reach(5, 2);
-            history.note(6, 3, request);
+            lineage.reach(5, 2);
+            lineage.note(6, 3, request);
         }
-        let path = format!("{}/1", series.id.histories());
-        archive.put(&path, format::seal(&path, &[history.encode().into()])).await.unwrap();
+        let path = format!("{}/1", series.id.lineages());
+        archive.put(&path, format::seal(&path, &[lineage.encode().into()])).await.unwrap();
     }
     [abandoned, bare]
 }
 
 #[test]
-fn a_fork_without_a_snapshot_keeps_the_abandoned_history_from_being_the_latest() {
+fn a_fork_without_a_snapshot_keeps_the_abandoned_lineage_from_being_the_latest() {
     for (has_stayed_in_its_term, fork_seen_ms) in [(false, 60_000), (true, 60_000), (false, 1), (true, 1)] {
         with_archive(async |archive| {
             let [abandoned, bare] = rolled_back(&archive, has_stayed_in_its_term, fork_seen_ms).await;
@@ -173,7 +173,7 @@ fn a_fork_without_a_snapshot_keeps_the_abandoned_history_from_being_the_latest()
 }
 
 #[test]
-fn a_revision_that_only_the_abandoned_history_has_needs_its_series() {
+fn a_revision_that_only_the_abandoned_lineage_has_needs_its_series() {
     with_archive(async |archive| {
         let [abandoned, bare] = rolled_back(&archive, false, 60_000).await;
         let fork = Series { snapshots: vec![Log { forks_at: 6 }.stamp(7)], ..bare.clone() };
@@ -240,10 +240,10 @@ fn two_series_with_one_number_are_of_one_log_only_if_they_name_one_lineage() {
         LOG.write(&archive, &mut earlier, 2..=10, |_| {}).await;
         let later = LOG.series(&archive, 1, 20..=30).await;
         assert!(!later.shares_log_with(&earlier, &archive).await.unwrap());
-        let mut lineage = quorate_types::history::History::begin(1, 1, 0);
+        let mut lineage = quorate_types::lineage::Lineage::begin(1, 1, 0);
         lineage.note(2, 2, 77);
         for series in [&earlier, &later] {
-            let path = format!("{}/1", series.id.histories());
+            let path = format!("{}/1", series.id.lineages());
             archive.put(&path, format::seal(&path, &[lineage.encode().into()])).await.unwrap();
         }
         assert_eq!(choice(&archive, &[&later, &earlier], Point::Latest, "").await, Ok(1));
@@ -251,9 +251,9 @@ fn two_series_with_one_number_are_of_one_log_only_if_they_name_one_lineage() {
         lineage.note(6, 3, 78);
         for salt in [9, 0] {
             earlier.id.salt = salt;
-            for (salt, history) in [(salt, lineage.clone()), (9 - salt, lineage.up_to(5))] {
-                let path = format!("{}/2", SeriesId { salt, ..earlier.id }.histories());
-                archive.put(&path, format::seal(&path, &[history.encode().into()])).await.unwrap();
+            for (salt, of_series) in [(salt, lineage.clone()), (9 - salt, lineage.up_to(5))] {
+                let path = format!("{}/2", SeriesId { salt, ..earlier.id }.lineages());
+                archive.put(&path, format::seal(&path, &[of_series.encode().into()])).await.unwrap();
             }
             let later = Series { id: SeriesId { salt: 9 - salt, ..later.id }, ..later.clone() };
             assert!(!later.shares_log_with(&earlier, &archive).await.unwrap());
@@ -395,7 +395,7 @@ fn a_restore_by_time_takes_the_state_of_the_cluster_that_owned_the_archive() {
         let stranger = Series { cluster: ClusterId(3), ..LOG.series(&archive, 3, 40..=50).await };
         let hand_over = async |cluster| {
             let mut owner = Owner::read(&archive).await.unwrap().unwrap_or_default().offered_to("http://a:1".into());
-            owner.identity = Some(Identity { cluster: ClusterId(cluster), history: 0 });
+            owner.identity = Some(Identity { cluster: ClusterId(cluster), lineage: 0 });
             owner.write(&archive).await.unwrap();
         };
         hand_over(1).await;

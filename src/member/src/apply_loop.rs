@@ -48,8 +48,8 @@ use crate::auth::{SimpleTokens, TokenChange};
 use crate::barriers::{self, Barriers};
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
-use crate::history::OwnHistory;
 use crate::leases::{self, LeaseChange, Lessor};
+use crate::lineage::OwnLineage;
 use crate::maintenance::defragment::DefragmentQueue;
 use crate::maintenance::quota;
 use crate::membership::follow::MembershipFollower;
@@ -77,7 +77,7 @@ pub struct ApplyContext {
     /// This member.
     pub own: MemberId,
     pub config: Arc<MemberConfig>,
-    pub history: Arc<OwnHistory>,
+    pub lineage: Arc<OwnLineage>,
     pub barriers: Arc<Barriers>,
     /// The worker that runs the store's jobs.
     pub flush_worker: Arc<dyn Worker>,
@@ -125,7 +125,7 @@ pub struct ApplyLoop {
     membership_changed: bool,
     /// The term of the last entry that has told the time of v2 keys.
     v2_time_term: Term,
-    /// The last term of which the history has got a request.
+    /// The last term of which the lineage has got a request.
     noted_term: Term,
 }
 
@@ -326,7 +326,7 @@ impl ApplyLoop {
         let conf_state = raftpb::ConfState::clone(&self.store.conf_state());
         let _ = self.context.to_raft.send(ApplyToRaft::Durable { index, conf_state });
         let (applied, term) = self.store.applied();
-        self.context.history.change(|history| history.reach(applied.0, term.0));
+        self.context.lineage.change(|lineage| lineage.reach(applied.0, term.0));
         tracing::info!(
             current_applied_index = applied.0,
             incoming_leader_snapshot_index = index.0,
@@ -375,7 +375,7 @@ impl ApplyLoop {
         }
         let (index, term) = self.store.applied();
         invariant!(index.0 >= self.context.status.applied.load(Ordering::Relaxed), "the applied index never falls");
-        self.context.history.lock().reach(index.0, term.0);
+        self.context.lineage.lock().reach(index.0, term.0);
         waiters.on_applied_in(term);
         waiters.send_due();
         self.context.status.applied.store(index.0, Ordering::Release);
@@ -436,9 +436,9 @@ impl ApplyLoop {
         let is_v2 = matches!(command, Command::V2(_));
         let id = if is_v2 || matches!(command, Command::Request(_)) { request_id } else { 0 };
         if term != self.noted_term {
-            self.note_in_history(index, term, id);
-            if self.context.history.is_contradicted(index.0, term.0, id) {
-                // After the start, the handshakes tell the two histories apart.
+            self.note_in_lineage(index, term, id);
+            if self.context.lineage.is_contradicted(index.0, term.0, id) {
+                // After the start, the handshakes tell the two lineages apart.
                 let reason = format!("a peer has another lineage from entry {index} on. Was a majority rolled back?");
                 self.context.stopping.fail_and_start_again(reason);
                 return Ok(None);
@@ -525,11 +525,11 @@ impl ApplyLoop {
         Ok(Some(now))
     }
 
-    fn note_in_history(&mut self, index: LogIndex, term: Term, request_id: u64) {
+    fn note_in_lineage(&mut self, index: LogIndex, term: Term, request_id: u64) {
         let before = self.store.applied();
-        self.context.history.change(|history| {
-            history.reach(before.0.0, before.1.0);
-            history.note(index.0, term.0, request_id);
+        self.context.lineage.change(|lineage| {
+            lineage.reach(before.0.0, before.1.0);
+            lineage.note(index.0, term.0, request_id);
         });
         if request_id != 0 {
             self.noted_term = term;

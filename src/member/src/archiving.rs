@@ -24,7 +24,7 @@ use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
 use crate::config::desired::Restore;
-use crate::history::archive_note;
+use crate::lineage::archive_note;
 use crate::maintenance::save::{self, SavedSnapshot, SnapshotPiece};
 use crate::metrics::registry::register;
 use crate::parts::MemberParts;
@@ -160,7 +160,7 @@ pub async fn highest_revisions(parts: &MemberParts) -> Result<Highest, String> {
     {
         archive.expect_objects();
     }
-    archive.highest(core.cluster_id, &core.history.get()).await.map_err(|error| error.to_string())
+    archive.highest(core.cluster_id, &core.lineage.get()).await.map_err(|error| error.to_string())
 }
 
 /// Starts the archiver. `fingerprint` is that of the last applied entry. The receiver completes when it has ended.
@@ -242,13 +242,13 @@ impl Source for ArchivedMember {
     }
 
     fn claimant(&self) -> Claimant {
-        let Core { own, cluster_id, config, history, reader, .. } = &self.core;
+        let Core { own, cluster_id, config, lineage, reader, .. } = &self.core;
         let view = reader.view();
         let members = |are_learners| view.members().iter().filter(move |member| member.is_learner == are_learners);
         let urls = |are_learners| members(are_learners).flat_map(|member| member.peer_urls.clone()).collect();
         Claimant {
             cluster: *cluster_id,
-            history: history.get(),
+            lineage: lineage.get(),
             advertised: config.advertise_peer_urls.clone(),
             voter_urls: urls(false),
             learner_urls: urls(true),

@@ -48,7 +48,7 @@ fn first_eight(digest: &[u8]) -> u64 {
 /// Makes ids for requests that are unique in the cluster.
 ///
 /// From the highest bit on, an id has 16 bits of the member's id, and a counter of 48 bits. Each start draws the counter's
-/// first value, because these ids also tell histories apart, and two machines can start with the same wall clock.
+/// first value, because these ids also tell lineages apart, and two machines can start with the same wall clock.
 #[derive(Debug)]
 pub struct RequestIds {
     next: AtomicU64,

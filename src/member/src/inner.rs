@@ -6,7 +6,7 @@ pub use crate::bootstrap::{
     wal_options,
 };
 pub use crate::files::{data_dir, kept};
-pub use crate::history::{CHOOSE, LogOutline, file as history_file, record_file};
+pub use crate::lineage::{CHOOSE, LogOutline, file as lineage_file, record_file};
 pub use crate::maintenance::corruption::ask;
 pub use crate::maintenance::save;
 pub use crate::membership::{Seat, standbys};

@@ -42,10 +42,10 @@ mod config;
 mod files;
 mod handle;
 mod health;
-mod history;
 pub mod ids;
 pub mod inner;
 mod leases;
+mod lineage;
 mod maintenance;
 mod membership;
 mod messages;
@@ -706,8 +706,8 @@ impl Member {
     }
 
     /// The id of the last bootstrap, restore or forced start; 0 while it is unknown.
-    pub fn history_id(&self) -> u64 {
-        self.parts.core.history.lock().id()
+    pub fn lineage_id(&self) -> u64 {
+        self.parts.core.lineage.lock().id()
     }
 
     /// Raft's state, as this member knows it.

@@ -9,9 +9,9 @@ pub use crate::files::data_dir::{
 };
 pub use crate::files::etcd_db::{DATABASE, NO_DATABASE, link as link_as_etcd_db};
 pub use crate::files::new_log::{Identity, NewLog};
-pub use crate::history::archive_note::forget as forget_archive;
-pub use crate::history::faults as faults_of_small_files;
-pub use crate::history::file::begin_restored as begin_restored_history;
+pub use crate::lineage::archive_note::forget as forget_archive;
+pub use crate::lineage::faults as faults_of_small_files;
+pub use crate::lineage::file::begin_restored as begin_restored_lineage;
 pub use crate::maintenance::disk_room::volume::fit;
 pub use crate::old_entries::LoggedRequest;
 pub use crate::raise::is_raise;

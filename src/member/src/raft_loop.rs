@@ -59,7 +59,7 @@ pub use self::limits::RaftLimits;
 use self::own_health::HealthRecord;
 use self::queues::EntryQueues;
 use self::slow_disk::SlowDisk;
-use crate::history::OwnHistory;
+use crate::lineage::OwnLineage;
 use crate::messages::{ApplyToRaft, Proposal, RaftCommand, RaftToApply, ReadWaiter};
 use crate::metrics::Metrics;
 use crate::peers::incoming::{self, SnapshotSlot};
@@ -86,7 +86,7 @@ pub struct RaftContext {
     pub wal_dir: PathBuf,
     pub snapshot_slot: Arc<SnapshotSlot>,
     pub to_apply: mpsc::UnboundedSender<RaftToApply>,
-    pub history: Arc<OwnHistory>,
+    pub lineage: Arc<OwnLineage>,
     pub status: Arc<PublishedStatus>,
     pub stopping: Arc<StopSignal>,
     pub metrics: Metrics,

@@ -8,7 +8,7 @@ use quorate_types::{ClusterId, MemberId};
 
 use crate::barriers::Barriers;
 use crate::config::MemberConfig;
-use crate::history::OwnHistory;
+use crate::lineage::OwnLineage;
 use crate::metrics::Metrics;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
@@ -26,6 +26,6 @@ pub struct Core {
     pub metrics: Metrics,
     pub status: Arc<PublishedStatus>,
     pub stopping: Arc<StopSignal>,
-    pub history: Arc<OwnHistory>,
+    pub lineage: Arc<OwnLineage>,
     pub barriers: Arc<Barriers>,
 }

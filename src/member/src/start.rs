@@ -24,8 +24,8 @@ use crate::archiving;
 use crate::bootstrap::{self, MemberData, Plan};
 use crate::config::MemberConfig;
 use crate::files::start_error::StartError;
-use crate::history::OwnHistory;
-use crate::history::file::HistoryFile;
+use crate::lineage::OwnLineage;
+use crate::lineage::file::LineageFile;
 use crate::maintenance::corruption;
 use crate::maintenance::disk_room::volume;
 use crate::maintenance::files_guard::PinnedDirs;
@@ -64,8 +64,8 @@ pub struct Started {
     pub parts: Arc<MemberParts>,
     /// The worker that writes the database.
     pub flush_worker: Arc<dyn Worker>,
-    /// Where the history is saved; `None` if the file cannot be opened.
-    pub history_file: Option<HistoryFile>,
+    /// Where the lineage is saved; `None` if the file cannot be opened.
+    pub lineage_file: Option<LineageFile>,
     /// With a desired state, the member only says that it has published itself. The caller then makes it ready.
     pub gate: Option<(watch::Receiver<bool>, watch::Sender<bool>)>,
     /// Keeps the directory locked beyond the member's stop.
@@ -111,8 +111,8 @@ async fn start_loops(opened: Box<Opened>, carrier: Option<Arc<dyn Carrier>>) -> 
         fingerprint,
         others,
         dropped,
-        history,
-        history_file,
+        lineage,
+        lineage_file,
         pinned,
         lock,
         recovery,
@@ -123,7 +123,7 @@ async fn start_loops(opened: Box<Opened>, carrier: Option<Arc<dyn Carrier>>) -> 
         metrics: make_metrics(own, &config),
         status: Arc::new(PublishedStatus::new(own, applied.0)),
         stopping: Arc::default(),
-        history: Arc::new(OwnHistory::new(history)),
+        lineage: Arc::new(OwnLineage::new(lineage)),
         barriers: Arc::default(),
         config,
         own,
@@ -155,7 +155,7 @@ async fn start_loops(opened: Box<Opened>, carrier: Option<Arc<dyn Carrier>>) -> 
         wal_dir: core.config.wal_path(),
         snapshot_slot,
         to_apply,
-        history: Arc::clone(&core.history),
+        lineage: Arc::clone(&core.lineage),
         status: Arc::clone(&core.status),
         stopping: Arc::clone(&core.stopping),
         metrics: core.metrics.clone(),
@@ -166,7 +166,7 @@ async fn start_loops(opened: Box<Opened>, carrier: Option<Arc<dyn Carrier>>) -> 
         rt: core.rt.clone(),
         own,
         config: Arc::clone(&core.config),
-        history: Arc::clone(&core.history),
+        lineage: Arc::clone(&core.lineage),
         barriers: Arc::clone(&core.barriers),
         flush_worker: Arc::clone(&flush_worker),
         to_raft,
@@ -197,7 +197,7 @@ async fn start_loops(opened: Box<Opened>, carrier: Option<Arc<dyn Carrier>>) -> 
         None => (ready, None),
     };
     background::spawn(&parts, publishes, guarded, recovery);
-    Ok(Started { parts, flush_worker, history_file, gate, files })
+    Ok(Started { parts, flush_worker, lineage_file, gate, files })
 }
 
 /// Lowers the sizes in the settings that are too large for the member's volumes.
@@ -307,7 +307,7 @@ fn make_peer_inbox(
         snapshot_slot: Arc::clone(snapshot_slot),
         worker: Arc::clone(snapshot_worker),
         dropped: dropped.to_vec(),
-        history: Arc::clone(&core.history),
+        lineage: Arc::clone(&core.lineage),
         metrics: core.metrics.clone(),
         stopping: Arc::clone(&core.stopping),
     }

@@ -372,7 +372,7 @@ impl Node {
         // An error means that the message is not for this member, or cannot be handled now.
         let _ = self.raw.step(message);
         if is_append {
-            // Raft confirms all committed entries unseen. A leader of another history would then never send its own, by
+            // Raft confirms all committed entries unseen. A leader of another lineage would then never send its own, by
             // which this member can tell it, and would count this member for them.
             for response in &mut self.raw.raft.msgs[sent..] {
                 if response.get_msg_type() == MessageType::MsgAppendResponse && !response.reject {

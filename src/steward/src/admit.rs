@@ -35,7 +35,7 @@ async fn admit(parts: &Parts, request: Result<JoinRequest, Refusal>) -> Result<A
         id,
         members,
         continued: parts.intent.borrow().continued.clone(),
-        history: core.history.lock().encode(),
+        lineage: core.lineage.lock().encode(),
     };
     let is_here = |member: &&StoredMember| member.peer_urls.iter().any(|url| peer_urls.contains(url));
     let members = core.reader.view().members().to_vec();

@@ -5,9 +5,9 @@ use std::io;
 use std::path::Path;
 
 use quorate_member::MemberConfig;
-use quorate_member::inner::history_file;
 use quorate_member::inner::is_transfer;
 use quorate_member::inner::kept::{self, kept_database, places_for};
+use quorate_member::inner::lineage_file;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_all;
 use quorate_store::second_name;
@@ -49,7 +49,7 @@ pub fn move_member(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
     }
     rt.sync_dir(&config.snap_dir())?;
     // Last, because a start after a crash needs it to prove the successor again.
-    remove_all(&**rt, &history_file::path(config))?;
+    remove_all(&**rt, &lineage_file::path(config))?;
     rt.sync_dir(&config.member_dir())
 }
 

@@ -115,7 +115,7 @@ async fn prepare(parts: &Parts, request: RepairRequest, barrier: Option<Barrier>
     }
     let (view, mut confirmation) = agreed_state(parts, request).await?;
     trust::check(parts, request.proof)?;
-    confirmation.history = core.history.lock().up_to(view.applied().0.0).encode();
+    confirmation.lineage = core.lineage.lock().up_to(view.applied().0.0).encode();
     if !request.wants_state {
         return Ok((confirmation, None));
     }
@@ -157,7 +157,7 @@ async fn hashes(parts: &Parts, view: &Arc<View>, request: RepairRequest) -> Resu
     };
     let (revision, compact_revision, view) = (view.revision().0, view.compact_revision().0, Arc::clone(view));
     let hash_of_rest = spawn::run_on(worker, move || view.hash_beside_kv()).await.map_err(gone)?.map_err(failed)?;
-    Ok(Confirmation { revision, compact_revision, hash, hash_of_rest, history: String::new(), len_bytes: 0 })
+    Ok(Confirmation { revision, compact_revision, hash, hash_of_rest, lineage: String::new(), len_bytes: 0 })
 }
 
 /// The hashes in a confirmation.

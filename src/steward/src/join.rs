@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_member::MemberConfig;
 use quorate_member::inner::{Finding, JoinPlan, is_compatible};
 use quorate_runtime::{Rt, witness};
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use quorate_types::{ClusterId, MemberId};
 
 use crate::decide::{self, Declined, Offer, Successor};
@@ -29,8 +29,8 @@ pub async fn ask(
     let (wants_vote, proof) = (config.auto_promote, trust::proof_of_starting(config, own.desired, url));
     let trial = JoinRequest { name, peer_urls, cluster_token, volume, is_trial: true, wants_vote, proof };
     let limit: Duration = 2 * config.request_timeout();
-    let lineage = |response: &Admission| History::decode(&response.history).unwrap_or_default();
-    let unproven = |response: &Admission| holdings::unproven(own.history, &lineage(response));
+    let lineage = |response: &Admission| Lineage::decode(&response.lineage).unwrap_or_default();
+    let unproven = |response: &Admission| holdings::unproven(own.lineage, &lineage(response));
     let facts = |response: &Admission| {
         let lists = |urls: &[String]| response.members.iter().any(|member| overlap(&member.peer_urls, urls));
         Offer {
@@ -38,8 +38,8 @@ pub async fn ask(
             is_unwanted,
             lists_address: lists(&config.advertise_peer_urls),
             lists_flags: config.initial_cluster.iter().any(|(_, urls)| lists(urls)),
-            contains: holdings::prove(own.history, &lineage(response)).is_ok(),
-            is_related: !lineage(response).is_unrelated_to(own.history),
+            contains: holdings::prove(own.lineage, &lineage(response)).is_ok(),
+            is_related: !lineage(response).is_unrelated_to(own.lineage),
             supersedes: response.continued.supersedes(&own.record.continued, own.desired),
         }
     };
@@ -74,7 +74,7 @@ pub async fn enter(
     admission: Admission,
     successor: Option<Successor>,
 ) -> Result<JoinPlan, Refusal> {
-    let Admission { cluster, id, mut members, history, continued } = admission;
+    let Admission { cluster, id, mut members, lineage, continued } = admission;
     if let Some(successor) = successor {
         let cleared = mender.on_disk(move |rt, config| clear(rt, config, successor)).await;
         cleared.map_err(|error| Refusal::Never(format!("the old files cannot be moved aside: {error}")))?;
@@ -85,8 +85,8 @@ pub async fn enter(
     witness::recovers(id, 0, 0, 0);
     tracing::info!(local_member_id = %MemberId(id), "joining the cluster as a learner with a new id");
     members.retain(|member| member.id.0 != id);
-    let history = History::decode(&history).filter(|history| history.id() != 0).unwrap_or_default().up_to(0);
-    Ok(JoinPlan { own: MemberId(id), cluster_id: ClusterId(cluster), others: members, history })
+    let lineage = Lineage::decode(&lineage).filter(|lineage| lineage.id() != 0).unwrap_or_default().up_to(0);
+    Ok(JoinPlan { own: MemberId(id), cluster_id: ClusterId(cluster), others: members, lineage })
 }
 
 fn clear(rt: &Rt, config: &MemberConfig, successor: Successor) -> io::Result<()> {

@@ -14,7 +14,7 @@
 //! | `holdings`, `aside` | a starting member | find out what damaged files hold, and move them aside for a successor |
 //! | `scrub`, `divergence` | a running member | read its files, and compare its state with the peers' |
 //! | `monitor` | a running member | leaves for a repair when a majority can give one; asks for its own promotion |
-//! | `history` | a running member | saves its history, and completes it from the peers' |
+//! | `lineage` | a running member | saves its lineage, and completes it from the peers' |
 //! | `desired` | a running member | brings members and users to the desired state |
 //! | `wire`, `trust` | both | the requests between members, and their credential |
 //! | `record` | both | the file with the facts that must outlast a restart |
@@ -25,9 +25,9 @@ pub mod decide;
 mod desired;
 mod divergence;
 mod give;
-mod history;
 mod holdings;
 mod join;
+mod lineage;
 #[doc(hidden)]
 pub mod look;
 mod monitor;

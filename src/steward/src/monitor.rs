@@ -33,7 +33,7 @@ const TRIES_TO_WARNING: u32 = 60;
 pub fn standing(parts: &Parts) -> Running {
     let core = &parts.core;
     let is_current = parts.member.read_age().is_some_and(|age| age <= core.config.election_timeout());
-    let told = Running::of(&core.config, core.own.0, &core.history.get(), core.reader.view().members());
+    let told = Running::of(&core.config, core.own.0, &core.lineage.get(), core.reader.view().members());
     Running {
         founders: parts.record.founders.clone(),
         promises: core.status.promises.borrow().clone().into_iter().collect(),
@@ -139,7 +139,7 @@ pub(super) async fn confirmation(parts: &Parts) -> Option<Confirmation> {
     let request =
         RepairRequest { cluster: core.cluster_id.0, id: core.own.0, is_damaged, is_spent, ..RepairRequest::default() };
     let peers = ask::peers_of(&core.reader.view(), core.own);
-    let is_own = |confirmation: &Confirmation| repair::judge(&core.history.get(), confirmation).is_ok();
+    let is_own = |confirmation: &Confirmation| repair::judge(&core.lineage.get(), confirmation).is_ok();
     for url in peers.into_iter().flat_map(|peer| peer.urls) {
         let request = RepairRequest { proof: trust::proof_of_running(parts, &url), ..request };
         match PeerResponse::to(&core.rt, &core.config, &url, request).await {

@@ -34,7 +34,7 @@ pub struct Record {
     pub finding: Option<(Finding, String)>,
     /// The peer URLs of the other members at that time.
     pub peers: Vec<String>,
-    /// The peer URLs to which this member has given way, each with the history that was served there.
+    /// The peer URLs to which this member has given way, each with the lineage that was served there.
     pub yielded_to: BTreeMap<String, String>,
     /// The `--auto-join-instance` with which this member has served last.
     pub instance: String,

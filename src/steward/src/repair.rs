@@ -19,8 +19,8 @@ use quorate_proto::walpb;
 use quorate_raft::wal::{self, Batch, LoggedRecord, SnapshotPosition, Wal, WalError};
 use quorate_runtime::disk::{File, OpenMode, remove_all};
 use quorate_runtime::{Rt, clock, mark, witness};
-use quorate_store::{ImportOutcome, StoreError, import_snapshot, write_history};
-use quorate_types::history::History;
+use quorate_store::{ImportOutcome, StoreError, import_snapshot, write_lineage};
+use quorate_types::lineage::Lineage;
 use quorate_types::{GoDuration, HumanBytes, LogIndex};
 use sha2::{Digest as _, Sha256};
 
@@ -192,10 +192,10 @@ fn work_files(config: &MemberConfig) -> [PathBuf; 2] {
     ["repair.snap.db", "incoming-repair.redb"].map(|name| config.snap_dir().join(name))
 }
 
-/// Refuses the state of another history than `held`. Returns true if it is proven to be of that history, and false if a side
+/// Refuses the state of another lineage than `held`. Returns true if it is proven to be of that lineage, and false if a side
 /// has no id yet. The state may be older than `held`, because the WAL stays.
-pub fn judge(held: &History, confirmation: &Confirmation) -> Result<bool, Refusal> {
-    let Some(theirs) = History::decode(&confirmation.history) else { return Ok(false) };
+pub fn judge(held: &Lineage, confirmation: &Confirmation) -> Result<bool, Refusal> {
+    let Some(theirs) = Lineage::decode(&confirmation.lineage) else { return Ok(false) };
     if held.conflict(&theirs).is_some() {
         holdings::prove(held, &theirs)?;
     }
@@ -206,7 +206,7 @@ pub fn judge(held: &History, confirmation: &Confirmation) -> Result<bool, Refusa
 }
 
 /// Receives the state of the member at `url`, and builds a database from it.
-async fn fetch(mender: &Mender<'_>, url: &str, log: WholeLog, held: &History) -> Result<ImportOutcome, Refusal> {
+async fn fetch(mender: &Mender<'_>, url: &str, log: WholeLog, held: &Lineage) -> Result<ImportOutcome, Refusal> {
     let desired = mender.desired().await.map_err(Refusal::NotNow)?;
     let request = RepairRequest {
         cluster: log.cluster,
@@ -219,21 +219,21 @@ async fn fetch(mender: &Mender<'_>, url: &str, log: WholeLog, held: &History) ->
     };
     let (confirmation, response) = PeerResponse::to(mender.rt, &mender.config, url, request).await?;
     let (len_bytes, reached) =
-        (confirmation.len_bytes, History::decode(&confirmation.history).map(|theirs| theirs.end().0));
+        (confirmation.len_bytes, Lineage::decode(&confirmation.lineage).map(|theirs| theirs.end().0));
     let is_proven = judge(held, &confirmation)?;
     if reached.is_some_and(|index| index < log.base) {
         return Err(Refusal::NotNow("its state is older than this member's WAL".to_owned()));
     }
     tracing::info!(from = url, size = %HumanBytes(len_bytes), "fetching a state on which a majority agrees");
     let received = receive(mender, response, len_bytes, is_proven).await;
-    let history = held.clone();
+    let lineage = held.clone();
     mender
         .on_disk(move |rt, config| {
             let [snapshot, database] = work_files(config);
             let built = received.and_then(|()| {
                 let options = config.store_options();
                 let built = import_snapshot(rt, &snapshot, &database, &options)
-                    .and_then(|built| write_history(rt, &database, history, &options).map(|()| built));
+                    .and_then(|built| write_lineage(rt, &database, lineage, &options).map(|()| built));
                 built.map_err(|error| match error {
                     StoreError::Io { source, .. } => own_disk(source),
                     other => Refusal::NotNow(other.to_string()),

@@ -7,7 +7,7 @@ use std::io;
 use quorate_archive::{Archive, ArchiveError, Owner};
 use quorate_member::MemberConfig;
 use quorate_member::inner::data_dir;
-use quorate_member::inner::{archiving, history_file};
+use quorate_member::inner::{archiving, lineage_file};
 use quorate_member::inner::{keeps_revisions_marker, recovery_note};
 use quorate_member::{DesiredState, Restore};
 use quorate_runtime::Rt;
@@ -115,7 +115,7 @@ fn move_in(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
     rt.sync_dir(&config.wal_path())?;
     // An interrupted restore with other flags may have left it.
     remove_all(&**rt, &keeps_revisions_marker(config))?;
-    for path in [history_file::path, keeps_revisions_marker, recovery_note] {
+    for path in [lineage_file::path, keeps_revisions_marker, recovery_note] {
         if rt.exists(&path(&staged))? {
             rt.rename(&path(&staged), &path(config))?;
         }

@@ -15,7 +15,7 @@ use crate::look::peers::{self, Around};
 use crate::parts::Parts;
 use crate::record::Record;
 use crate::wire::{Intent, Presence};
-use crate::{desired, divergence, history, monitor, scrub, words};
+use crate::{desired, divergence, lineage, monitor, scrub, words};
 
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
 /// A refused peer dials again at once.
@@ -29,7 +29,7 @@ const LEADERLESS_FOR: u32 = 3;
 
 /// Spawns the steward's tasks beside the member. `has_flag` is true if the process has `--force-new-cluster`.
 pub fn spawn(started: Started, record: Record, has_flag: bool) -> Arc<Parts> {
-    let Started { parts, flush_worker, history_file, gate, files } = started;
+    let Started { parts, flush_worker, lineage_file, gate, files } = started;
     assert!(record.volume.is_none(), "a volume that makes promises must not show a number");
     let member = Member::from(parts);
     // Until its file is read, a member agrees with nobody.
@@ -60,7 +60,7 @@ pub fn spawn(started: Started, record: Record, has_flag: bool) -> Arc<Parts> {
             (Box::pin(monitor::repair_damage(parts)), Box::pin(divergence::repair_divergence(parts)));
         let (breakdown, promotion) =
             (Box::pin(monitor::vote_while_needed(parts)), Box::pin(monitor::promote_itself(parts)));
-        let keeping = Box::pin(history::keep(&parts.core, history_file, &*flush_worker));
+        let keeping = Box::pin(lineage::keep(&parts.core, lineage_file, &*flush_worker));
         let deciding = Box::pin(keep_deciding(parts, has_flag));
         let all = async { join!(keeping, deciding, pursuing, scrubbing, damage, breakdown, divergence, promotion) };
         select! {
@@ -83,26 +83,26 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
         let _ = clock::timeout(
             &*core.rt,
             tunable!("steward-look-interval", LOOK_INTERVAL, ms = 200..=1_500),
-            core.history.has_refused.notified(),
+            core.lineage.has_refused.notified(),
         )
         .await;
-        let (now, refused, is_ready) = (core.rt.mono_now(), core.history.take_refused(), *parts.ready.borrow());
+        let (now, refused, is_ready) = (core.rt.mono_now(), core.lineage.take_refused(), *parts.ready.borrow());
         led_at = if core.status.leader().is_some() { now } else { led_at };
         if !refused.is_empty() {
             (refused_at, callers) = (now, refused.iter().cloned().collect());
         } else if now - refused_at >= leaderless_for {
             callers.clear();
         }
-        core.metrics.mending.refuses_history.set((!callers.is_empty()).into());
+        core.metrics.mending.refuses_lineage.set((!callers.is_empty()).into());
         let desired = parts.desired.borrow().clone().filter(|_| parts.intent.borrow().presence == Presence::Stays);
-        let (history, members) = (core.history.get(), core.reader.view().members().to_vec());
+        let (lineage, members) = (core.lineage.get(), core.reader.view().members().to_vec());
         let removed = core.reader.view().removed().to_vec();
         let own = Own {
             config: &config,
             desired: desired.as_ref(),
             record: &record,
             id: core.own.0,
-            history: &history,
+            lineage: &lineage,
             members: &members,
             removed: &removed,
         };
@@ -125,8 +125,8 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
         match decide::decide(&facts) {
             Action::Serve => {}
             action @ (Action::Wait(reason) | Action::Stop(reason)) => {
-                if let Some((url, history)) = around.in_the_way(reason) {
-                    let _ = parts.note(|record| _ = record.yielded_to.insert(url, history)).await;
+                if let Some((url, lineage)) = around.in_the_way(reason) {
+                    let _ = parts.note(|record| _ = record.yielded_to.insert(url, lineage)).await;
                 }
                 return match action {
                     Action::Stop(_) => core.stopping.fail(say(reason)),
@@ -147,7 +147,7 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
                 .map_or("see the log output of those members, and docs/data-safety.md".to_owned(), |index| {
                     say(Reason::Outvoted(index))
                 });
-            tracing::error!(urls = ?refused, own = %history, advice, "refused peers that have another lineage");
+            tracing::error!(urls = ?refused, own = %lineage, advice, "refused peers that have another lineage");
         }
         if now - led_at >= config.request_timeout() && advised_for.replace(led_at) != Some(led_at) {
             tracing::info!(advice = words::way_out(own, way_out(&facts)), "this member finds no quorum");
@@ -173,7 +173,7 @@ async fn use_up(parts: &Parts, own: Own<'_>, around: &Around, is_ready: bool) ->
         .peers
         .iter()
         .any(|peer| matches!(peer.response, PeerResponse::Member(told) if told.knows_token && !told.is_other()));
-    // An entry and not a read, so that a forced history certainly conflicts with that of a quorum.
+    // An entry and not a read, so that a forced lineage certainly conflicts with that of a quorum.
     if !is_used && (parts.core.status.leader().is_none() || parts.proposer.propose_nothing().await.is_err()) {
         return None;
     }

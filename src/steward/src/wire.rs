@@ -9,7 +9,7 @@ use quorate_member::peer_http;
 use quorate_member::{JOIN_PATH, STANDING_PATH};
 use quorate_runtime::Rt;
 use quorate_store::Member as StoredMember;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use quorate_types::{Error, MemberId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -76,7 +76,8 @@ pub struct Running {
     pub flags: Vec<(String, Vec<String>)>,
     /// It has heard from its leader, or from a quorum, within an election timeout.
     pub is_current: bool,
-    pub history: String,
+    #[serde(rename = "history")]
+    pub lineage: String,
     /// The members of its cluster, if it is ready and has a leader.
     pub serves_with: Vec<u64>,
     /// The leader in which it believes; 0 if it has none.
@@ -114,9 +115,9 @@ pub enum Presence {
 
 impl Running {
     /// What the member `id` tells whether it runs or not.
-    pub fn of(config: &MemberConfig, id: u64, history: &History, members: &[StoredMember]) -> Self {
+    pub fn of(config: &MemberConfig, id: u64, lineage: &Lineage, members: &[StoredMember]) -> Self {
         let (name, flags) = (config.name.clone(), config.initial_cluster.clone());
-        Self { id, name, members: members.to_vec(), flags, history: history.encode(), ..Self::default() }
+        Self { id, name, members: members.to_vec(), flags, lineage: lineage.encode(), ..Self::default() }
     }
 
     /// Adds what a member that runs Raft tells of its leader.
@@ -132,8 +133,8 @@ impl Running {
     }
 
     /// `None` if the text is malformed.
-    pub fn history(&self) -> Option<History> {
-        History::decode(&self.history)
+    pub fn lineage(&self) -> Option<Lineage> {
+        Lineage::decode(&self.lineage)
     }
 }
 
@@ -159,7 +160,8 @@ pub struct Admission {
     pub id: u64,
     pub members: Vec<StoredMember>,
     pub continued: Continued,
-    pub history: String,
+    #[serde(rename = "history")]
+    pub lineage: String,
 }
 
 /// Asks for a state on which a majority agrees.
@@ -192,7 +194,8 @@ pub struct Confirmation {
     pub hash: u32,
     /// See `quorate_store::StateHashes::rest`.
     pub hash_of_rest: u32,
-    pub history: String,
+    #[serde(rename = "history")]
+    pub lineage: String,
     /// The size of the snapshot; 0 if none follows.
     pub len_bytes: u64,
 }

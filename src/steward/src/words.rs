@@ -40,10 +40,10 @@ fn used_flag(own: Own<'_>) -> &'static str {
 /// The sentences for `reason`. `archive` is the archive's response.
 pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way: WayOut) -> String {
     let (url, way_out) = (|index: usize| &around.responses[index].0, way_out(own, way));
-    let compared = |index: usize| match around.history(index) {
+    let compared = |index: usize| match around.lineage(index) {
         Some(theirs) => {
-            let why = own.history.conflict(&theirs).map_or_else(String::new, |why| format!(", and {why}"));
-            format!("it has {theirs}, this member has {}{why}", own.history)
+            let why = own.lineage.conflict(&theirs).map_or_else(String::new, |why| format!(", and {why}"));
+            format!("it has {theirs}, this member has {}{why}", own.lineage)
         }
         None => "it may be restarting".to_owned(),
     };
@@ -81,7 +81,7 @@ pub fn reason(own: Own<'_>, around: &Around, archive: &str, reason: Reason, way:
         ),
         Reason::InTheWay(index) | Reason::Outvoted(index) => {
             // No leader has term 1, so this member has never served.
-            let if_new = match own.history.end().1 {
+            let if_new = match own.lineage.end().1 {
                 ..=1 => {
                     "If this member is new, check whether its --initial-cluster or --initial-cluster-token differs from theirs. "
                 }

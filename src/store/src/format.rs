@@ -52,7 +52,7 @@ pub(crate) const AUTH: &str = "auth";
 pub(crate) const V2: &str = "v2";
 pub(crate) const CARRIED: &str = "carried";
 pub(crate) const REQUEST: &str = "request";
-pub(crate) const HISTORY: &str = "history";
+pub(crate) const LINEAGE: &str = "history";
 pub(crate) const COMPARISON: &str = "comparison";
 
 /// The newest version of this format. It must be raised when the layout changes.

@@ -41,7 +41,7 @@
 //! | `usage` | keys, living bytes and history by prefix |
 //! | `row_sizes` | the keys and sizes of rows, for limits by prefix |
 //! | `verify` `scrub` | examine a database: one that no member uses, and that of a running member |
-//! | `notes` | the history of a database file, and how it has compared with its peers |
+//! | `notes` | the lineage of a database file, and how it has compared with its peers |
 //! | `operations` | counts what entries did |
 //! | `options` | limits, intervals and memory |
 //! | `replicated` | everything except rows as plain values, so that states can be compared |
@@ -115,7 +115,7 @@ pub use mvcc::apply_cost::ApplyCost;
 pub use mvcc::row_list::{KeyResponse, ListCost, ResponseMut, RowList};
 pub use mvcc::txn::is_read_only;
 pub use mvcc::unread::UnreadResponse;
-pub use notes::{Comparison, Notes, StateHashes, write_history};
+pub use notes::{Comparison, Notes, StateHashes, write_lineage};
 pub use operations::Operations;
 pub use options::StoreOptions;
 pub use packing::unpack_inline;

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use quorate_runtime::Rt;
 use quorate_runtime::disk::OpenMode;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use redb::WriteTransaction;
 use serde::{Deserialize, Serialize};
 
@@ -18,29 +18,29 @@ use crate::{format, tables};
 /// The notes of one database.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Notes {
-    /// The history of the log from which the state comes. `None` in a file of release 0.4.0, and in one that a tool has made.
-    pub history: Option<History>,
+    /// The lineage of the log from which the state comes. `None` in a file of release 0.4.0, and in one that a tool has made.
+    pub lineage: Option<Lineage>,
     /// The last comparison in which this state has differed from a majority.
     pub comparison: Option<Comparison>,
 }
 
 impl Notes {
     pub(crate) fn put(&self, transaction: &WriteTransaction, file: &FileName) -> Result<(), StoreError> {
-        if let Some(history) = &self.history {
-            tables::put_meta(transaction, file, format::HISTORY, history.encode().as_bytes())?;
+        if let Some(lineage) = &self.lineage {
+            tables::put_meta(transaction, file, format::LINEAGE, lineage.encode().as_bytes())?;
         }
         let Some(comparison) = &self.comparison else { return Ok(()) };
         tables::put_meta(transaction, file, format::COMPARISON, &serde_json::to_vec(comparison).expect("numbers"))
     }
 }
 
-/// Notes `history` in the database at `path`, which must not be open. Blocks on the disk.
-pub fn write_history(rt: &Rt, path: &Path, history: History, options: &StoreOptions) -> Result<(), StoreError> {
+/// Notes `lineage` in the database at `path`, which must not be open. Blocks on the disk.
+pub fn write_lineage(rt: &Rt, path: &Path, lineage: Lineage, options: &StoreOptions) -> Result<(), StoreError> {
     let file: FileName = path.into();
     guarded(path, "noting the lineage", || {
         let database = open_database(&**rt, path, OpenMode::ReadWrite, &options.backend())?;
         let transaction = tables::begin(&database, &file)?;
-        Notes { history: Some(history), comparison: None }.put(&transaction, &file)?;
+        Notes { lineage: Some(lineage), comparison: None }.put(&transaction, &file)?;
         tables::commit(transaction, &file)
     })
 }

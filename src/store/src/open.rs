@@ -17,7 +17,7 @@ use quorate_proto::leasepb;
 use quorate_proto::raftpb::ConfState;
 use quorate_runtime::bug;
 use quorate_runtime::disk::{Disk, OpenMode, parent_dir};
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use quorate_types::{LeaseId, LogIndex, Revision};
 use redb::{Database, ReadTransaction, ReadableDatabase, ReadableTable, ReadableTableMetadata};
 
@@ -219,8 +219,8 @@ impl DatabaseReader<'_> {
             let damaged = |what| self.damaged("meta", name.value(), what);
             let payload = format::opened(format::META_TABLE, name.value().as_bytes(), value.value());
             let text = str::from_utf8(payload.ok_or_else(|| damaged("checksum mismatch"))?).unwrap_or_default();
-            if name.value() == format::HISTORY {
-                notes.history = Some(History::decode(text).ok_or_else(|| damaged("not a lineage"))?);
+            if name.value() == format::LINEAGE {
+                notes.lineage = Some(Lineage::decode(text).ok_or_else(|| damaged("not a lineage"))?);
             } else if name.value() == format::COMPARISON {
                 notes.comparison = Some(serde_json::from_str(text).map_err(|_| damaged("not a comparison"))?);
             }

@@ -15,7 +15,7 @@ use quorate_proto::etcdserverpb::Request as V2Request;
 use quorate_proto::raftpb;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{Disk, File};
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use quorate_types::{Error, LeaseId, LogIndex, Revision, Term};
 
 use self::jobs::JobSchedule;
@@ -238,9 +238,9 @@ impl Store {
         &self.notes
     }
 
-    /// Notes the history of the log that is applied. The next flush saves it.
-    pub fn note_history(&mut self, history: History) {
-        self.notes.history = Some(history);
+    /// Notes the lineage of the log that is applied. The next flush saves it.
+    pub fn note_lineage(&mut self, lineage: Lineage) {
+        self.notes.lineage = Some(lineage);
     }
 
     /// Notes a comparison, and makes a flush due. Returns false if a snapshot has replaced the state that was compared.

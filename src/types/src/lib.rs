@@ -5,10 +5,10 @@
 mod duration;
 mod error;
 mod escaped_key;
-pub mod history;
 mod human_bytes;
 mod ids;
 mod io_error;
+pub mod lineage;
 pub mod literal;
 mod missing_feature;
 pub mod number;

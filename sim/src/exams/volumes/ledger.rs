@@ -1,4 +1,4 @@
-//! The simulator's own record of who holds which acknowledged write. It asks the product nothing about histories.
+//! The simulator's own record of who holds which acknowledged write. It asks the product nothing about lineages.
 //!
 //! Each write creates a key of its own, and its response lists all keys in the order of their creation.
 

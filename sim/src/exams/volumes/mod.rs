@@ -1,12 +1,12 @@
 //! Volumes runs: an operator's mishaps strike any number of members while the automation is on. Volumes come late, are
 //! lost, swapped, cloned or rolled back, members are forced or restored, and a second cluster runs nearby.
 //!
-//! Several histories arise here (`histories`). `ledger` demands that no step of the product removes the last copy of a write,
-//! and that two histories never serve as one cluster. After a harmless mishap the cluster must heal by itself, and after any
+//! Several lineages arise here (`lineages`). `ledger` demands that no step of the product removes the last copy of a write,
+//! and that two lineages never serve as one cluster. After a harmless mishap the cluster must heal by itself, and after any
 //! other by the commands of docs/data-safety.md. Then it meets all checkers.
 
-mod histories;
 mod ledger;
+mod lineages;
 mod platform;
 mod site;
 
@@ -66,7 +66,7 @@ pub(crate) fn preset() -> (Setup, Script) {
             return vec![Violation { checker: LAST_COPY, what }];
         }
         stage.cluster.supervise_all();
-        site.histories.hand_over(&stage.recorder)
+        site.lineages.hand_over(&stage.recorder)
     };
     (bench::setup(HOSTS.len()), Box::new(move |stage, _| Box::pin(script(stage))))
 }
@@ -104,7 +104,7 @@ async fn play(site: &mut Site) -> Verdict {
             _ => true,
         };
         if forks_at_once {
-            site.histories.may_fork();
+            site.lineages.may_fork();
         }
         let heals = Box::pin(strike(site, mishap, hosts, count, &backup)).await? && is_settled;
         site.pass(12).await?;
@@ -114,7 +114,7 @@ async fn play(site: &mut Site) -> Verdict {
             Box::pin(recover(site, &backup)).await?;
         }
         if !overlaps && !is_last {
-            site.histories.are_one();
+            site.lineages.are_one();
             backup = site.back_up().await?;
         }
     }
@@ -128,7 +128,7 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
     match mishap {
         Mishap::Late | Mishap::Lost => {
             if matches!(mishap, Mishap::Lost) && spared.is_empty() {
-                site.end_history();
+                site.end_lineage();
             }
             for host in struck {
                 volumes.push(site.mount(*host, None)?);
@@ -177,10 +177,10 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             if count == 2 && site.bench.dice.percent(70) {
                 site.isolate(spared[0]);
             }
-            if spared.is_empty() && !site.histories.may_differ {
-                site.end_history()
+            if spared.is_empty() && !site.lineages.may_differ {
+                site.end_lineage()
             } else {
-                site.histories.may_fork()
+                site.lineages.may_fork()
             }
             for (host, volume) in struck.iter().zip(volumes) {
                 site.mount(*host, Some(volume))?;
@@ -200,14 +200,14 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             Ok(true)
         }
         Mishap::OtherDatabase => {
-            site.end_history();
+            site.end_lineage();
             for host in hosts {
                 volumes.push(site.mount(host, None)?);
                 site.start(host);
             }
             site.pass(12).await?;
             let other = site.database(hosts[0]);
-            site.end_history();
+            site.end_lineage();
             for (host, volume) in hosts.into_iter().zip(volumes) {
                 site.mount(host, Some(volume))?;
             }
@@ -231,7 +231,7 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             site.pass(4).await?;
             let (config, original) = (&site.bench.hosts[NEARBY].settings.member, &site.bench.hosts[hosts[0]].machine);
             let founder = founding_member_id(&config.advertise_peer_urls, &config.initial_cluster_token);
-            site.histories.set_nearby(original.last_member().filter(|_| count > 1).or(Some(founder)).map(|id| id.0));
+            site.lineages.set_nearby(original.last_member().filter(|_| count > 1).or(Some(founder)).map(|id| id.0));
             site.mount(NEARBY, Some(clone).filter(|_| count > 1))?;
             site.bench.hosts[NEARBY].settings.member.force_new_cluster = count == 3;
             if site.bench.world.dice("the original is down").percent(50) {
@@ -286,7 +286,7 @@ async fn use_a_term_twice(site: &mut Site) -> Verdict {
     site.start(spared);
     until("a member leads", async || Ok(site.bench.cluster.leader().is_some())).await?;
     site.pass_time(Duration::from_millis(1)).await?;
-    site.histories.may_fork();
+    site.lineages.may_fork();
     for (host, image) in struck.iter().zip(images) {
         site.mount(*host, Some(image))?;
         site.start(*host);
@@ -309,7 +309,7 @@ fn force(site: &mut Site, host: usize) {
 async fn restore(site: &mut Site, hosts: &[usize], backup: &[u8], flags: &str) -> Verdict {
     let cluster = HOSTS.map(|host| format!("m{}={}", host + 1, url(host, PEER_PORT))).join(",");
     if hosts.len() == HOSTS.len() {
-        site.end_history();
+        site.end_lineage();
     }
     for host in hosts {
         site.mount(*host, None)?;
@@ -338,7 +338,7 @@ async fn recover(site: &mut Site, backup: &[u8]) -> Verdict {
     site.bench.world.tell(format!("the operator decides for m{}", chosen + 1));
     if site.joins() && !site.ledger.held[chosen].is_empty() {
         others.clone().try_for_each(|host| site.mount(host, None).map(drop))?;
-        site.end_history();
+        site.end_lineage();
         force(site, chosen);
         // A member that knows of its removal cannot be forced.
         if site.settles(&[chosen], HOPED_SECS).await? {
@@ -346,8 +346,8 @@ async fn recover(site: &mut Site, backup: &[u8]) -> Verdict {
             return demand(site.settles(&HOSTS, HEALS_SECS).await?, "nobody joins the forced member");
         }
     }
-    let seen = site.histories.highest_revision;
+    let seen = site.lineages.highest_revision;
     restore(site, &HOSTS, backup, "").await?;
     demand(site.settles(&HOSTS, HEALS_SECS).await?, "the restored cluster does not serve")?;
-    demand(site.histories.last_revision() > seen, &format!("the restored cluster is not above the revision {seen}"))
+    demand(site.lineages.last_revision() > seen, &format!("the restored cluster is not above the revision {seen}"))
 }

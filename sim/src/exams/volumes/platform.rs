@@ -87,7 +87,7 @@ pub async fn play(site: &mut Site) -> Verdict {
             2 => Box::pin(platform.change_of_mind(round)).await?,
             _ => Box::pin(platform.lose_all(round)).await?,
         }
-        platform.site.histories.are_one();
+        platform.site.lineages.are_one();
     }
     if platform.site.has_logins {
         Box::pin(platform.rotate()).await?;
@@ -190,9 +190,9 @@ impl Platform<'_> {
             }
             self.site.ledger.held[host].clear();
         }
-        // The survivor applies nothing more until it has begun the next history.
-        self.site.histories.may_fork();
-        self.site.histories.are_one();
+        // The survivor applies nothing more until it has begun the next lineage.
+        self.site.lineages.may_fork();
+        self.site.lineages.are_one();
         self.site.acknowledged.clone_from(&self.site.ledger.held[survivor]);
         self.change(
             "continueFrom",
@@ -248,7 +248,7 @@ impl Platform<'_> {
     /// The first member continues, but the others have the cluster after all: they were only cut off, or they return when it has
     /// died. It must not serve beside them, or replace their data.
     async fn change_of_mind(&mut self, round: u32) -> Verdict {
-        self.site.histories.may_fork();
+        self.site.lineages.may_fork();
         let (is_cut_off, others) = (self.site.bench.dice.percent(40), [1, 2]);
         self.site.isolate(0);
         others.into_iter().filter(|_| !is_cut_off).for_each(|host| self.site.stop(host));
@@ -281,7 +281,7 @@ impl Platform<'_> {
         *lock(&self.projections[0].backup) = self.site.back_up().await?;
         self.site.acknowledged = saved;
         self.change("restore", json!({"snapshot": format!("/backup-{round}.db"), "flags": ["--skip-hash-check"]}), &[]);
-        self.site.end_history();
+        self.site.end_lineage();
         HOSTS.into_iter().try_for_each(|host| self.site.mount(host, None).map(drop))?;
         HOSTS.into_iter().for_each(|host| self.start_pod(host));
         // The power fails at any call of the restore.

@@ -11,8 +11,8 @@ use quorate_runtime::disk::Disk as _;
 use quorate_serve::Method;
 use serde_json::json;
 
-use super::histories::Histories;
 use super::ledger::{self, Ledger, Writes};
+use super::lineages::Lineages;
 use crate::exams::bench::Bench;
 use crate::exams::verdict::{Verdict, demand, wait, within};
 use crate::exams::wire::{Examiner, base64};
@@ -46,7 +46,7 @@ pub struct Site {
     /// A write that each response of the cluster must have.
     pub root: Option<u64>,
     pub ledger: Ledger,
-    pub histories: Histories,
+    pub lineages: Lineages,
     pub has_logins: bool,
     pub acknowledged: Writes,
     /// How often a supervised member has ended because it was removed.
@@ -72,7 +72,7 @@ impl Site {
             has_faults: false,
             root: None,
             ledger: Ledger::default(),
-            histories: Histories::default(),
+            lineages: Lineages::default(),
             has_logins: false,
             acknowledged: Writes::new(),
             removals: 0,
@@ -218,18 +218,18 @@ impl Site {
         Ok(good_rounds == 3)
     }
 
-    /// Stops all members, before they begin a new history together.
-    pub fn end_history(&mut self) {
+    /// Stops all members, before they begin a new lineage together.
+    pub fn end_lineage(&mut self) {
         HOSTS.into_iter().for_each(|host| self.stop(host));
-        self.histories.may_fork();
-        self.histories.are_one();
+        self.lineages.may_fork();
+        self.lineages.are_one();
     }
 
     /// Leaves a cluster that the run can audit and restart: alone, without logins, and with ordinary settings.
     pub async fn leave(&mut self) -> Verdict {
         self.mount(NEARBY, None)?;
-        self.histories.end_nearby();
-        self.histories.are_one();
+        self.lineages.end_nearby();
+        self.lineages.are_one();
         for host in HOSTS {
             let was_forced = self.bench.hosts[host].machine.member().is_some_and(|it| it.config().force_new_cluster);
             if self.bench.hosts[host].settings.member.desired.take().is_some() || was_forced {
@@ -292,7 +292,7 @@ impl Site {
             demand(has_root, "an empty cluster was bootstrapped beside an archive with data")?;
             self.ledger.on_response(host, host == NEARBY, &writes)?;
             self.acknowledged.insert(write);
-            self.histories.on_response(host == NEARBY, made);
+            self.lineages.on_response(host == NEARBY, made);
             served.push(host);
         }
         self.bucket.iter().try_for_each(|bucket| self.ledger.check_archive(&bucket.objects()))?;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_member::MemberConfig;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_all;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 use super::{Cluster, MemberMachine};
 use crate::world::lock;
@@ -18,7 +18,7 @@ impl Cluster {
         lock(&self.comparisons).clone()
     }
 
-    /// True if a member's directory was converted, which leaves its history behind.
+    /// True if a member's directory was converted, which leaves its lineage behind.
     pub(crate) fn has_converted(&self) -> bool {
         lock(&self.comparisons).iter().any(|done| done.chore.starts_with("convert"))
     }
@@ -54,10 +54,10 @@ impl MemberMachine {
         lock(&self.chores).push_back(ChoreUnderWay::new(chore));
     }
 
-    /// True if the directory was converted, and no history with an id has been saved in it since (docs/format.md).
-    pub(crate) fn lacks_its_history(&self) -> bool {
+    /// True if the directory was converted, and no lineage with an id has been saved in it since (docs/format.md).
+    pub(crate) fn lacks_its_lineage(&self) -> bool {
         let saved = self.disk.content_of(&self.limits.settings.member_dir().join("quorate.history"));
-        let has_id = |word| History::decode(word).is_some_and(|history| history.id() != 0);
+        let has_id = |word| Lineage::decode(word).is_some_and(|lineage| lineage.id() != 0);
         lock(&self.state).was_converted && !String::from_utf8_lossy(&saved).split_whitespace().any(has_id)
     }
 

@@ -92,11 +92,11 @@ fn erase(call: GrpcCall) -> ResponseFuture {
 /// A learner sends snapshots too.
 fn snapshot(call: GrpcCall) -> ResponseFuture {
     let wanted = WantedState::of(call.request.headers());
-    let history = (wanted != WantedState::Unsaid).then(|| format!("{:x}", call.api.member.history_id()));
+    let lineage = (wanted != WantedState::Unsaid).then(|| format!("{:x}", call.api.member.lineage_id()));
     let response = server_stream(call, |_| true, move |api, _: SnapshotRequest| api.snapshot(wanted));
     Box::pin(async move {
         let mut response = response.await?;
-        response.headers_mut().extend(history.and_then(|id| HeaderValue::try_from(id).ok()).map(|id| (SNAPSHOT, id)));
+        response.headers_mut().extend(lineage.and_then(|id| HeaderValue::try_from(id).ok()).map(|id| (SNAPSHOT, id)));
         Ok(response)
     })
 }

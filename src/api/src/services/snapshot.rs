@@ -118,7 +118,7 @@ impl Api {
     }
 }
 
-/// In a request for a snapshot: `current` or `rescue`. The response has the id of the member's history in it.
+/// In a request for a snapshot: `current` or `rescue`. The response has the id of the member's lineage in it.
 pub const SNAPSHOT: http::HeaderName = http::HeaderName::from_static("quorate-snapshot");
 
 impl WantedState {

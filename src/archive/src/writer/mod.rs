@@ -100,7 +100,7 @@ pub trait Source: Send + Sync {
     /// The present term.
     fn term(&self) -> u64;
 
-    /// The member's history and peers, up to about the last applied entry.
+    /// The member's lineage and peers, up to about the last applied entry.
     fn claimant(&self) -> Claimant;
 
     /// Stands for the backup that the member's desired state names in `restore`; 0 if it names none. Blocking.

@@ -96,7 +96,7 @@ impl<'a> Ownership<'a> {
     async fn tend(&mut self, has_leader: bool) -> Result<(), ArchiveError> {
         let (of, source) = (self.of, Arc::clone(&self.of.source));
         self.restore = of.on_worker(move || source.desired_restore()).await;
-        // A member that replays its log knows neither its peers nor its history.
+        // A member that replays its log knows neither its peers nor its lineage.
         let has_work = self.first_urls.is_none() || !owns(of) || self.wanted().is_some();
         let is_current = has_leader && has_work && of.source.catch_up().await.is_ok();
         let owner = read(of).await?;
@@ -108,8 +108,8 @@ impl<'a> Ownership<'a> {
                 None => self.first_record(&member).await?,
             };
             if !self.write(next).await? && !owns(of) {
-                // The history may be about to get its id.
-                if std::mem::replace(&mut self.was_refused, true) || member.history.id() != 0 {
+                // The lineage may be about to get its id.
+                if std::mem::replace(&mut self.was_refused, true) || member.lineage.id() != 0 {
                     let whose = owner.map_or("another cluster".to_owned(), |owner| owner.to_string());
                     self.refuse(&format!("the archive belongs to {whose}, so give this cluster another --archive"));
                 }

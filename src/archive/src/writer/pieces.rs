@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{bug, mark, tunable};
 use quorate_types::MemberId;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 use super::{Archiver, Position, ownership, secrecy, turns};
 use crate::backlog::Chunk;
@@ -51,8 +51,8 @@ pub(super) struct PieceWriter<'a> {
     /// A series that this member has tried to begin. The store may have taken its name although the call failed, and readers
     /// take a name without objects for a loss.
     attempted: Option<SeriesId>,
-    /// The outline of the history that this member has written last, with its series.
-    told: Option<(SeriesId, History)>,
+    /// The outline of the lineage that this member has written last, with its series.
+    told: Option<(SeriesId, Lineage)>,
     /// The end of the last piece that this member has written or seen.
     end: Option<(SeriesId, Stamp)>,
     /// True if the last look found all well. The next one then lists only the own series.
@@ -392,12 +392,12 @@ impl<'a> PieceWriter<'a> {
     /// whether it must be encrypted.
     /// Leaves the series, and returns false, if it goes on after `tail` with entries that this log has lost.
     async fn introduce(&mut self, series: SeriesId, tail: u64) -> Result<bool, ArchiveError> {
-        let (of, history) = (self.of, self.of.source.claimant().history);
-        let told = Some((series, history.outline()));
+        let (of, lineage) = (self.of, self.of.source.claimant().lineage);
+        let told = Some((series, lineage.outline()));
         if self.told != told {
             if let Some(end) = of.archive.pieces(series, tail + 1).await?.pop()
                 && self.agrees_with(end.last) != Some(true)
-                && let Some(why) = history.conflict(&of.archive.history_up_to(series, end.last.index).await?)
+                && let Some(why) = lineage.conflict(&of.archive.lineage_up_to(series, end.last.index).await?)
             {
                 tracing::warn!(%series, why, "another cluster writes to this series of the archive");
                 of.take(None, 0, false);
@@ -412,8 +412,8 @@ impl<'a> PieceWriter<'a> {
                 turns::take(of, series, all).await?;
             }
             // Never the same name twice, because some stores replace nothing.
-            let name = format!("{}-{:08x}", names::from_index(history.end().0), of.rt.random_u64() as u32);
-            of.put(format!("{}/{name}", series.histories()), Version::Two, vec![history.encode().into()]).await?;
+            let name = format!("{}-{:08x}", names::from_index(lineage.end().0), of.rt.random_u64() as u32);
+            of.put(format!("{}/{name}", series.lineages()), Version::Two, vec![lineage.encode().into()]).await?;
             self.told = told;
         }
         Ok(true)

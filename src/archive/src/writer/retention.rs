@@ -2,8 +2,8 @@
 //! the store may be full.
 //!
 //! Snapshots go before the parts and pieces that they need, so an interruption leaves nothing that looks restorable and
-//! is not. Nothing goes unless a later snapshot of the same history is complete. A series stays as it is unless this member's
-//! history is proven to contain it. Times decide only how long a superseded state is kept, and no
+//! is not. Nothing goes unless a later snapshot of the same lineage is complete. A series stays as it is unless this member's
+//! lineage is proven to contain it. Times decide only how long a superseded state is kept, and no
 //! wall clock alone makes a state old: see [`Ages`].
 
 use std::collections::BTreeMap;
@@ -65,11 +65,11 @@ impl Ages {
 
 /// True if this member's log is proven to have the entries of `series` up to `last`.
 async fn is_contained(of: &Archiver, series: SeriesId, last: u64) -> Result<bool, ArchiveError> {
-    let history = of.archive.history_up_to(series, last).await?;
-    Ok(history.end().0 > 0 && of.source.claimant().history.contains(&history))
+    let lineage = of.archive.lineage_up_to(series, last).await?;
+    Ok(lineage.end().0 > 0 && of.source.claimant().lineage.contains(&lineage))
 }
 
-/// Prunes the series of this member's history, up to its own.
+/// Prunes the series of this member's lineage, up to its own.
 async fn prune(of: &Archiver, ages: &mut Ages) -> Result<(), ArchiveError> {
     ownership::read(of).await?;
     if !ownership::owns(of) {
@@ -112,7 +112,7 @@ async fn prune(of: &Archiver, ages: &mut Ages) -> Result<(), ArchiveError> {
             mark!("archive_series_removed");
             archive.delete(name.id.head()).await?;
             remove_before(archive, name.id, &snapshots, u64::MAX).await?;
-            for folder in [name.id.heads(), name.id.histories()] {
+            for folder in [name.id.heads(), name.id.lineages()] {
                 remove_in(archive, &folder, 0, u64::MAX).await?;
                 archive.forget_folder(folder).await;
             }
@@ -152,8 +152,8 @@ async fn shorten(
     for kept in snapshots[..old].iter().rev() {
         if checks::is_complete(archive, series, *kept).await? {
             remove_before(archive, series, snapshots, kept.index).await?;
-            let newest = archive.history(series).await?.end().0;
-            remove_in(archive, &series.histories(), 0, newest.min(kept.index)).await?;
+            let newest = archive.lineage(series).await?.end().0;
+            remove_in(archive, &series.lineages(), 0, newest.min(kept.index)).await?;
             return Ok(Some(kept.index));
         }
     }

@@ -39,7 +39,7 @@ static KEEP_LAST: Flag<bool> = Flag::switch(
     "also link the file as last-LINEAGE.snapshot, so that a rotation leaves the last snapshot from before each bootstrap or restore",
 );
 
-/// The request says in this header which state it wants. A server that obeys responds with the id of its history.
+/// The request says in this header which state it wants. A server that obeys responds with the id of its lineage.
 const WANTED: &str = "quorate-snapshot";
 
 const EXAMPLES: &str = "  # Save a snapshot to a file
@@ -95,7 +95,7 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
             "{shown} exists, and may have newer data than a rescue copy: choose another name"
         )));
     }
-    let (part, Received { version, history }) = with_client(&options, async |client| {
+    let (part, Received { version, lineage }) = with_client(&options, async |client| {
         // An empty value must not give a plain file: a script's variable may be unset.
         let read = || Recipients::read(client.rt(), &invocation.flag(&RECIPIENTS)).map_err(Failure::arguments);
         let recipients = invocation.flags.has(&RECIPIENTS.definition).then(read).transpose()?;
@@ -109,13 +109,13 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
     part.finish(path).map_err(interrupted)?;
     if invocation.flag(&KEEP_LAST) {
         // Without an id, the link of another cluster would be replaced.
-        let Some(history) = history.filter(|id| id != "0") else {
+        let Some(lineage) = lineage.filter(|id| id != "0") else {
             return Err(interrupted(format!(
                 "{shown} is saved, but --keep-last has made no link: the member does not name its lineage, as etcd does \
                  not. Use a member of Quorate, or leave out the flag"
             )));
         };
-        let last = path.with_file_name(format!("last-{history}.snapshot"));
+        let last = path.with_file_name(format!("last-{lineage}.snapshot"));
         part_file::link(path, &last).map_err(|why| interrupted(format!("{shown} is saved, but {why}")))?;
     }
     match is_rescue {
@@ -131,8 +131,8 @@ fn save(invocation: &Invocation) -> Result<(), Failure> {
 /// What a server tells with its snapshot.
 pub struct Received {
     version: String,
-    /// The id of its history. Only a server that has sent the wanted state names it.
-    history: Option<String>,
+    /// The id of its lineage. Only a server that has sent the wanted state names it.
+    lineage: Option<String>,
 }
 
 /// Downloads a snapshot with all acknowledged writes, unless it `is_rescue`.
@@ -164,7 +164,7 @@ async fn fetch(
     }
     let wanted = if is_rescue { "rescue" } else { "current" };
     let received = download(client, options, (&part.file, &part.path), recipients, wanted).await?;
-    match received.history {
+    match received.lineage {
         None if is_learner => Err(unconfirmed("it is a learner of etcd")),
         _ => Ok(received),
     }
@@ -188,11 +188,11 @@ pub async fn download(
             request.metadata_mut().insert(WANTED, MetadataValue::from_static(wanted));
             let response = link.maintenance().snapshot(request).await?;
             // It becomes a part of a file name.
-            let history =
+            let lineage =
                 response.metadata().get(WANTED).and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
-            Ok(response.map(|parts| (parts, history.map(|id| format!("{id:x}")))))
+            Ok(response.map(|parts| (parts, lineage.map(|id| format!("{id:x}")))))
         };
-        let (mut parts, history) = client.within(None).read(open).await.map_err(|error| interrupted(error.text()))?;
+        let (mut parts, lineage) = client.within(None).read(open).await.map_err(|error| interrupted(error.text()))?;
         let mut received = SnapshotDownload::default();
         while let Some(part) = parts.message().await.map_err(|status| interrupted(status_text(&status)))? {
             received.take(&part);
@@ -202,7 +202,7 @@ pub async fn download(
             };
             written.map_err(|error| failed("write", &error))?;
         }
-        Ok(Received { version: received.finish().map_err(interrupted)?, history })
+        Ok(Received { version: received.finish().map_err(interrupted)?, lineage })
     };
     let received = match options.has_command_timeout {
         false => receiving.await?,

@@ -62,9 +62,9 @@ impl ApplyLoop {
         Ok(())
     }
 
-    /// The next job. A flush takes the history with it.
+    /// The next job. A flush takes the lineage with it.
     fn take_job(&mut self, now: MonoTime) -> Option<Job> {
-        self.store.note_history(self.context.history.lock().outline());
+        self.store.note_lineage(self.context.lineage.lock().outline());
         self.store.take_job(now)
     }
 
@@ -157,8 +157,8 @@ impl ApplyLoop {
             match event {
                 Finished::Flushed { index, conf_state } => {
                     invariant!(index <= self.store.applied().0, "only applied entries are flushed");
-                    if !self.context.history.lock().is_in_database {
-                        self.context.history.change(|history| history.is_in_database = true);
+                    if !self.context.lineage.lock().is_in_database {
+                        self.context.lineage.change(|lineage| lineage.is_in_database = true);
                     }
                     // The raft loop ends only when the member stops.
                     let _ = self.context.to_raft.send(ApplyToRaft::Durable { index, conf_state });

@@ -4,10 +4,10 @@ use quorate_runtime::Rt;
 use quorate_runtime::disk::FileLock;
 use quorate_store::Member as StoredMember;
 use quorate_types::MemberId;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 use super::stopped::conf_change;
-use super::stopped::{StoppedMember, recover_history};
+use super::stopped::{StoppedMember, recover_lineage};
 use crate::config::MemberConfig;
 use crate::files::data_dir::{self, DataDirError, DirContent};
 use crate::files::etcd_db;
@@ -17,8 +17,8 @@ use crate::files::start_error::StartError;
 pub struct Examined {
     /// The database and the log.
     pub stopped: StoppedMember,
-    /// The history that they show.
-    pub history: History,
+    /// The lineage that they show.
+    pub lineage: Lineage,
     /// The members after the last committed entry, which the database may not have yet.
     pub members: Vec<StoredMember>,
     /// The members that were removed by then.
@@ -61,14 +61,14 @@ impl Examined {
                     --skip-hash-check`";
             return Err(StartError::Mismatch { path, what: what.to_owned() });
         }
-        let history = recover_history(rt, config, &found, founders)?;
+        let lineage = recover_lineage(rt, config, &found, founders)?;
         let committed = found.store.durable_index().0 + 1..=found.hard_state.commit();
         let unapplied = found.entries.iter().filter(|entry| committed.contains(&entry.index()));
         unapplied.filter_map(conf_change).for_each(|change| _ = membership.apply(&change, config.max_learners));
         Ok(Self {
             members: membership.members().to_vec(),
             stopped: found,
-            history,
+            lineage,
             removed: membership.removed().to_vec(),
             lock,
         })

@@ -25,7 +25,7 @@ use futures_util::future::join_all;
 use quorate_raft::transport::{EtcdVersion, OLDEST_PEER};
 use quorate_runtime::{Rt, bug};
 use quorate_store::Member as StoredMember;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use quorate_types::{ClusterId, MemberId};
 
 use super::initial_cluster;
@@ -53,8 +53,8 @@ pub struct JoinPlan {
     pub cluster_id: ClusterId,
     /// The other members, as the list had them.
     pub others: Vec<StoredMember>,
-    /// The ids of the cluster's history, if they are known.
-    pub history: History,
+    /// The ids of the cluster's lineage, if they are known.
+    pub lineage: Lineage,
 }
 
 /// Checks the flags, asks the other members, and finds this member's id.
@@ -70,7 +70,7 @@ pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<JoinPlan, StartError
     if learners > config.max_learners && learners - standbys::among(rt, config, &others).await > config.max_learners {
         return Err(StartError::TooManyLearners);
     }
-    Ok(JoinPlan { own, cluster_id: cluster.id, others, history: History::default() })
+    Ok(JoinPlan { own, cluster_id: cluster.id, others, lineage: Lineage::default() })
 }
 
 /// Finds the first list of members that matches the flags, and this member's id in it.

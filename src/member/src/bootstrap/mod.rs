@@ -38,14 +38,14 @@ use quorate_runtime::disk::{FileLock, remove_all};
 use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::{Rt, bug, random, witness};
 use quorate_store::{Member as StoredMember, Store};
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use quorate_types::{ClusterId, LogIndex, MemberId};
 
 use crate::config::MemberConfig;
 use crate::files::data_dir::{self, DataDirError, DirContent};
 use crate::files::etcd_db;
 use crate::files::start_error::StartError;
-use crate::history::file::{self as history_file, HistoryFile};
+use crate::lineage::file::{self as lineage_file, LineageFile};
 use crate::maintenance::disk_room::volume;
 use crate::maintenance::files_guard::{self, PinnedDirs};
 use crate::raise::Recovery;
@@ -75,9 +75,9 @@ pub struct MemberData {
     /// Members that `--force-new-cluster` has removed from the cluster. The entries that say so are in the log, and are
     /// not applied yet.
     pub dropped: Vec<MemberId>,
-    pub history: History,
+    pub lineage: Lineage,
     /// `None` if the file cannot be opened.
-    pub history_file: Option<HistoryFile>,
+    pub lineage_file: Option<LineageFile>,
     pub pinned: Arc<PinnedDirs>,
     /// Keeps other processes from using the directory.
     pub lock: Box<dyn FileLock>,
@@ -129,10 +129,10 @@ fn boot(rt: &Rt, config: &MemberConfig, plan: Plan, founders: &[u64]) -> Result<
             _ => Err(DataDirError::Changed { path: config.wal_path() }.into()),
         },
     }?;
-    data.history.note_founders(founders);
+    data.lineage.note_founders(founders);
     // A full disk must not keep a member from starting. The next start tries again.
-    let opened = HistoryFile::open(rt, config, (data.id, data.cluster_id));
-    if let Err(error) = opened.and_then(|file| data.history_file.insert(file).save(&data.history)) {
+    let opened = LineageFile::open(rt, config, (data.id, data.cluster_id));
+    if let Err(error) = opened.and_then(|file| data.lineage_file.insert(file).save(&data.lineage)) {
         tracing::warn!(%error, "cannot write member/quorate.history");
     }
     if let Err(error) = etcd_db::link(rt, &config.snap_dir()) {
@@ -154,8 +154,8 @@ fn found_cluster(
     tell_start(config, own, cluster_id);
     let hard_state = batch.hard_state.unwrap_or_default();
     let log = RecoveredLog { wal, base: EntryId::default(), entries: batch.entries, hard_state };
-    let history = History::begin(store.revision().0, hard_state.commit(), 0).with_content(content(&store));
-    Ok(MemberData { history, ..assemble(rt, config, (own, cluster_id), store, log, lock)? })
+    let lineage = Lineage::begin(store.revision().0, hard_state.commit(), 0).with_content(content(&store));
+    Ok(MemberData { lineage, ..assemble(rt, config, (own, cluster_id), store, log, lock)? })
 }
 
 fn join_cluster(
@@ -164,13 +164,13 @@ fn join_cluster(
     joining: JoinPlan,
     lock: Box<dyn FileLock>,
 ) -> Result<MemberData, StartError> {
-    let JoinPlan { own, cluster_id, others, history } = joining;
+    let JoinPlan { own, cluster_id, others, lineage } = joining;
     let store = new_database(rt, config)?;
     let wal = Wal::create(rt.clone(), &config.wal_path(), metadata(own, cluster_id), wal_options(config))?;
     tell_start(config, own, cluster_id);
     let log =
         RecoveredLog { wal, base: EntryId::default(), entries: Vec::new(), hard_state: raftpb::HardState::default() };
-    Ok(MemberData { others, history, ..assemble(rt, config, (own, cluster_id), store, log, lock)? })
+    Ok(MemberData { others, lineage, ..assemble(rt, config, (own, cluster_id), store, log, lock)? })
 }
 
 fn tell_start(config: &MemberConfig, own: MemberId, cluster_id: ClusterId) {
@@ -199,12 +199,12 @@ fn new_database(rt: &Rt, config: &MemberConfig) -> Result<Store, StartError> {
         drop(left_over);
         rt.remove_file(&path).map_err(io)?;
     }
-    remove_all(&**rt, &history_file::path(config)).and_then(|()| rt.sync_dir(&config.member_dir())).map_err(io)?;
+    remove_all(&**rt, &lineage_file::path(config)).and_then(|()| rt.sync_dir(&config.member_dir())).map_err(io)?;
     Ok(Store::create(rt, &path, config.store_options())?)
 }
 
 fn restart(rt: &Rt, config: &MemberConfig, examined: Examined) -> Result<MemberData, StartError> {
-    let Examined { stopped: found, mut history, lock, .. } = examined;
+    let Examined { stopped: found, mut lineage, lock, .. } = examined;
     let last = found.last_index().0;
     let StoppedMember { id, cluster_id, store, wal, base, entries, mut hard_state } = found;
     let durable = store.durable_index();
@@ -229,11 +229,11 @@ fn restart(rt: &Rt, config: &MemberConfig, examined: Examined) -> Result<MemberD
         }
     };
     if !dropped.is_empty() {
-        history.branch(log.hard_state.commit());
+        lineage.branch(log.hard_state.commit());
     }
     let recovery = Recovery::find(rt, config, &store, last)
         .map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;
-    Ok(MemberData { dropped, history, recovery, ..assemble(rt, config, (id, cluster_id), store, log, lock)? })
+    Ok(MemberData { dropped, lineage, recovery, ..assemble(rt, config, (id, cluster_id), store, log, lock)? })
 }
 
 /// The log, with its content. `base` is the position before the first of `entries`.
@@ -290,8 +290,8 @@ fn assemble(
         fingerprint,
         others: Vec::new(),
         dropped: Vec::new(),
-        history: History::default(),
-        history_file: None,
+        lineage: Lineage::default(),
+        lineage_file: None,
         pinned: Arc::new(files_guard::pin(rt, config).unwrap_or_default()),
         lock,
         recovery: Recovery::NONE,

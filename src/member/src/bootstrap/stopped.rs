@@ -6,7 +6,7 @@ use quorate_raft::log::EntryId;
 use quorate_raft::wal::{self, Recovered, SnapshotPosition, Wal};
 use quorate_runtime::Rt;
 use quorate_store::Store;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use quorate_types::{ClusterId, LogIndex, MemberId};
 
 use super::wal_options;
@@ -14,8 +14,8 @@ use crate::config::MemberConfig;
 use crate::files::data_dir::DataDirError;
 use crate::files::etcd_db;
 use crate::files::start_error::StartError;
-use crate::history::file::{self as history_file, HistoryFile};
-use crate::history::{self, LogOutline};
+use crate::lineage::file::{self as lineage_file, LineageFile};
+use crate::lineage::{self, LogOutline};
 use crate::peers::incoming;
 
 /// The data of a member that does not run, as its next start finds them. The offline tools use them too.
@@ -83,24 +83,24 @@ impl StoppedMember {
         ))
     }
 
-    /// The history in the member's file; empty if there is none.
-    pub fn saved_history(&self, rt: &Rt, config: &MemberConfig) -> std::io::Result<History> {
-        let saved = history_file::read(rt, config)?.filter(|(of, _)| *of == (self.id, self.cluster_id));
-        Ok(saved.map(|(_, history)| history).unwrap_or_default())
+    /// The lineage in the member's file; empty if there is none.
+    pub fn saved_lineage(&self, rt: &Rt, config: &MemberConfig) -> std::io::Result<Lineage> {
+        let saved = lineage_file::read(rt, config)?.filter(|(of, _)| *of == (self.id, self.cluster_id));
+        Ok(saved.map(|(_, lineage)| lineage).unwrap_or_default())
     }
 
-    /// The history that the database names. In term 1 each start derives the history anew.
-    pub fn named_history(&self) -> Option<History> {
+    /// The lineage that the database names. In term 1 each start derives the lineage anew.
+    pub fn named_lineage(&self) -> Option<Lineage> {
         let (applied, term) = self.store.applied();
-        self.store.notes().history.as_ref().filter(|named| named.id() != 0 && term.0 > 1).map(|it| it.up_to(applied.0))
+        self.store.notes().lineage.as_ref().filter(|named| named.id() != 0 && term.0 > 1).map(|it| it.up_to(applied.0))
     }
 
     /// Why the database is not a state of this log, although it may end in the right term.
-    pub fn foreign_database(&self, saved: &History) -> Option<String> {
+    pub fn foreign_database(&self, saved: &Lineage) -> Option<String> {
         let (store, revision) = (&self.store, self.store.revision());
         let (applied, term) = store.applied();
-        let why = match &store.notes().history {
-            // In term 1 each start derives the history anew.
+        let why = match &store.notes().lineage {
+            // In term 1 each start derives the lineage anew.
             Some(named) => saved.conflict(&named.up_to(applied.0)).filter(|_| term.0 > 1),
             None if saved.is_in_database && applied.0 > 0 => {
                 Some(format!("it names no lineage, and this member's database has named {saved}"))
@@ -118,7 +118,7 @@ impl StoppedMember {
         }
         let (index, id) = store.last_request()?;
         let entry = self.entries.iter().find(|entry| entry.index() == index.0)?;
-        (history::request_id(entry) != id).then(|| format!("they have different requests at index {index}"))
+        (lineage::request_id(entry) != id).then(|| format!("they have different requests at index {index}"))
     }
 
     /// The last entry of the log.
@@ -127,35 +127,35 @@ impl StoppedMember {
     }
 }
 
-/// The saved history, with what the log and the database add to it.
-pub(super) fn recover_history(
+/// The saved lineage, with what the log and the database add to it.
+pub(super) fn recover_lineage(
     rt: &Rt,
     config: &MemberConfig,
     found: &StoppedMember,
     founders: &[u64],
-) -> Result<History, StartError> {
-    let (owner, path) = ((found.id, found.cluster_id), history_file::path(config));
+) -> Result<Lineage, StartError> {
+    let (owner, path) = ((found.id, found.cluster_id), lineage_file::path(config));
     let io = |source| DataDirError::Io { path: path.clone(), source };
-    let saved = found.saved_history(rt, config).map_err(io)?;
-    let stand_in = found.named_history().filter(|_| saved == History::default());
+    let saved = found.saved_lineage(rt, config).map_err(io)?;
+    let stand_in = found.named_lineage().filter(|_| saved == Lineage::default());
     let (is_from_database, saved) = (stand_in.is_some(), stand_in.unwrap_or(saved));
     let (applied, last) = (found.store.applied(), found.last_index().0);
     let commit = found.hard_state.commit().max(applied.0.0);
     // Only a bootstrap or a restore writes term 1, whichever tool has made it.
-    let mut history = if found.hard_state.term() == 1 && commit == last && last > 0 {
-        History::begin(found.store.revision().0, last, if saved.id() == 0 { saved.parent() } else { 0 })
+    let mut lineage = if found.hard_state.term() == 1 && commit == last && last > 0 {
+        Lineage::begin(found.store.revision().0, last, if saved.id() == 0 { saved.parent() } else { 0 })
             .with_content(content(&found.store))
     } else {
         saved.up_to(if config.force_new_cluster { commit } else { last })
     };
-    history.note_founders(founders);
-    let kept = (history.end() < saved.end()).then(|| history.clone());
+    lineage.note_founders(founders);
+    let kept = (lineage.end() < saved.end()).then(|| lineage.clone());
     // Without an id, the oldest entries are what tells this log from another one.
-    let whole = (history.id() == 0).then(|| LogOutline::read(rt, config)).filter(|(.., read)| read.is_ok());
+    let whole = (lineage.id() == 0).then(|| LogOutline::read(rt, config)).filter(|(.., read)| read.is_ok());
     let mut outline = whole.map(|(outline, ..)| outline).unwrap_or_default();
     outline.cut_after(found.base.index);
     found.entries.iter().for_each(|entry| outline.push(entry));
-    outline.add_to(&mut history, commit).map_err(|why| {
+    outline.add_to(&mut lineage, commit).map_err(|why| {
         if is_from_database {
             return StartError::other_database(config, &why);
         }
@@ -166,9 +166,9 @@ pub(super) fn recover_history(
         );
         StartError::Mismatch { path: path.clone(), what }
     })?;
-    let mut of_database = History::default();
+    let mut of_database = Lineage::default();
     of_database.reach(applied.0.0, applied.1.0);
-    let why = history.conflict(&of_database).filter(|_| saved.id() != 0).or_else(|| found.foreign_database(&saved));
+    let why = lineage.conflict(&of_database).filter(|_| saved.id() != 0).or_else(|| found.foreign_database(&saved));
     if let Some(why) = why {
         return Err(StartError::other_database(config, &why));
     }
@@ -182,10 +182,10 @@ pub(super) fn recover_history(
     }
     if let Some(kept) = kept {
         // The log may get other entries at these indexes.
-        HistoryFile::open(rt, config, owner).and_then(|file| file.save(&kept)).map_err(io)?;
+        LineageFile::open(rt, config, owner).and_then(|file| file.save(&kept)).map_err(io)?;
     }
-    history.adopt(&of_database);
-    Ok(history)
+    lineage.adopt(&of_database);
+    Ok(lineage)
 }
 
 /// The hash of a database that was just bootstrapped or restored. It is 0 for a damaged one, which is left to the repair.

@@ -56,7 +56,7 @@ fn joining() -> JoinPlan {
         own: JOINER,
         cluster_id: ClusterId(0x2d02_5cca_6233_67cb),
         others: vec![other],
-        history: Default::default(),
+        lineage: Default::default(),
     }
 }
 
@@ -510,11 +510,11 @@ fn a_look_at_a_member_that_has_never_had_a_leader_keeps_its_founders() {
     let (disk, config, founders) = (TestDisk::default(), config(3), [7, 8, 9]);
     let rt = disk.rt();
     let mut data = boot(&rt, &config, Plan::Found(FoundingPlan::of(&config).unwrap()), &founders).unwrap();
-    data.history.reach(3, 1);
-    data.history_file.as_mut().unwrap().save(&data.history).unwrap();
-    let founded = data.history.clone();
+    data.lineage.reach(3, 1);
+    data.lineage_file.as_mut().unwrap().save(&data.lineage).unwrap();
+    let founded = data.lineage.clone();
     drop(data);
     drop(examine(&rt, &config, &founders).unwrap());
-    let (_, saved) = crate::history::file::read(&rt, &config).unwrap().unwrap();
+    let (_, saved) = crate::lineage::file::read(&rt, &config).unwrap().unwrap();
     assert_eq!(saved.conflict(&founded), None);
 }

@@ -22,8 +22,8 @@ pub struct MendingMetrics {
     pub is_damaged: IntGauge,
     /// When this member's files were last replaced.
     pub mended_at_secs: IntGauge,
-    /// 1 while peers are refused for their history.
-    pub refuses_history: IntGauge,
+    /// 1 while peers are refused for their lineage.
+    pub refuses_lineage: IntGauge,
     scrubbed_at_secs: IntGauge,
     steps: IntCounterVec,
 }
@@ -49,7 +49,7 @@ impl MendingMetrics {
                 "quorate_last_scrub_timestamp_seconds",
                 "When the last whole pass over this member's files ended without damage; 0 before the first.",
             ),
-            refuses_history: gauge(
+            refuses_lineage: gauge(
                 "quorate_history_conflict",
                 "1 while this member refuses peers whose data are of another lineage.",
             ),

@@ -32,9 +32,9 @@ use quorate_raft::wal;
 use quorate_runtime::disk::{self, File, OpenMode};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, bug, mark};
-use quorate_store::{StoreError, StoreOptions, import_sent, write_history};
+use quorate_store::{StoreError, StoreOptions, import_sent, write_lineage};
 use quorate_types::LogIndex;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 use crate::config::MemberConfig;
 use crate::files::data_dir::DataDirError;
@@ -101,13 +101,13 @@ impl From<String> for BuildError {
     }
 }
 
-/// Step 1: builds a database of `history` from the received file, and removes the file. Returns the message for Raft, with the
+/// Step 1: builds a database of `lineage` from the received file, and removes the file. Returns the message for Raft, with the
 /// database's index. Blocking.
 pub fn build(
     rt: &Rt,
     snap_dir: &Path,
     received: ReceivedSnapshot,
-    history: History,
+    lineage: Lineage,
     options: &StoreOptions,
 ) -> Result<raftpb::Message, BuildError> {
     let ReceivedSnapshot { mut message, file, .. } = received;
@@ -126,7 +126,7 @@ pub fn build(
         error => BuildError::Failed(error.to_string()),
     })?;
     removed.map_err(|error| format!("{}: {error}", file.display()))?;
-    write_history(rt, &path, history, &options).map_err(|error| error.to_string())?;
+    write_lineage(rt, &path, lineage, &options).map_err(|error| error.to_string())?;
     if imported.index.0 != sent.index() {
         mark!("snapshot_ahead_of_its_message");
         tracing::info!(

@@ -12,10 +12,10 @@ use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::sync::mpsc;
 use quorate_runtime::{BoxFuture, Rt};
 use quorate_store::{StoreOptions, StoreReader};
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use quorate_types::{LogIndex, MemberId};
 
-use crate::history::OwnHistory;
+use crate::lineage::OwnLineage;
 use crate::metrics::Metrics;
 use crate::peers::incoming::{self, BuildError, SnapshotSlot};
 use crate::stopping::{StopReason, StopSignal};
@@ -64,7 +64,7 @@ pub struct PeerInbox {
     pub worker: Arc<dyn Worker>,
     pub metrics: Metrics,
     pub stopping: Arc<StopSignal>,
-    pub history: Arc<OwnHistory>,
+    pub lineage: Arc<OwnLineage>,
 }
 
 impl Inbox for PeerInbox {
@@ -92,7 +92,7 @@ impl Inbox for PeerInbox {
         let (rt, snap_dir, options) = (self.rt.clone(), self.snap_dir.clone(), self.store_options.clone());
         let (messages, incoming, worker) =
             (self.messages.clone(), Arc::clone(&self.snapshot_slot), Arc::clone(&self.worker));
-        let (metrics, stopping, history) = (self.metrics.clone(), Arc::clone(&self.stopping), self.history.get());
+        let (metrics, stopping, lineage) = (self.metrics.clone(), Arc::clone(&self.stopping), self.lineage.get());
         let taking = async move {
             let index = incoming::index_of(&received.message);
             if index.0 == 0 || !incoming.begin() {
@@ -111,7 +111,7 @@ impl Inbox for PeerInbox {
             );
             metrics.database.saved(received.saved);
             let built =
-                spawn::run_on(&*worker, move || incoming::build(&rt, &snap_dir, received, history, &options)).await;
+                spawn::run_on(&*worker, move || incoming::build(&rt, &snap_dir, received, lineage, &options)).await;
             let sent = match built {
                 Ok(Ok(message)) => messages.send(message).await.map_err(|_gone| "the member stops".to_owned()),
                 Ok(Err(BuildError::Failed(reason))) => Err(reason),
@@ -137,16 +137,16 @@ impl Inbox for PeerInbox {
         self.reader.view().v2_key_count() > Some(0)
     }
 
-    fn history(&self) -> History {
-        self.history.get()
+    fn lineage(&self) -> Lineage {
+        self.lineage.get()
     }
 
-    fn peer_history(&self, history: History) {
-        self.history.note_accepted(history);
+    fn peer_lineage(&self, lineage: Lineage) {
+        self.lineage.note_accepted(lineage);
     }
 
-    fn other_history(&self, urls: &str) {
-        self.history.note_refused(urls);
+    fn other_lineage(&self, urls: &str) {
+        self.lineage.note_refused(urls);
     }
 
     fn unreachable(&self, peer: MemberId) {

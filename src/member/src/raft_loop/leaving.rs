@@ -15,11 +15,11 @@ use quorate_raft::node::Node;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::oneshot;
 use quorate_runtime::{bug, tunable};
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use quorate_types::{LogIndex, MemberId};
 
 use super::RaftLoop;
-use crate::history::{CHOOSE, request_id};
+use crate::lineage::{CHOOSE, request_id};
 use crate::raft_loop::held::HeldChange;
 use crate::stopping::{Finding, StopReason};
 
@@ -93,13 +93,13 @@ impl RaftLoop {
     /// entries for equal without a look, and handshakes miss a fork that begins on open connections.
     fn fork_in(&self, message: &raftpb::Message) -> Option<String> {
         let (applied, term) = (self.applied.0.0, self.applied.1.0);
-        let mut theirs = History::default();
+        let mut theirs = Lineage::default();
         match message.r#type() {
             MessageType::MsgApp => {
                 if message.index() <= applied && (message.index(), message.log_term()) != (applied, term) {
                     theirs.reach(message.index(), message.log_term());
                 }
-                // Only the requests differ if both histories began the term at one index.
+                // Only the requests differ if both lineages began the term at one index.
                 let old = message.entries.iter().take_while(|entry| entry.index() <= applied);
                 old.for_each(|entry| theirs.note(entry.index(), entry.term(), request_id(entry)));
             }
@@ -111,10 +111,10 @@ impl RaftLoop {
             _ => {}
         }
         // A deposed leader may have entries that were replaced.
-        if theirs == History::default() || message.term() < self.node.status().term.0 {
+        if theirs == Lineage::default() || message.term() < self.node.status().term.0 {
             return None;
         }
-        let mut own = self.context.history.get();
+        let mut own = self.context.lineage.get();
         own.reach(applied, term);
         own.conflict(&theirs)
     }

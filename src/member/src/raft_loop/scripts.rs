@@ -32,7 +32,7 @@ use super::log_writer::LogWriter;
 use super::{RaftContext, RaftInbox, RaftLimits, RecoveredRaft};
 use crate::config::MemberConfig;
 use crate::health::Room;
-use crate::history::OwnHistory;
+use crate::lineage::OwnLineage;
 use crate::messages::{
     ApplyToRaft, Proposal, ProposalBody, ProposalOutcome, ProposalWaiter, RaftCommand, RaftToApply, ReadWaiter,
 };
@@ -65,7 +65,7 @@ struct Voter {
     /// True while its apply loop does nothing.
     hangs: bool,
     status: Arc<PublishedStatus>,
-    history: Arc<OwnHistory>,
+    lineage: Arc<OwnLineage>,
     stopping: Arc<StopSignal>,
     reads: mpsc::UnboundedSender<ReadWaiter>,
     /// The callers of proposals, which never give up.
@@ -117,7 +117,7 @@ impl Voter {
             peer_reports,
         };
         let log = LogWriter::new(rt.clone(), rt.worker("wal"), Box::new(wal), to_apply.clone());
-        let (history, stopping) = Default::default();
+        let (lineage, stopping) = Default::default();
         let context = RaftContext {
             rt,
             own,
@@ -125,7 +125,7 @@ impl Voter {
             wal_dir: dir.to_owned(),
             snapshot_slot: Arc::default(),
             to_apply,
-            history: Arc::clone(&history),
+            lineage: Arc::clone(&lineage),
             status: Arc::clone(&status),
             stopping: Arc::clone(&stopping),
             metrics: Metrics::new(),
@@ -143,7 +143,7 @@ impl Voter {
             unheard: None,
             hangs: false,
             status,
-            history,
+            lineage,
             stopping,
             reads,
             outcomes: Vec::new(),
@@ -172,7 +172,7 @@ impl Voter {
                     }
                 };
                 writeln!(output, "    n{id} applies entry {}: {what}", entry.index).unwrap();
-                self.history.lock().reach(entry.index.0, entry.term.0);
+                self.lineage.lock().reach(entry.index.0, entry.term.0);
                 self.to_raft.send(ApplyToRaft::Applied { index: entry.index, term: entry.term }).unwrap();
             }
         }
@@ -350,7 +350,7 @@ fn a_voter_stops_at_a_leader_whose_entries_differ_from_those_that_it_has_applied
         (2, (4, 2, 8), true),
     ] {
         let mut voter = Script::elected().voters.remove(&3).unwrap();
-        voter.history.lock().note(4, 2, 7);
+        voter.lineage.lock().note(4, 2, 7);
         let header = Some(pb::RequestHeader { id, ..Default::default() });
         let request = pb::InternalRaftRequest { header, put: Some(Default::default()), ..Default::default() };
         let data = Some(request.encode_to_vec().into());

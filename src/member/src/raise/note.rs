@@ -8,7 +8,7 @@ use quorate_runtime::disk::{OpenMode, read_file, remove_all};
 use serde::{Deserialize, Serialize};
 
 use crate::config::MemberConfig;
-use crate::history::file::checksum;
+use crate::lineage::file::checksum;
 
 const FORMAT: &str = "1";
 

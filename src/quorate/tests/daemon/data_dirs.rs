@@ -300,7 +300,7 @@ fn a_database_without_its_wal_is_no_empty_volume_at_any_start() {
 }
 
 #[test]
-fn the_wal_is_not_replayed_onto_a_database_of_another_history() {
+fn the_wal_is_not_replayed_onto_a_database_of_another_lineage() {
     let dir = tempfile::tempdir().unwrap();
     // Each start begins a term. The last cluster has the indexes of all these files in term 2.
     for name in ["same-term.db", "later-term.db"] {

@@ -30,8 +30,8 @@ pub const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
 /// Says that the sender is a member of Quorate.
 pub const QUORATE: HeaderName = HeaderName::from_static("x-quorate");
 
-/// The history of the sender.
-pub(super) const HISTORY: HeaderName = HeaderName::from_static("x-quorate-history");
+/// The lineage of the sender.
+pub(super) const LINEAGE: HeaderName = HeaderName::from_static("x-quorate-history");
 /// Release 0.5.0 sends the entry that raises the revision only into a stream with this header.
 const READS_RAISES: HeaderName = HeaderName::from_static("x-quorate-reads-raises");
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate_proto::raftpb;
 use quorate_runtime::BoxFuture;
 use quorate_types::MemberId;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 /// Raft's queue is full. The message is dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -70,16 +70,16 @@ pub trait Inbox: Send + Sync + 'static {
         true
     }
 
-    /// This member's history, which each request to a peer carries.
-    fn history(&self) -> History {
-        History::default()
+    /// This member's lineage, which each request to a peer carries.
+    fn lineage(&self) -> Lineage {
+        Lineage::default()
     }
 
-    /// Reports the history of a peer that was accepted.
-    fn peer_history(&self, _history: History) {}
+    /// Reports the lineage of a peer that was accepted.
+    fn peer_lineage(&self, _lineage: Lineage) {}
 
-    /// Reports that a process with these peer URLs, separated by commas, was refused for its history.
-    fn other_history(&self, _urls: &str) {}
+    /// Reports that a process with these peer URLs, separated by commas, was refused for its lineage.
+    fn other_lineage(&self, _urls: &str) {}
 
     /// Reports that a message to `peer` was lost, or may have been.
     fn unreachable(&self, peer: MemberId);

@@ -11,7 +11,7 @@ use quorate_proto::raftpb;
 use quorate_runtime::Rt;
 use quorate_runtime::spawn::Worker;
 use quorate_types::MemberId;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 use super::frames::Carrier;
 use super::headers::{self, OwnHeaders};
@@ -93,36 +93,36 @@ impl LocalMember {
         self.inbox.deliver(message).map_err(|Full| "Raft's queue is full, or the member stops")
     }
 
-    /// Adds this member's history to a request for a peer.
-    pub(super) fn with_history<B>(&self, mut request: http::Request<B>) -> http::Request<B> {
+    /// Adds this member's lineage to a request for a peer.
+    pub(super) fn with_lineage<B>(&self, mut request: http::Request<B>) -> http::Request<B> {
         // Simulated members may leave it out, as etcd does.
         if quorate_runtime::tunable!("history-headers", 1_u64, 0..=1, scope = All) == 0 {
             return request;
         }
-        let history = self.inbox.history().encode().try_into().expect("digits and punctuation are a valid header");
-        request.headers_mut().insert(headers::HISTORY, history);
+        let lineage = self.inbox.lineage().encode().try_into().expect("digits and punctuation are a valid header");
+        request.headers_mut().insert(headers::LINEAGE, lineage);
         request
     }
 
-    /// Checks the cluster, the release and the history of a request's sender. The error is the text of the refusal.
+    /// Checks the cluster, the release and the lineage of a request's sender. The error is the text of the refusal.
     pub(super) fn check_sender(&self, sent: &http::HeaderMap) -> Result<(), &'static str> {
         headers::check_compatible(sent, &self.config).inspect_err(|why| {
             // Another cluster counts this very member as one of its own.
             let to = headers::text(sent, &headers::TO).and_then(headers::parse_member_id);
             if *why == headers::CLUSTER_ID_MISMATCH && to == Some(self.config.id) {
-                self.inbox.other_history(headers::text(sent, &headers::PEER_URLS).unwrap_or(""));
+                self.inbox.other_lineage(headers::text(sent, &headers::PEER_URLS).unwrap_or(""));
             }
         })?;
-        let Some(theirs) = headers::text(sent, &headers::HISTORY).and_then(History::decode) else { return Ok(()) };
+        let Some(theirs) = headers::text(sent, &headers::LINEAGE).and_then(Lineage::decode) else { return Ok(()) };
         let (own, from) =
-            (self.inbox.history(), headers::text(sent, &headers::FROM).and_then(headers::parse_member_id));
+            (self.inbox.lineage(), headers::text(sent, &headers::FROM).and_then(headers::parse_member_id));
         // A member that a forced start has left behind is refused later, and so learns of its removal.
         let is_removed = || !own.is_unrelated_to(&theirs) && from.is_some_and(|from| self.inbox.is_removed(from));
         if own.conflict(&theirs).is_none() {
-            self.inbox.peer_history(theirs);
+            self.inbox.peer_lineage(theirs);
             return Ok(());
         }
-        self.inbox.other_history(headers::text(sent, &headers::PEER_URLS).unwrap_or(""));
+        self.inbox.other_lineage(headers::text(sent, &headers::PEER_URLS).unwrap_or(""));
         if is_removed() { Ok(()) } else { Err("another lineage") }
     }
 

@@ -89,7 +89,7 @@ async fn post(peer: &Peer, kept: &mut Option<Connection>, message: &mut raftpb::
         let sent_bytes = encoded.len();
         let body = RequestBody::Whole(encoded);
         let request =
-            peer.local().with_history(peer.local().headers.post(&url, PATH_POST, "application/protobuf", body));
+            peer.local().with_lineage(peer.local().headers.post(&url, PATH_POST, "application/protobuf", body));
         let response = connection.call(peer.rt(), request, peer.local().read_limit()).await?;
         check_response(peer, connection, response).await?;
         Ok(sent_bytes)

@@ -176,7 +176,7 @@ async fn dial(peer: &Peer, kind: StreamKind) -> Result<(Connection, Incoming), O
         let local = peer.local();
         let mut connection = Connection::dial(peer.rt(), url.clone(), local.dial_limit()).await?;
         let path = format!("{PATH_STREAM}/{}/{}", kind.name(), local.config.id);
-        let request = local.with_history(local.headers.stream_request(&url, &path, peer.id()));
+        let request = local.with_lineage(local.headers.stream_request(&url, &path, peer.id()));
         let response = connection.call(peer.rt(), request, local.read_limit()).await?;
         let (head, body) = response.into_parts();
         if !headers::supports_streams(&head.headers, local.config.server_version) {

@@ -105,7 +105,7 @@ async fn post(peer: &Peer, message: &raftpb::Message, body: Box<dyn SnapshotBody
         let worker = peer.rt().background_worker("peer-snapshot");
         let upload = Upload::new(head.freeze(), body, worker, progress.clone());
         let body = RequestBody::Upload(Box::new(upload));
-        let request = local.with_history(local.headers.post(&url, path, "application/octet-stream", body));
+        let request = local.with_lineage(local.headers.post(&url, path, "application/octet-stream", body));
         let response = select! {
             biased;
             response = connection.call_patiently(request) => response?,

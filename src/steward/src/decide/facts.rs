@@ -62,8 +62,8 @@ pub struct Files {
     pub cluster: Option<Cluster>,
     /// A forced start was interrupted.
     pub is_half_forced: bool,
-    /// They have data and no history ID, like a directory that was converted.
-    pub lacks_history: bool,
+    /// They have data and no lineage ID, like a directory that was converted.
+    pub lacks_lineage: bool,
     /// Some peer has [`Peer::was_in_the_way`].
     pub has_yielded: bool,
 }
@@ -128,9 +128,9 @@ pub struct Peer {
     pub seat: Seat,
     /// `continueFrom` names the member at this address.
     pub is_survivor: bool,
-    /// When this member last gave way to it, it had a history that is not the present one of these files.
+    /// When this member last gave way to it, it had a lineage that is not the present one of these files.
     pub was_in_the_way: bool,
-    /// That history and this member's began with one bootstrap or restore.
+    /// That lineage and this member's began with one bootstrap or restore.
     pub was_related: bool,
     /// Its response.
     pub response: PeerResponse,
@@ -142,7 +142,7 @@ pub enum PeerResponse {
     /// Nothing.
     #[default]
     Silent,
-    /// An etcd, which has no history.
+    /// An etcd, which has no lineage.
     Etcd,
     /// A process without data.
     Empty {
@@ -160,17 +160,17 @@ pub struct Told {
     pub activity: Activity,
     /// It has the ID that this member's files list at its address.
     pub has_that_seat: bool,
-    /// The two histories are certainly not one.
+    /// The two lineages are certainly not one.
     pub conflicts: bool,
-    /// The two histories may have begun with one bootstrap or restore.
+    /// The two lineages may have begun with one bootstrap or restore.
     pub is_related: bool,
     /// Its `--initial-cluster` has this member's name and address.
     pub has_this_in_flags: bool,
     /// Its cluster has fewer voters than this member's.
     pub is_smaller: bool,
-    /// Its history is proven to contain this member's.
+    /// Its lineage is proven to contain this member's.
     pub contains: bool,
-    /// This member [lacks a history](Files::lacks_history), and the peer lacks its data or has other data.
+    /// This member [lacks a lineage](Files::lacks_lineage), and the peer lacks its data or has other data.
     pub lacks_data: bool,
     /// Its cluster has this member's ID, and calls it here. Without data, that is the ID which the flags give.
     pub lists_id: bool,

@@ -124,9 +124,9 @@ pub enum Reason {
     NothingToForce,
     /// The files belong to a member at another address.
     Clone,
-    /// The peer has another history, and only one of the two may serve.
+    /// The peer has another lineage, and only one of the two may serve.
     InTheWay(usize),
-    /// The peer's history has the majority at this member's addresses.
+    /// The peer's lineage has the majority at this member's addresses.
     Outvoted(usize),
     /// The peer is not proven to have this member's data.
     NotContained(usize),

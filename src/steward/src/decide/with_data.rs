@@ -13,7 +13,7 @@ pub fn forced_start_was_interrupted(facts: &Facts<'_>) -> Option<Action> {
 pub fn has_not_asked(facts: &Facts<'_>) -> Option<Action> {
     let (asked, files) = (facts.asked, facts.files());
     let is_elsewhere = files.cluster.is_some_and(|cluster| cluster.is_listed_elsewhere);
-    let is_in_doubt = is_elsewhere || files.fault.is_some() || files.lacks_history || files.has_yielded;
+    let is_in_doubt = is_elsewhere || files.fault.is_some() || files.lacks_lineage || files.has_yielded;
     Some(match incurable(facts) {
         _ if facts.peers.is_some() => return None,
         Some(stop) if !asked.is_told_to_force() => stop,

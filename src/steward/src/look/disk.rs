@@ -1,12 +1,12 @@
 //! Finds out what the volume of a starting member holds. [`Reading`] is pure, and the functions with an `Rt` block on the disk.
 
 use quorate_member::inner::data_dir::{DbFile, Listing};
-use quorate_member::inner::{self, Examined, Finding, FoundingPlan, history_file, record_file};
+use quorate_member::inner::{self, Examined, Finding, FoundingPlan, lineage_file, record_file};
 use quorate_member::{AutoRepair, DataDirError, DesiredState, MemberConfig, StartError};
 use quorate_raft::wal::WalError;
 use quorate_runtime::Rt;
 use quorate_store::{Member as StoredMember, ReadError, applied_of_database};
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use quorate_types::{ClusterId, MemberId, Revision};
 
 use super::Own;
@@ -16,8 +16,8 @@ use crate::repair::WholeLog;
 use crate::wire::Refusal;
 use crate::{holdings, restore, words};
 
-/// What tells one volume from another, beside its number: whether it has a log, and its saved history.
-pub type Mark = (bool, Option<((MemberId, ClusterId), History)>);
+/// What tells one volume from another, beside its number: whether it has a log, and its saved lineage.
+pub type Mark = (bool, Option<((MemberId, ClusterId), Lineage)>);
 
 /// What was read from a volume. A field is false or `None` if its file was not read.
 #[derive(Clone, Copy, Debug, Default)]
@@ -78,7 +78,7 @@ pub struct Volume {
     /// `None` if it holds no member. [`Files::cluster`] is left to the caller.
     pub files: Option<Files>,
     pub id: u64,
-    pub history: History,
+    pub lineage: Lineage,
     /// `None` if the database was not opened.
     pub members: Option<Vec<StoredMember>>,
     pub removed: Vec<MemberId>,
@@ -120,7 +120,7 @@ pub fn mark(rt: &Rt, config: &MemberConfig) -> Result<Mark, DataDirError> {
 
 fn mark_and_listing(rt: &Rt, config: &MemberConfig) -> Result<(Mark, Listing), DataDirError> {
     let saved =
-        history_file::read(rt, config).map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;
+        lineage_file::read(rt, config).map_err(|source| DataDirError::Io { path: config.member_dir(), source })?;
     Listing::of(rt, config).map(|found| ((found.segment.is_some(), saved), found))
 }
 
@@ -181,8 +181,8 @@ pub fn read(
 impl Volume {
     /// What a member with this volume knows of itself.
     pub fn own<'a>(&'a self, config: &'a MemberConfig, desired: Option<&'a DesiredState>) -> Own<'a> {
-        let Self { record, id, history, members, removed, .. } = self;
-        Own { config, desired, record, id: *id, history, members: members.as_deref().unwrap_or_default(), removed }
+        let Self { record, id, lineage, members, removed, .. } = self;
+        Own { config, desired, record, id: *id, lineage, members: members.as_deref().unwrap_or_default(), removed }
     }
 
     fn open(&mut self, rt: &Rt, config: &MemberConfig, forces: bool) -> Result<Files, StartError> {
@@ -192,15 +192,15 @@ impl Volume {
         let stopped = &examined.stopped;
         let files = Files {
             is_half_forced: (forces && self.record.forces.is_some()) || inner::check_finished(rt, &config).is_err(),
-            lacks_history: examined.history.id() == 0 && stopped.store.revision() > Revision(1),
+            lacks_lineage: examined.lineage.id() == 0 && stopped.store.revision() > Revision(1),
             ..Files::default()
         };
         (self.id, self.log_end) = (stopped.id.0, Some((stopped.hard_state.term(), stopped.last_index().0)));
-        (self.history, self.members) = (examined.history.clone(), Some(examined.members.clone()));
+        (self.lineage, self.members) = (examined.lineage.clone(), Some(examined.members.clone()));
         self.removed.clone_from(&examined.removed);
         // The member has served, so the file with the spare copy was there.
         let has_no_trace = self.mark.1.is_none() && self.record == Record::default();
-        self.record.is_lost |= forces && has_no_trace && stopped.named_history().is_some();
+        self.record.is_lost |= forces && has_no_trace && stopped.named_lineage().is_some();
         self.opened = Some(Box::new(examined));
         Ok(files)
     }
@@ -215,7 +215,7 @@ impl Volume {
     ) -> Result<(), WalError> {
         if self.members.is_none() && config.allows(finding) {
             match holdings::read(rt, config) {
-                Ok(held) => self.history = held,
+                Ok(held) => self.lineage = held,
                 Err(why) => self.unreadable = Some(why),
             }
         }

@@ -1,4 +1,4 @@
-//! Compares a directory that has no history ID with peers that have one. Only its data can tell it from a later bootstrap
+//! Compares a directory that has no lineage ID with peers that have one. Only its data can tell it from a later bootstrap
 //! with the same flags.
 
 use quorate_member::inner::ask::{self, HashError, HashReport, HashSource};
@@ -16,7 +16,7 @@ pub fn in_doubt(own: Own<'_>, around: &Around) -> Vec<usize> {
         matches!(
             around.peers[*index].response,
             PeerResponse::Member(Told { activity: Activity::Serves, conflicts: false, has_that_seat: true, .. })
-        ) && around.history(*index).is_some_and(|theirs| theirs.id() != 0 && own.history.common_end(&theirs).is_none())
+        ) && around.lineage(*index).is_some_and(|theirs| theirs.id() != 0 && own.lineage.common_end(&theirs).is_none())
     };
     (0..around.peers.len()).filter(is_in_doubt).collect()
 }
@@ -34,7 +34,7 @@ pub async fn compare(rt: &Rt, own: Own<'_>, (cluster, hash): (ClusterId, HashKv)
     let limit = own.config.request_timeout();
     for index in in_doubt(own, around) {
         let source = [HashSource { id: MemberId(0), urls: vec![around.responses[index].0.clone()] }];
-        let lacks_data = around.history(index).is_some_and(|theirs| theirs.end() < own.history.end())
+        let lacks_data = around.lineage(index).is_some_and(|theirs| theirs.end() < own.lineage.end())
             || differs(hash, &ask::ask_all(rt, cluster, &source, hash.hash_revision, limit).await[0].response);
         if let PeerResponse::Member(told) = &mut around.peers[index].response {
             told.lacks_data = lacks_data;

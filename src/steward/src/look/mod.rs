@@ -10,7 +10,7 @@ use quorate_member::inner::{Finding, FoundingPlan};
 use quorate_member::{ClusterState, DesiredState, MemberConfig};
 use quorate_store::Member as StoredMember;
 use quorate_types::MemberId;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 use crate::decide::{Asked, Cluster, Disk, Files, Reason, Resident, Seat, Survivor};
 use crate::record::Record;
@@ -25,7 +25,7 @@ pub struct Own<'a> {
     pub record: &'a Record,
     /// The ID in its files, or else the one that its flags give; 0 if neither is known.
     pub id: u64,
-    pub history: &'a History,
+    pub lineage: &'a Lineage,
     /// Empty if its database was not opened.
     pub members: &'a [StoredMember],
     pub removed: &'a [MemberId],
@@ -114,7 +114,7 @@ impl Own<'_> {
             forces: self.asked().forces,
             with: Running {
                 intent: Intent { continued: self.record.continued.clone(), ..Intent::default() },
-                ..Running::of(self.config, self.id, self.history, self.members)
+                ..Running::of(self.config, self.id, self.lineage, self.members)
             },
         });
         let volume = self.record.volume.unwrap_or_default();

@@ -8,7 +8,7 @@ use http::{HeaderMap, Method};
 use quorate_member::peer_http;
 use quorate_runtime::{Rt, bug};
 use quorate_store::Member as StoredMember;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 use super::{Own, overlap, seat_of, voters};
 use crate::decide::{Activity, Peer, PeerResponse, Reason, Resident, Seat, Told};
@@ -28,14 +28,14 @@ impl Around {
         self.responses[index].1.as_ref().ok()?.with_data()
     }
 
-    pub fn history(&self, index: usize) -> Option<History> {
-        self.told(index)?.history()
+    pub fn lineage(&self, index: usize) -> Option<Lineage> {
+        self.told(index)?.lineage()
     }
 
-    /// The URL and the history of the peer that `reason` names, if this member gives way to it.
+    /// The URL and the lineage of the peer that `reason` names, if this member gives way to it.
     pub fn in_the_way(&self, reason: Reason) -> Option<(String, String)> {
         let Reason::InTheWay(index) = reason else { return None };
-        Some((self.responses[index].0.clone(), self.told(index)?.history.clone()))
+        Some((self.responses[index].0.clone(), self.told(index)?.lineage.clone()))
     }
 
     /// The numbers of the volumes with which the volume `own` bootstraps a cluster.
@@ -53,7 +53,7 @@ impl Around {
     }
 
     /// Why the log of `own`, which ends with this term and index, has lost a promise. The flag is false if the peer that says so
-    /// may be of another history.
+    /// may be of another lineage.
     pub fn broken_promise(&self, own: Own<'_>, log: (u64, u64)) -> Option<(bool, String)> {
         let accusations = self.peers.iter().enumerate().filter_map(|(index, peer)| {
             let PeerResponse::Member(Told { conflicts: false, contains, .. }) = peer.response else { return None };
@@ -64,7 +64,7 @@ impl Around {
                  entry {entry}",
                 log.0, log.1, self.responses[index].0
             );
-            Some((own.history.id() != 0 || contains, reason))
+            Some((own.lineage.id() != 0 || contains, reason))
         });
         accusations.max()
     }
@@ -165,14 +165,14 @@ pub fn facts<'a>(
             Err(Refusal::NotHere(_)) => PeerResponse::Etcd,
             Err(_) => PeerResponse::Silent,
         };
-        let served = before.and_then(|text| History::decode(text));
+        let served = before.and_then(|text| Lineage::decode(text));
         let survivor = own.desired.and_then(|state| state.continue_from.as_ref()).map(|wish| &wish.member);
         Peer {
             is_in_flags: name.is_some(),
             seat: seat_of(member),
             is_survivor: survivor.is_some() && (name == survivor || member.map(|member| &member.name) == survivor),
-            was_in_the_way: served.as_ref().is_some_and(|its| !own.history.contains(its)),
-            was_related: served.is_some_and(|its| !own.history.is_unrelated_to(&its)),
+            was_in_the_way: served.as_ref().is_some_and(|its| !own.lineage.contains(its)),
+            was_related: served.is_some_and(|its| !own.lineage.is_unrelated_to(&its)),
             response,
         }
     });
@@ -193,23 +193,23 @@ struct Place<'a> {
 }
 
 fn told(own: Own<'_>, place: &Place<'_>, its: &Running, activity: Activity) -> Told {
-    let theirs = its.history().unwrap_or_default();
+    let theirs = its.lineage().unwrap_or_default();
     let lists =
         |name: &String, urls: &[String]| its.members.iter().any(|it| it.name == *name && overlap(&it.peer_urls, urls));
     let here = its.members.iter().find(|member| own.advertises(&member.peer_urls));
     let has_id = its.members.iter().any(|member| member.id.0 == own.id);
     // The cluster that this one was forced from goes on, and will differ with its next entry.
-    let is_parent = place.seat.is_none() && theirs.id() != 0 && theirs.id() == own.history.parent();
+    let is_parent = place.seat.is_none() && theirs.id() != 0 && theirs.id() == own.lineage.parent();
     let wish = own.desired.and_then(|state| state.continue_from.as_ref());
     let (used, continued) = (&its.intent.continued, &own.record.continued);
     Told {
         activity,
         has_that_seat: place.seat == Some(its.id),
-        conflicts: own.history.conflict(&theirs).is_some() || (is_parent && activity == Activity::Serves),
-        is_related: !own.history.is_unrelated_to(&theirs),
+        conflicts: own.lineage.conflict(&theirs).is_some() || (is_parent && activity == Activity::Serves),
+        is_related: !own.lineage.is_unrelated_to(&theirs),
         has_this_in_flags: its.flags.iter().any(|(name, urls)| *name == own.config.name && own.advertises(urls)),
         is_smaller: voters(&its.members) < voters(own.members),
-        contains: theirs.contains(own.history) || bug!("replaced-without-a-proof"),
+        contains: theirs.contains(own.lineage) || bug!("replaced-without-a-proof"),
         lacks_data: false,
         lists_id: its.id != own.id && here.map_or(has_id && place.has_called, |member| member.id.0 == own.id),
         lists_address: here.is_some(),

@@ -54,7 +54,7 @@ impl Starting<'_> {
             let is_called = mender.lobby.was_called_as(self.volume.id);
             self.at_own_address = peers::resident(self.own(), &response, self.process, is_called);
         }
-        if self.volume.files.is_some_and(|files| files.lacks_history) {
+        if self.volume.files.is_some_and(|files| files.lacks_lineage) {
             self.compare_data(&mut around).await;
         }
         // The promises of its original are no fault of a clone.

@@ -225,7 +225,7 @@ impl Starting<'_> {
                 // A standing flag is no instruction for the second start of a cluster of one.
                 let uses_flag = mender.config.force_new_cluster && mender.config.initial_cluster.len() == 1;
                 self.note(move |record| {
-                    // They may be those of another history.
+                    // They may be those of another lineage.
                     record.founders.clear();
                     record.has_used_flag |= uses_flag;
                 })
@@ -338,8 +338,8 @@ impl Starting<'_> {
 
     async fn note_peer_in_the_way(&mut self, reason: Reason) -> Result<(), Refusal> {
         match self.around.as_ref().and_then(|around| around.in_the_way(reason)) {
-            Some((url, history)) if !self.volume.record.yielded_to.contains_key(&url) => {
-                self.note(|record| _ = record.yielded_to.insert(url, history)).await
+            Some((url, lineage)) if !self.volume.record.yielded_to.contains_key(&url) => {
+                self.note(|record| _ = record.yielded_to.insert(url, lineage)).await
             }
             _ => Ok(()),
         }

@@ -188,7 +188,7 @@ impl Loaded {
                 Ok(Standing::Running(Box::new(Running {
                     founders: own.record.founders.clone(),
                     intent: Intent { continued: own.record.continued.clone(), ..Intent::default() },
-                    ..Running::of(own.config, own.id, own.history, own.members).with_leader(
+                    ..Running::of(own.config, own.id, own.lineage, own.members).with_leader(
                         leader,
                         is_ready,
                         local.is_current,
@@ -261,8 +261,8 @@ fn read(Local { address, host, .. }: &Local, config: &MemberConfig, desired: Opt
     let is_listed = |at: &usize| data.members[*at] != 0 && each(data.unstarted).all(|new| data.members[new] != data.id);
     let members = reading.opened.map(|_| (0..HOSTS).filter(is_listed).map(member).collect());
     let removed = data.removed().filter(|_| members.is_some()).map(|id| MemberId(id.into())).collect();
-    let (id, history, files) = (data.id.into(), data.log.lineage(), reading.files(asked));
-    Volume { record, id, history, members, removed, files, ..Volume::default() }
+    let (id, lineage, files) = (data.id.into(), data.log.lineage(), reading.files(asked));
+    Volume { record, id, lineage, members, removed, files, ..Volume::default() }
 }
 
 /// `look` gets the desired state as an argument.

@@ -3,7 +3,7 @@
 use quorate_member::inner::Finding;
 use quorate_steward::decide::Reason;
 use quorate_steward::record::Record;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 use crate::tables::Noted;
 
@@ -86,8 +86,8 @@ impl Log {
     }
 
     /// What a member knows that has applied this log. Each entry is a request in a term of its own.
-    pub fn lineage(&self) -> History {
-        let mut lineage = History::begin(1, 1, 0).with_content(0);
+    pub fn lineage(&self) -> Lineage {
+        let mut lineage = Lineage::begin(1, 1, 0).with_content(0);
         for (index, entry) in (2..).zip(self.entries()) {
             if entry >> 5 == Entry::Force as u8 {
                 lineage.branch(index - 1);

@@ -12,7 +12,7 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::disk::Disk as _;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use quorate_types::{Error, Revision};
 
 use super::disk::{Dice, MemoryDisk};
@@ -122,7 +122,7 @@ fn a_database_of_format_4_3_opens_whole() {
     let today = || {
         let mut bench = with_large_rows();
         bench.run_jobs().unwrap();
-        bench.store.note_history(History::decode("7.1.7.0.0,2.4.5.5.7").unwrap());
+        bench.store.note_lineage(Lineage::decode("7.1.7.0.0,2.4.5.5.7").unwrap());
         let hashes = [(1, StateHashes { keys: (5, -1, 6), rest: Some(7) })].into();
         assert!(bench.store.note_comparison(Comparison { index: bench.store.applied().0.0, hashes }));
         bench

@@ -27,8 +27,8 @@ pub async fn run(rt: &Rt, location: &str, format: Format, say: Say<'_>) -> Outco
             Some((start, end)) => say(format!("  from {start}\n  to   {end}"))?,
             None => say("  has no complete snapshot".to_owned())?,
         }
-        let history = archive.history(series.id).await?;
-        match (history.id(), history.parent()) {
+        let lineage = archive.lineage(series.id).await?;
+        match (lineage.id(), lineage.parent()) {
             (0, _) => {}
             (id, 0) => say(format!("  lineage {id:x}"))?,
             (id, parent) => say(format!("  lineage {id:x}, child of {parent:x}"))?,

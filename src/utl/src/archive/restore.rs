@@ -7,7 +7,7 @@ use quorate_archive::times::Utc;
 use quorate_archive::{Point, Series};
 use quorate_cli::terminal::{command, shell_word, wrapped};
 use quorate_cli::time::parse_time;
-use quorate_member::offline::begin_restored_history;
+use quorate_member::offline::begin_restored_lineage;
 use quorate_runtime::Rt;
 use serde_json::json;
 
@@ -47,8 +47,8 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
     let bump = options.revision_bump.unwrap_or(0);
     config.initial_cluster_token = format!("{}/{}/{}/{bump}", options.initial_cluster_token, series.id, reached.index);
     let founding = restore::plan(rt, &config).await?;
-    let (owner, parent) = ((founding.own, founding.cluster_id), archive.history(series.id).await?.id());
-    begin_restored_history(rt, &config, owner, parent)
+    let (owner, parent) = ((founding.own, founding.cluster_id), archive.lineage(series.id).await?.id());
+    begin_restored_lineage(rt, &config, owner, parent)
         .map_err(crate::failure::Failure::io("write in", &config.member_dir()))?;
     let highest = catalog.series.iter().filter_map(Series::reached).fold(0, |most, end| most.max(end.revision));
     let revision = restore::write_member(rt, &config, &founding, new, &exported, options.revision_bump, highest)?;

@@ -93,7 +93,7 @@ pub async fn examine(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, patienc
     }
     log(&above, &config, &mut findings);
     let opened = StoppedMember::open(&above, &config);
-    let has_served = opened.as_ref().is_ok_and(|member| member.named_history().is_some());
+    let has_served = opened.as_ref().is_ok_and(|member| member.named_lineage().is_some());
     let small_files = offline::faults_of_small_files(&above, &config, has_served);
     findings.faults.extend(small_files.map_err(Failure::io("read", &config.member_dir()))?);
     match opened {
@@ -196,7 +196,7 @@ fn agreement(rt: &Rt, member: &StoppedMember, config: &MemberConfig, findings: &
         fault(format!(
             "entry {applied} has term {term}, and the database says {applied_term}: log and database belong to different members"
         ));
-    } else if let Some(why) = member.foreign_database(&member.saved_history(rt, config).unwrap_or_default()) {
+    } else if let Some(why) = member.foreign_database(&member.saved_lineage(rt, config).unwrap_or_default()) {
         fault(format!("log and database belong to different members: {why}"));
     }
     if member.hard_state.term() < applied_term.0 {

@@ -52,7 +52,7 @@ pub async fn export(rt: &Rt, database: &Path, kind: DatabaseKind, snapshot: &Pat
         if member.entries.is_empty() {
             return Ok(false);
         }
-        let saved = member.saved_history(rt, &config).map_err(Failure::io("read in", &config.member_dir()))?;
+        let saved = member.saved_lineage(rt, &config).map_err(Failure::io("read in", &config.member_dir()))?;
         if let Some(why) = member.foreign_database(&saved) {
             return Err(unusable(Failure::new(format!("it belongs to another database: {why}"))));
         }

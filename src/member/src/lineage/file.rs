@@ -10,16 +10,16 @@ use std::path::PathBuf;
 
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{File, OpenMode, read_file};
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 use quorate_types::{ClusterId, MemberId};
 use sha2::{Digest as _, Sha256};
 
 use crate::config::MemberConfig;
 
-/// Enough for the longest history.
+/// Enough for the longest lineage.
 const COPY_BYTES: usize = 12 << 10;
 const FORMAT: &str = "1";
-/// Also says that the database names its history. Only the first copy has it: release 0.4.0 reads the second one, and
+/// Also says that the database names its lineage. Only the first copy has it: release 0.4.0 reads the second one, and
 /// overwrites both before it can install a database that names none.
 const FORMAT_IN_DATABASE: &str = "2";
 
@@ -40,19 +40,19 @@ fn content(rt: &Rt, config: &MemberConfig) -> io::Result<Vec<u8>> {
     }
 }
 
-fn decode(copy: &[u8]) -> Option<((MemberId, ClusterId), History)> {
+fn decode(copy: &[u8]) -> Option<((MemberId, ClusterId), Lineage)> {
     let (sum, text) = str::from_utf8(copy).ok()?.trim_end().split_once(' ')?;
-    let [format @ (FORMAT | FORMAT_IN_DATABASE), member, cluster, history] = Vec::from_iter(text.split(' '))[..] else {
+    let [format @ (FORMAT | FORMAT_IN_DATABASE), member, cluster, lineage] = Vec::from_iter(text.split(' '))[..] else {
         return None;
     };
     let [member, cluster] = [member, cluster].map(|id| u64::from_str_radix(id, 16).ok());
-    let mut history = History::decode(history)?;
-    history.is_in_database = format == FORMAT_IN_DATABASE;
-    (sum == checksum(text)).then_some(((MemberId(member?), ClusterId(cluster?)), history))
+    let mut lineage = Lineage::decode(lineage)?;
+    lineage.is_in_database = format == FORMAT_IN_DATABASE;
+    (sum == checksum(text)).then_some(((MemberId(member?), ClusterId(cluster?)), lineage))
 }
 
-/// The saved history, with the member whose it is; `None` if the file is missing or damaged. Blocking.
-pub fn read(rt: &Rt, config: &MemberConfig) -> io::Result<Option<((MemberId, ClusterId), History)>> {
+/// The saved lineage, with the member whose it is; `None` if the file is missing or damaged. Blocking.
+pub fn read(rt: &Rt, config: &MemberConfig) -> io::Result<Option<((MemberId, ClusterId), Lineage)>> {
     Ok(content(rt, config)?.chunks(COPY_BYTES).find_map(decode))
 }
 
@@ -83,7 +83,7 @@ impl Spare {
         Ok(line.filter(|line| !line.starts_with(&[0; 8])).map(Vec::from))
     }
 
-    /// Writes `line` durably, unless the directory has no history yet. Blocking.
+    /// Writes `line` durably, unless the directory has no lineage yet. Blocking.
     pub fn write(self, rt: &Rt, config: &MemberConfig, line: &str) -> io::Result<()> {
         if !rt.exists(&path(config))? || self.read(rt, config)?.as_deref() == Some(line.as_bytes()) {
             return Ok(());
@@ -94,12 +94,12 @@ impl Spare {
 }
 
 /// The open file.
-pub struct HistoryFile {
+pub struct LineageFile {
     file: Box<dyn File>,
     owner: (MemberId, ClusterId),
 }
 
-impl HistoryFile {
+impl LineageFile {
     /// Opens or creates the file. Blocking.
     pub fn open(rt: &Rt, config: &MemberConfig, owner: (MemberId, ClusterId)) -> io::Result<Self> {
         let file = rt.open(&path(config), OpenMode::OpenOrCreate)?;
@@ -107,11 +107,11 @@ impl HistoryFile {
         Ok(Self { file, owner })
     }
 
-    /// Writes `history` durably. Blocking.
-    pub fn save(&self, history: &History) -> io::Result<()> {
-        let first = if history.is_in_database { FORMAT_IN_DATABASE } else { FORMAT };
+    /// Writes `lineage` durably. Blocking.
+    pub fn save(&self, lineage: &Lineage) -> io::Result<()> {
+        let first = if lineage.is_in_database { FORMAT_IN_DATABASE } else { FORMAT };
         [(0, first), (COPY_BYTES as u64, FORMAT)].into_iter().try_for_each(|(at, format)| {
-            let text = format!("{format} {} {} {}", self.owner.0, self.owner.1, history.encode());
+            let text = format!("{format} {} {} {}", self.owner.0, self.owner.1, lineage.encode());
             let mut copy = format!("{} {text}\n", checksum(&text)).into_bytes();
             assert!(copy.len() <= COPY_BYTES, "a lineage has a limited number of terms");
             copy.resize(COPY_BYTES, b' ');
@@ -120,12 +120,12 @@ impl HistoryFile {
     }
 }
 
-/// Records that the new member `owner` is restored from the history `parent`. Its first start does the rest. Blocking.
+/// Records that the new member `owner` is restored from the lineage `parent`. Its first start does the rest. Blocking.
 ///
 /// # Errors
 /// The file cannot be written.
 pub fn begin_restored(rt: &Rt, config: &MemberConfig, owner: (MemberId, ClusterId), parent: u64) -> io::Result<()> {
-    HistoryFile::open(rt, config, owner)?.save(&History::begin(0, 0, parent))
+    LineageFile::open(rt, config, owner)?.save(&Lineage::begin(0, 0, parent))
 }
 
 #[cfg(test)]
@@ -136,13 +136,13 @@ mod tests {
     fn files_of_both_formats_are_read() {
         for (dir, is_in_database) in [("fixtures", false), ("fixtures/history-2", true)] {
             let config = MemberConfig::single("default", &PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(dir), "", "");
-            let (owner, history) =
+            let (owner, lineage) =
                 quorate_runtime_tokio::TokioRuntime::run(1, async |rt| read(&rt, &config)).unwrap().unwrap();
             assert_eq!(
-                format!("{} {} {:x}", owner.0, owner.1, history.id()),
+                format!("{} {} {:x}", owner.0, owner.1, lineage.id()),
                 "8e9e05c52164694d cdf818194e3a8c32 694d28d9b1ffa855"
             );
-            assert_eq!(history.is_in_database, is_in_database);
+            assert_eq!(lineage.is_in_database, is_in_database);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The times in which a mishap may have given members different histories. At all other times, their reports to
+//! The times in which a mishap may have given members different lineages. At all other times, their reports to
 //! `quorate_runtime::witness` must agree.
 
 use prost::Message as _;
@@ -12,7 +12,7 @@ use crate::world::clock::SimTime;
 use crate::world::loss::DeclaredLoss;
 
 #[derive(Default)]
-pub struct Histories {
+pub struct Lineages {
     /// The highest revision that a client of the cluster was told of.
     pub highest_revision: i64,
     pub may_differ: bool,
@@ -23,8 +23,8 @@ pub struct Histories {
     found: Vec<Violation>,
 }
 
-impl Histories {
-    /// Judges the reports so far, before a mishap that may begin another history.
+impl Lineages {
+    /// Judges the reports so far, before a mishap that may begin another lineage.
     pub(crate) fn may_fork(&mut self) {
         if !std::mem::replace(&mut self.may_differ, true) {
             self.found.extend(checkers::judge_reports());
@@ -51,7 +51,7 @@ impl Histories {
         }
     }
 
-    /// Notes a response, which lists all writes of its history in their order.
+    /// Notes a response, which lists all writes of its lineage in their order.
     pub fn on_response(&mut self, is_nearby: bool, writes: Vec<(u64, i64)>) {
         judges!("raft_safety: writes of volumes runs", !self.may_differ && !is_nearby);
         self.served = writes;
@@ -65,7 +65,7 @@ impl Histories {
         self.served.last().map_or(1, |(_, revision)| *revision)
     }
 
-    /// Tells the run's checkers of the writes in the history that is left. Returns the violations so far.
+    /// Tells the run's checkers of the writes in the lineage that is left. Returns the violations so far.
     pub(crate) fn hand_over(self, recorder: &Recorder) -> Vec<Violation> {
         let mut before = 1;
         for (write, revision) in self.served {

@@ -53,7 +53,7 @@ pub(crate) fn write(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
 /// Erases the spare in a copy of a member, which may go to a machine with a new archive.
 ///
 /// # Errors
-/// The file of the history cannot be written.
+/// The file of the lineage cannot be written.
 pub fn forget(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
     Spare::Archive.write(rt, config, &"\0".repeat(spare_of("").len()))
 }

@@ -1,4 +1,4 @@
-//! This member's history (`quorate_types::history`). The apply loop extends it, `file` keeps it over a restart, and
+//! This member's lineage (`quorate_types::lineage`). The apply loop extends it, `file` keeps it over a restart, and
 //! the steward compares it with those of the peers.
 
 pub mod archive_note;
@@ -13,12 +13,12 @@ use quorate_raft::wal::{self, LoggedRecord, WalError};
 use quorate_runtime::Rt;
 use quorate_runtime::sync::Notify;
 use quorate_types::Url;
-use quorate_types::history::History;
+use quorate_types::lineage::Lineage;
 
 use crate::config::MemberConfig;
 use crate::old_entries::LoggedRequest;
 
-/// What an operator can do if two histories conflict.
+/// What an operator can do if two lineages conflict.
 pub const CHOOSE: &str = "Nothing was replaced. If volumes are missing, mount them. To keep this member's data, stop the \
     other members, move their data away, and start this one once with --force-new-cluster. To keep theirs, move this \
     member's data away and let it join anew (docs/data-safety.md)";
@@ -26,41 +26,41 @@ pub const CHOOSE: &str = "Nothing was replaced. If volumes are missing, mount th
 /// No cluster has more members.
 const REFUSED_MAX: usize = 32;
 
-/// The history of a running member.
+/// The lineage of a running member.
 #[derive(Default)]
-pub struct OwnHistory {
-    history: Mutex<History>,
-    /// The peer URLs of processes that were refused for their history since `monitor` last looked.
+pub struct OwnLineage {
+    lineage: Mutex<Lineage>,
+    /// The peer URLs of processes that were refused for their lineage since `monitor` last looked.
     refused: Mutex<BTreeSet<String>>,
-    /// The longest history that a peer has shown, and that has fitted this one then.
-    foreseen: Mutex<History>,
-    /// Notified when the history should be saved.
+    /// The longest lineage that a peer has shown, and that has fitted this one then.
+    foreseen: Mutex<Lineage>,
+    /// Notified when the lineage should be saved.
     pub changed: Notify,
     pub has_refused: Notify,
 }
 
-impl OwnHistory {
-    pub fn new(history: History) -> Self {
-        Self { history: Mutex::new(history), ..Self::default() }
+impl OwnLineage {
+    pub fn new(lineage: Lineage) -> Self {
+        Self { lineage: Mutex::new(lineage), ..Self::default() }
     }
 
-    /// The history. Changes through the guard are saved only with the next [`OwnHistory::change`].
-    pub fn lock(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    /// The lineage. Changes through the guard are saved only with the next [`OwnLineage::change`].
+    pub fn lock(&self) -> MutexGuard<'_, Lineage> {
+        self.lineage.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A copy of the history.
-    pub fn get(&self) -> History {
+    /// A copy of the lineage.
+    pub fn get(&self) -> Lineage {
         self.lock().clone()
     }
 
-    /// Changes the history, and has it saved.
-    pub fn change(&self, change: impl FnOnce(&mut History)) {
+    /// Changes the lineage, and has it saved.
+    pub fn change(&self, change: impl FnOnce(&mut Lineage)) {
         change(&mut self.lock());
         self.changed.notify_one();
     }
 
-    /// Notes that a process with these peer URLs, separated by commas, was refused for its history.
+    /// Notes that a process with these peer URLs, separated by commas, was refused for its lineage.
     pub(crate) fn note_refused(&self, urls: &str) {
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         let room = REFUSED_MAX - refused.len();
@@ -68,8 +68,8 @@ impl OwnHistory {
         self.has_refused.notify_one();
     }
 
-    /// Notes the history of a peer, which may be ahead of this one.
-    pub(crate) fn note_accepted(&self, theirs: History) {
+    /// Notes the lineage of a peer, which may be ahead of this one.
+    pub(crate) fn note_accepted(&self, theirs: Lineage) {
         let mut foreseen = self.foreseen.lock().unwrap_or_else(PoisonError::into_inner);
         if theirs.end() > foreseen.end() {
             *foreseen = theirs;
@@ -80,7 +80,7 @@ impl OwnHistory {
     pub(crate) fn is_contradicted(&self, index: u64, term: u64, request_id: u64) -> bool {
         let foreseen = self.foreseen.lock().unwrap_or_else(PoisonError::into_inner);
         let conflicts = |id| {
-            let mut entry = History::default();
+            let mut entry = Lineage::default();
             entry.note(index, term, id);
             foreseen.conflict(&entry).is_some()
         };
@@ -94,17 +94,17 @@ impl OwnHistory {
 }
 
 /// Describes each small file beside the data that is damaged or missing. `has_served` is true if the database names its
-/// history, so that the file of the history must be there. Blocking.
+/// lineage, so that the file of the lineage must be there. Blocking.
 ///
 /// # Errors
 /// A file cannot be read.
 pub fn faults(rt: &Rt, config: &MemberConfig, has_served: bool) -> std::io::Result<Vec<String>> {
-    let of_history = "the file is damaged or missing. The next start writes it again, from what is left, the database and \
+    let of_lineage = "the file is damaged or missing. The next start writes it again, from what is left, the database and \
         the WAL";
     let of_archive = "the file differs from its checksum in quorate.history. The member writes both again when it sees \
         its archive";
     let found = [
-        (file::path(config), (has_served && !file::is_whole(rt, config)?).then_some(of_history)),
+        (file::path(config), (has_served && !file::is_whole(rt, config)?).then_some(of_lineage)),
         (record_file::path(config), record_file::fault(rt, config)?),
         (archive_note::path(config), (!archive_note::is_whole(rt, config)?).then_some(of_archive)),
     ];
@@ -117,7 +117,7 @@ pub fn request_id(entry: &Entry) -> u64 {
     data.and_then(|data| LoggedRequest::decode(data).ok()).map_or(0, |request| request.id())
 }
 
-/// The entries of a WAL that matter for its history: those up to the first request of each term, and the last one.
+/// The entries of a WAL that matter for its lineage: those up to the first request of each term, and the last one.
 #[derive(Default)]
 pub struct LogOutline {
     /// The first and the last index, the term, and the id of the request at the first index.
@@ -163,19 +163,19 @@ impl LogOutline {
         self.runs.last_mut().into_iter().for_each(|(_, last, ..)| *last = index.min(*last));
     }
 
-    /// Adds the entries up to `commit` to `history`. Fails if the two conflict.
-    pub fn add_to(mut self, history: &mut History, commit: u64) -> Result<(), String> {
+    /// Adds the entries up to `commit` to `lineage`. Fails if the two conflict.
+    pub fn add_to(mut self, lineage: &mut Lineage, commit: u64) -> Result<(), String> {
         self.cut_after(commit);
-        let add = |history: &mut History| {
+        let add = |lineage: &mut Lineage| {
             for &(first, last, term, id) in &self.runs {
-                history.note(first, term, id);
-                history.reach(last, term);
+                lineage.note(first, term, id);
+                lineage.reach(last, term);
             }
         };
-        let mut alone = History::default();
+        let mut alone = Lineage::default();
         add(&mut alone);
-        history.conflict(&alone).map_or(Ok(()), Err)?;
-        add(history);
+        lineage.conflict(&alone).map_or(Ok(()), Err)?;
+        add(lineage);
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! What is known about the committed entries of one Raft log: enough to tell it from another log with the same cluster
 //! id, indexes and terms. docs/data-safety.md has the rules.
 //!
-//! A history holds only true facts about its log, and may lack any of them. So a conflict proves that two logs differ,
+//! A lineage holds only true facts about its log, and may lack any of them. So a conflict proves that two logs differ,
 //! and missing knowledge proves nothing.
 
 use std::fmt;
@@ -11,7 +11,7 @@ const TERMS_MAX: usize = 128;
 
 /// The identity of a log. Each number is 0 while it is unknown.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct History {
+pub struct Lineage {
     /// The id of the last bootstrap or restore.
     origin: u64,
     /// What that began with: a revision, the founders' volumes, or [`UPGRADED`].
@@ -25,7 +25,7 @@ pub struct History {
     draws_at: u64,
     /// Ordered by term, and so by index.
     terms: Vec<TermSpan>,
-    /// True once the member's database has durably named its history. It is about one directory, so the text lacks it.
+    /// True once the member's database has durably named its lineage. It is about one directory, so the text lacks it.
     pub is_in_database: bool,
 }
 
@@ -56,8 +56,8 @@ fn differ(own: u64, theirs: u64) -> bool {
     own != 0 && theirs != 0 && own != theirs
 }
 
-impl History {
-    /// The history of a bootstrap or a restore at `revision`, whose log ends at `last`. `parent` is the restored history.
+impl Lineage {
+    /// The lineage of a bootstrap or a restore at `revision`, whose log ends at `last`. `parent` is the restored lineage.
     pub fn begin(revision: i64, last: u64, parent: u64) -> Self {
         Self { base: revision.cast_unsigned(), parent, draws_at: last + 1, ..Self::default() }
     }
@@ -85,7 +85,7 @@ impl History {
         is_revision && !differ(self.content, content)
     }
 
-    /// Begins a child of this history after the entry `last`, for a forced start.
+    /// Begins a child of this lineage after the entry `last`, for a forced start.
     pub fn branch(&mut self, last: u64) {
         if self.id != 0 {
             self.parent = std::mem::take(&mut self.id);
@@ -98,7 +98,7 @@ impl History {
         self.id
     }
 
-    /// The id of the history that this one was forced or restored from; 0 if there is none, or it is unknown.
+    /// The id of the lineage that this one was forced or restored from; 0 if there is none, or it is unknown.
     pub fn parent(&self) -> u64 {
         self.parent
     }
@@ -151,7 +151,7 @@ impl History {
         }
     }
 
-    /// This history without the entries after `index`.
+    /// This lineage without the entries after `index`.
     #[must_use]
     pub fn up_to(&self, index: u64) -> Self {
         let cut = |span: &TermSpan| TermSpan {
@@ -163,7 +163,7 @@ impl History {
         Self { terms, ..*self }
     }
 
-    /// This history without the length of its last term. It changes only with what is worth saving.
+    /// This lineage without the length of its last term. It changes only with what is worth saving.
     #[must_use]
     pub fn outline(&self) -> Self {
         self.up_to(self.terms.last().map_or(0, |span| span.request.map_or(span.first, |(at, _)| at)))
@@ -222,16 +222,16 @@ impl History {
         }
     }
 
-    /// Names a log whose first request no member has seen. `others` are the histories of all other members. Each member
+    /// Names a log whose first request no member has seen. `others` are the lineages of all other members. Each member
     /// chooses the oldest request that any of them knows, and none can come to know an older one.
     pub fn name_with(&mut self, others: &[Self]) {
         let all = || others.iter().chain([&*self]);
         // `None` is the lowest, so each member must know a request.
-        let oldest = all().map(|history| history.terms.iter().find_map(|span| span.request)).min().flatten();
+        let oldest = all().map(|lineage| lineage.terms.iter().find_map(|span| span.request)).min().flatten();
         if let Some((_, id)) = oldest.filter(|_| {
-            all().all(|history| history.id == 0 && history.draws_at == 0 && self.conflict(history).is_none())
+            all().all(|lineage| lineage.id == 0 && lineage.draws_at == 0 && self.conflict(lineage).is_none())
         }) {
-            let base = all().map(|history| history.base).find(|base| *base != 0).unwrap_or(UPGRADED);
+            let base = all().map(|lineage| lineage.base).find(|base| *base != 0).unwrap_or(UPGRADED);
             self.base = base;
             self.name(id);
         }
@@ -253,7 +253,7 @@ impl History {
         Vec::from_iter(groups.map(|group| group.map(|number| format!("{number:x}")).join("."))).join(",")
     }
 
-    /// Reads the text of [`History::encode`].
+    /// Reads the text of [`Lineage::encode`].
     pub fn decode(text: &str) -> Option<Self> {
         let mut groups = text.split(',').map(|group| {
             let numbers = group.splitn(5, '.').map(|number| u64::from_str_radix(number, 16).ok());
@@ -276,8 +276,8 @@ impl History {
     }
 }
 
-/// The history in an operator's words.
-impl fmt::Display for History {
+/// The lineage in an operator's words.
+impl fmt::Display for Lineage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.id, self.parent) {
             (0, _) => write!(f, "a lineage without an id")?,
@@ -293,22 +293,22 @@ mod tests {
     use super::*;
 
     /// Appends a term: an empty entry, and `count` requests with ids from `first_id` on.
-    fn with_term(history: &History, term: u64, first_id: u64, count: u64) -> History {
-        let mut longer = history.clone();
+    fn with_term(lineage: &Lineage, term: u64, first_id: u64, count: u64) -> Lineage {
+        let mut longer = lineage.clone();
         for id in [0].into_iter().chain(first_id..first_id + count) {
             longer.note(longer.end().0 + 1, term, id);
         }
-        assert_eq!(History::decode(&longer.encode()).as_ref(), Some(&longer));
+        assert_eq!(Lineage::decode(&longer.encode()).as_ref(), Some(&longer));
         longer
     }
 
-    fn newborn(revision: i64) -> History {
-        let mut history = History::begin(revision, 3, 0);
-        history.reach(3, 1);
-        history
+    fn newborn(revision: i64) -> Lineage {
+        let mut lineage = Lineage::begin(revision, 3, 0);
+        lineage.reach(3, 1);
+        lineage
     }
 
-    fn assert_conflict(a: &History, b: &History) {
+    fn assert_conflict(a: &Lineage, b: &Lineage) {
         assert!(a.conflict(b).is_some() && b.conflict(a).is_some() && !a.contains(b) && !b.contains(a), "{a:?} {b:?}");
     }
 
@@ -355,7 +355,7 @@ mod tests {
 
     #[test]
     fn equal_indexes_and_terms_prove_nothing() {
-        let (mut unknown, log) = (History::default(), with_term(&newborn(1), 2, 100, 50));
+        let (mut unknown, log) = (Lineage::default(), with_term(&newborn(1), 2, 100, 50));
         unknown.reach(20, 2);
         assert!(log.conflict(&unknown).is_none() && !log.contains(&unknown));
         unknown.note_founders(&[7, 8, 9]);
@@ -374,10 +374,10 @@ mod tests {
     fn a_log_knows_the_revision_with_which_it_began() {
         let mut with_founders = newborn(1);
         with_founders.note_founders(&[7]);
-        let fitting = |log: &History| [1, 7, 40].map(|revision| log.may_begin_with(revision, 0));
+        let fitting = |log: &Lineage| [1, 7, 40].map(|revision| log.may_begin_with(revision, 0));
         assert_eq!(fitting(&newborn(40)), [false, false, true]);
         assert_eq!(fitting(&with_founders), [true, false, false]);
-        assert_eq!(fitting(&History::default()), [true; 3]);
+        assert_eq!(fitting(&Lineage::default()), [true; 3]);
     }
 
     #[test]
@@ -392,11 +392,11 @@ mod tests {
     #[test]
     fn upgraded_members_choose_the_same_id() {
         let [mut early, mut late] = [50, 60].map(|index| {
-            let mut history = History::default();
-            history.note(index, 7, index * 10);
-            history
+            let mut lineage = Lineage::default();
+            lineage.note(index, 7, index * 10);
+            lineage
         });
-        early.name_with(&[late.clone(), History::default()]);
+        early.name_with(&[late.clone(), Lineage::default()]);
         assert_eq!(early.id(), 0, "the third member may still learn an older request");
         let asked = [early.clone()];
         early.name_with(std::slice::from_ref(&late));

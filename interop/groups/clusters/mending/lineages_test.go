@@ -222,7 +222,7 @@ func TestVoterRejoinsBesideAStandingLearner(t *testing.T) {
 }
 
 // Like a directory of release 0.3.0 whose first WAL segments are gone, a converted one has no record of its bootstrap.
-func TestVolumeWithoutAHistoryStaysOutOfALaterBootstrap(t *testing.T) {
+func TestVolumeWithoutALineageStaysOutOfALaterBootstrap(t *testing.T) {
 	t.Parallel()
 	for name, rounds := range map[string]int{"shorter": 0, "longer": 2} {
 		t.Run(name, func(t *testing.T) {
