@@ -1,4 +1,4 @@
-//! Fuzz target `logs`: the logs of members, as `quorate_explain` reads and explains them.
+//! Fuzz target `texts`: the logs of members, as `quorate_explain` reads and explains them.
 
 use quorate_explain::Reader;
 
@@ -40,12 +40,12 @@ pub const PARSERS: &[Parser] = &[Parser {
 fn explain(input: &[u8]) {
     let mut reader = Reader::default();
     // What gzip unpacks is not in proportion to the input.
-    let logs = input.splitn(4, |byte| *byte == b'\x0c').filter(|log| !log.starts_with(b"\x1f\x8b"));
-    for (name, mut log) in ["a.log", "b.log", "c.log", "d.log"].into_iter().zip(logs) {
+    let texts = input.splitn(4, |byte| *byte == b'\x0c').filter(|log| !log.starts_with(b"\x1f\x8b"));
+    for (name, mut log) in ["a.log", "b.log", "c.log", "d.log"].into_iter().zip(texts) {
         reader.read(name, &mut log);
     }
-    let Ok(night) = reader.explain(None) else { return };
-    let text = night.text(true);
+    let Ok(logs) = reader.explain(None) else { return };
+    let text = logs.text(true);
     assert!(!text.contains(|letter: char| letter.is_control() && letter != '\n'), "{text:?}");
-    let _ = (night.json(), night.page());
+    let _ = (logs.json(), logs.page());
 }

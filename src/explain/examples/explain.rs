@@ -7,7 +7,7 @@ fn main() -> Result<(), quorate_explain::Error> {
     let has = |flag: &str| flags.iter().any(|given| given == flag);
     let mut reader = quorate_explain::Reader::default();
     reader.read_paths(&Vec::from_iter(paths.iter().map(PathBuf::from)), &mut |_, _| {})?;
-    let night = reader.explain(None)?;
-    print!("{}", if has("--json") { night.json() } else { night.text(has("--all")) });
+    let logs = reader.explain(None)?;
+    print!("{}", if has("--json") { logs.json() } else { logs.text(has("--all")) });
     Ok(())
 }

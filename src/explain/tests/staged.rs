@@ -14,16 +14,16 @@ fn each_staged_incident_gets_its_cause_and_its_members() {
         let [kind, _program, culprits @ ..] = &name.split('_').collect::<Vec<_>>()[..] else { panic!("{name}") };
         let mut reader = Reader::default();
         reader.read_paths(&[file], &mut |_, _| {}).unwrap();
-        let night = reader.explain(None).unwrap();
-        let text = night.text(false);
-        let json: serde_json::Value = serde_json::from_str(&night.json()).unwrap();
+        let logs = reader.explain(None).unwrap();
+        let text = logs.text(false);
+        let json: serde_json::Value = serde_json::from_str(&logs.json()).unwrap();
         assert_eq!(json["cause"]["kind"].as_str().unwrap_or("healthy"), *kind, "{name}\n{text}");
-        if let Some(cause) = night.cause().filter(|_| !culprits.is_empty()) {
-            let blamed: Vec<_> = cause.members.iter().map(|&member| night.members[member].name.as_str()).collect();
+        if let Some(cause) = logs.cause().filter(|_| !culprits.is_empty()) {
+            let blamed: Vec<_> = cause.members.iter().map(|&member| logs.members[member].name.as_str()).collect();
             assert_eq!(blamed, culprits, "{name}\n{text}");
         }
-        assert!(night.cause().is_none_or(|cause| !cause.proofs.is_empty()), "{name}\n{text}");
+        assert!(logs.cause().is_none_or(|cause| !cause.proofs.is_empty()), "{name}\n{text}");
         assert!(text.lines().count() <= 66 && text.lines().all(|line| line.chars().count() <= 80), "{name}\n{text}");
-        assert!(night.page().timeline.lanes.iter().filter(|lane| !lane.bands.is_empty()).count() >= 3, "{name}");
+        assert!(logs.page().timeline.lanes.iter().filter(|lane| !lane.bands.is_empty()).count() >= 3, "{name}");
     }
 }

@@ -10,8 +10,8 @@ use crate::output::{Format, write_out};
 use crate::progress;
 
 pub fn run(values: &Values) -> Outcome {
-    let (logs, format, lists) = (values.words(), values.format()?, values.switch("unplaced"));
-    if logs.is_empty() {
+    let (paths, format, lists) = (values.words(), values.format()?, values.switch("unplaced"));
+    if paths.is_empty() {
         let failure = Failure::with_status(ExitStatus::BadArguments, "explain requires at least one log");
         return Err(failure.advise("Give files or directories, or - for the standard input."));
     }
@@ -36,7 +36,7 @@ pub fn run(values: &Values) -> Outcome {
     let mut reader = if lists { Reader::listing(&mut list) } else { Reader::default() };
     reader.limit(since, until);
     let mut bar = None;
-    let read = reader.read_paths(&logs, &mut |done, total| {
+    let read = reader.read_paths(&paths, &mut |done, total| {
         bar.get_or_insert_with(|| progress::bar("reading", total)).set_position(done);
     });
     bar.inspect(|bar| bar.finish_and_clear());
@@ -44,10 +44,10 @@ pub fn run(values: &Values) -> Outcome {
     if lists {
         return Ok(());
     }
-    let night = reader.explain(cluster).map_err(Failure::new)?;
-    write_out(&if format == Format::Json { night.json() } else { night.text(values.switch("all")) })?;
+    let logs = reader.explain(cluster).map_err(Failure::new)?;
+    write_out(&if format == Format::Json { logs.json() } else { logs.text(values.switch("all")) })?;
     if let Some(file) = values.path("report") {
-        std::fs::write(&file, quorate_report::html(&night.page())).map_err(Failure::io("write", &file))?;
+        std::fs::write(&file, quorate_report::html(&logs.page())).map_err(Failure::io("write", &file))?;
         eprintln!("The report is in {}", file.display());
     }
     Ok(())

@@ -87,11 +87,11 @@ impl Judge {
     /// Judges one incident. Returns a line about what was not right.
     fn judge(&self, seed: u64) -> Result<Option<String>, String> {
         let record = self.record(seed)?;
-        let night = judge::explain(&record, seed)?;
-        let (mark, is_harmful) = (judge::mark(&record, &night), self.imports && judge::has_harm(&record));
+        let logs = judge::explain(&record, seed)?;
+        let (mark, is_harmful) = (judge::mark(&record, &logs), self.imports && judge::has_harm(&record));
         let trials = Trials { world: None, seeds: 0..IMPORT_SEEDS, jobs: 1, played: &|| {} };
-        let replay = is_harmful.then(|| Draft::of(&night, "imported").first_match(&trials)).flatten();
-        let is_alike = replay.map(|replay| judge::is_reproduced(&record, &replay, night.election_timeout));
+        let replay = is_harmful.then(|| Draft::of(&logs, "imported").first_match(&trials)).flatten();
+        let is_alike = replay.map(|replay| judge::is_reproduced(&record, &replay, logs.election_timeout));
         let name = record.faults.last().map_or("no fault", |struck| &struck.name);
         for name in [name, ""] {
             let mut counts = lock(&self.counts);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use quorate_explain::{Cause, Down, Ending, Exit, Micros, Night, Proof, Reach, SECOND, Standing, Trouble, count};
+use quorate_explain::{Cause, ClusterLogs, Down, Ending, Exit, Micros, Proof, Reach, SECOND, Standing, Trouble, count};
 
 use super::cast::Cast;
 
@@ -28,8 +28,8 @@ const AFTERMATH: Micros = 4 * SECOND;
 pub const SERVES_WITHIN_SECS: u64 = 240;
 
 /// A pause between two steps is cut to this time. A longer one changes nothing, and would only cost time.
-pub fn pause_max(night: &Night) -> Micros {
-    (30 * SECOND).max(12 * night.election_timeout)
+pub fn pause_max(logs: &ClusterLogs) -> Micros {
+    (30 * SECOND).max(12 * logs.election_timeout)
 }
 
 /// One line of the timeline.
@@ -99,69 +99,66 @@ impl Act {
 }
 
 /// The `option` lines.
-pub fn settings(night: &Night) -> Vec<String> {
+pub fn settings(logs: &ClusterLogs) -> Vec<String> {
     let mut settings = Vec::new();
-    let election = night.election_timeout as u64 / 1000;
+    let election = logs.election_timeout as u64 / 1000;
     // A member refuses an election timeout of less than five heartbeats.
-    let heartbeat = night.setting("heartbeat-interval").unwrap_or(100).min(election / 5).max(1);
+    let heartbeat = logs.setting("heartbeat-interval").unwrap_or(100).min(election / 5).max(1);
     settings.extend([format!("heartbeat-interval {heartbeat}"), format!("election-timeout {}", election.max(5))]);
     let is_old = |program: &str| {
         ["etcd 2.", "etcd 3.0.", "etcd 3.1.", "etcd 3.2.", "etcd 3.3.", "etcd 3.4."]
             .iter()
             .any(|old| program.starts_with(old))
     };
-    let has_old_default = night.members.iter().filter_map(|member| member.program()).any(is_old);
-    settings.push(format!("pre-vote {}", night.setting("pre-vote").map_or(!has_old_default, |value| value != 0)));
-    let is_fast = night.setting("fast-failover").map_or(!is_etcd(night), |value| value != 0);
+    let has_old_default = logs.members.iter().filter_map(|member| member.program()).any(is_old);
+    settings.push(format!("pre-vote {}", logs.setting("pre-vote").map_or(!has_old_default, |value| value != 0)));
+    let is_fast = logs.setting("fast-failover").map_or(!is_etcd(logs), |value| value != 0);
     settings.extend((!is_fast).then(|| "fast-failover false".to_owned()));
     settings.extend(
-        night.setting("snapshot-count").filter(|count| *count > 0).map(|count| format!("snapshot-count {count}")),
+        logs.setting("snapshot-count").filter(|count| *count > 0).map(|count| format!("snapshot-count {count}")),
     );
-    if night.troubles.iter().any(|trouble| trouble.cause == Cause::QuotaFull) {
+    if logs.troubles.iter().any(|trouble| trouble.cause == Cause::QuotaFull) {
         settings.push(format!("quota-backend-bytes {QUOTA_BYTES}"));
     }
     settings
 }
 
-fn is_etcd(night: &Night) -> bool {
-    night.members.iter().filter_map(|member| member.program()).all(|program| program.starts_with("etcd"))
+fn is_etcd(logs: &ClusterLogs) -> bool {
+    logs.members.iter().filter_map(|member| member.program()).all(|program| program.starts_with("etcd"))
 }
 
 /// For logs of etcd: how long slow disks have stalled the cluster. Quorate's leader does not wait for its own.
-pub fn stall_of_etcd(night: &Night) -> Micros {
-    let harms = night.harms.iter().filter(|harm| harm.reach == Reach::Cluster && is_etcd(night));
-    harms.filter(|harm| night.troubles[harm.trouble].cause == Cause::SlowDisk).map(|harm| harm.length()).sum()
+pub fn stall_of_etcd(logs: &ClusterLogs) -> Micros {
+    let harms = logs.harms.iter().filter(|harm| harm.reach == Reach::Cluster && is_etcd(logs));
+    harms.filter(|harm| logs.troubles[harm.trouble].cause == Cause::SlowDisk).map(|harm| harm.length()).sum()
 }
 
 /// False if the simulator cannot play the likely cause, so that a broken budget has another reason.
-pub fn plays_cause(night: &Night, cast: &Cast) -> bool {
-    night.cause().is_none_or(|cause| of_trouble(night, cast, cause).is_some())
+pub fn plays_cause(logs: &ClusterLogs, cast: &Cast) -> bool {
+    logs.cause().is_none_or(|cause| of_trouble(logs, cast, cause).is_some())
 }
 
 /// The steps in their order, and what was left out.
-pub fn steps(night: &Night, cast: &Cast) -> (Vec<Step>, Vec<String>) {
+pub fn steps(logs: &ClusterLogs, cast: &Cast) -> (Vec<Step>, Vec<String>) {
     let (mut acts, mut left_out) = (Vec::new(), BTreeSet::new());
-    for trouble in &night.troubles {
-        match of_trouble(night, cast, trouble) {
+    for trouble in &logs.troubles {
+        match of_trouble(logs, cast, trouble) {
             Some(act) if act.steps.is_empty() => {}
             Some(act) => acts.push(act),
             None if trouble.is_open() => _ = left_out.insert("harm whose cause the logs lack".to_owned()),
             None => _ = left_out.insert(trouble.cause.title().to_owned()),
         }
     }
-    for (at, member) in night.members.iter().enumerate() {
+    for (at, member) in logs.members.iter().enumerate() {
         let Some(machine) = cast.machine(at) else { continue };
-        acts.extend(member.downs.iter().filter_map(|down| of_down(night, at, &machine, down)));
-        acts.extend(changes(night, at, &machine));
+        acts.extend(member.downs.iter().filter_map(|down| of_down(logs, at, &machine, down)));
+        acts.extend(changes(logs, at, &machine));
     }
     acts.sort_by_key(Act::from);
     // A member that crashes again and again has done its harm with the first crash.
-    let cause = night.cause().map_or(night.end, |cause| {
-        let own = night.harms.iter().filter(|harm| night.troubles[harm.trouble].cause == cause.cause);
-        own.map(|harm| harm.from)
-            .find(|from| cause.from - from < pause_max(night))
-            .unwrap_or(cause.from)
-            .min(cause.from)
+    let cause = logs.cause().map_or(logs.end, |cause| {
+        let own = logs.harms.iter().filter(|harm| logs.troubles[harm.trouble].cause == cause.cause);
+        own.map(|harm| harm.from).find(|from| cause.from - from < pause_max(logs)).unwrap_or(cause.from).min(cause.from)
     });
     let first =
         acts.partition_point(|act| act.from() < cause).saturating_sub(3).min(acts.len().saturating_sub(ACTS_MAX));
@@ -186,56 +183,53 @@ pub fn steps(night: &Night, cast: &Cast) -> (Vec<Step>, Vec<String>) {
     for act in acts.iter_mut().filter(|act| !act.is_final) {
         act.steps.retain(|step| !ends.iter().any(|(member, end)| *member == act.member && step.at >= *end));
     }
-    (timeline(night, cast, acts), Vec::from_iter(left_out))
+    (timeline(logs, cast, acts), Vec::from_iter(left_out))
 }
 
 /// Puts the leader of the logs in place before each act.
-fn timeline(night: &Night, cast: &Cast, mut acts: Vec<Act>) -> Vec<Step> {
+fn timeline(logs: &ClusterLogs, cast: &Cast, mut acts: Vec<Act>) -> Vec<Step> {
     acts.retain(|act| !act.steps.is_empty());
-    let (mut steps, mut end, mut calm_since) = (Vec::new(), night.begin, Micros::MIN);
+    let (mut steps, mut end, mut calm_since) = (Vec::new(), logs.begin, Micros::MIN);
     for act in acts {
         // A member needs five election timeouts to learn how regular its leader is.
-        let from = act.from() - if steps.is_empty() { 6 * night.election_timeout } else { SECOND };
-        let leader = night.leader_at(act.from() - SECOND / 2).and_then(|leader| cast.machine(leader));
+        let from = act.from() - if steps.is_empty() { 6 * logs.election_timeout } else { SECOND };
+        let leader = logs.leader_at(act.from() - SECOND / 2).and_then(|leader| cast.machine(leader));
         if let Some(leader) = leader.filter(|_| calm_since < from - SECOND && cast.founders > 1) {
             steps.extend(Act::default().at(from, format!("try move leader to {leader}"), None).steps);
         }
         // A step that is still to come, such as the return of a member, does not disturb a transfer.
         calm_since = act.from().max(calm_since);
-        calm_since = act.steps.iter().map(|step| step.at).filter(|at| *at < night.end).fold(calm_since, Micros::max);
+        calm_since = act.steps.iter().map(|step| step.at).filter(|at| *at < logs.end).fold(calm_since, Micros::max);
         end = end.max(act.until());
         steps.extend(act.steps);
     }
     steps.retain(|step| step.deed != "wait" || step.proof.is_some());
     steps.sort_by_key(|step| step.at);
     // What happens after the logs cannot be compared with them.
-    let goes_on = night
-        .troubles
-        .iter()
-        .any(|trouble| !trouble.is_over && trouble.matters() && trouble.cause != Cause::ClockDrift)
-        || night
-            .members
-            .iter()
-            .any(|member| member.downs.last().is_some_and(|down| down.until.is_none() && down.exit != Exit::Stopped));
+    let goes_on =
+        logs.troubles.iter().any(|trouble| !trouble.is_over && trouble.matters() && trouble.cause != Cause::ClockDrift)
+            || logs.members.iter().any(|member| {
+                member.downs.last().is_some_and(|down| down.until.is_none() && down.exit != Exit::Stopped)
+            });
     let last = match goes_on {
-        true => Act::default().at(night.end.max(end), "wait", None),
+        true => Act::default().at(logs.end.max(end), "wait", None),
         false => Act::default().at(end + AFTERMATH, format!("expect all serves within {SERVES_WITHIN_SECS}s"), None),
     };
     steps.into_iter().chain(last.steps).collect()
 }
 
 /// `None` if the simulator cannot play the trouble. An act without steps is not needed.
-fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
+fn of_trouble(logs: &ClusterLogs, cast: &Cast, trouble: &Trouble) -> Option<Act> {
     let (from, proof) = (trouble.from, trouble.proofs.first().copied());
     let (until, end) =
-        (if trouble.is_over { trouble.until } else { night.end }, trouble.is_over.then_some(trouble.until));
+        (if trouble.is_over { trouble.until } else { logs.end }, trouble.is_over.then_some(trouble.until));
     let member = trouble.members.first().copied();
     let is_away = matches!(trouble.cause, Cause::FrozenMember | Cause::MemberDown | Cause::MemberUnreachable);
     let is_played_as_down =
-        member.is_some_and(|member| night.members[member].downs.iter().any(|down| down.from == from));
+        member.is_some_and(|member| logs.members[member].downs.iter().any(|down| down.from == from));
     let one = || Some((Act::on(member?), cast.machine(member?)?));
     // A member finds its data gone or damaged just after a start. They were so before it.
-    let starts = member.iter().flat_map(|member| &night.members[*member].downs).filter_map(|down| down.until);
+    let starts = member.iter().flat_map(|member| &logs.members[*member].downs).filter_map(|down| down.until);
     let before_start = starts.filter(|start| (from - 10 * SECOND..=from).contains(start)).max().unwrap_or(from);
     let act = match trouble.cause {
         _ if !trouble.matters() && !is_away => return Some(Act::default()),
@@ -251,7 +245,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
         }
         Cause::MemberDown if is_played_as_down => return Some(Act::default()),
         // The founders are not started at the same instant.
-        _ if is_away && !trouble.matters() && night.leader_at(from).is_none() && trouble.is_over => {
+        _ if is_away && !trouble.matters() && logs.leader_at(from).is_none() && trouble.is_over => {
             return Some(Act::default());
         }
         Cause::MemberDown => {
@@ -300,7 +294,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
         Cause::LostMajority => {
             let is_absent = |member: &usize| {
                 let is_its = |other: &Trouble| other.cause != Cause::LostMajority && other.members.contains(member);
-                !night.members[*member].downs.is_empty() || night.troubles.iter().any(is_its)
+                !logs.members[*member].downs.is_empty() || logs.troubles.iter().any(is_its)
             };
             return trouble.members.iter().any(is_absent).then(Act::default);
         }
@@ -319,7 +313,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
         Cause::ClockDrift => {
             let (act, m) = one()?;
             // It changes nothing else, so its time does not matter.
-            let at = night.cause().map_or(night.end, |cause| cause.from.min(night.end));
+            let at = logs.cause().map_or(logs.end, |cause| cause.from.min(logs.end));
             act.at(at, format!("move clock of {m} by {:+}ms", trouble.amount.clamp(-YEAR, YEAR) / 1000), proof)
         }
         Cause::WipedMember => {
@@ -340,13 +334,13 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
             let act = act.then(format!("expect {m} serves within {SERVES_WITHIN_SECS}s")).then("put 20 keys");
             return Some(act.then(format!("put back the image of {m}")).then(format!("try start {m}")).losing(&m));
         }
-        Cause::ForeignCluster if member.is_some_and(|at| night.members[at].standing == Standing::Clone) => return None,
+        Cause::ForeignCluster if member.is_some_and(|at| logs.members[at].standing == Standing::Clone) => return None,
         Cause::ForeignCluster => {
             // A stranger has the URLs of this cluster only if it takes the place of a member.
-            let is_follower = |at: &usize| cast.machine(*at).is_some() && night.leader_at(from) != Some(*at);
+            let is_follower = |at: &usize| cast.machine(*at).is_some() && logs.leader_at(from) != Some(*at);
             let member = member
                 .filter(|at| cast.machine(*at).is_some())
-                .or_else(|| (0..night.members.len()).rfind(is_follower))?;
+                .or_else(|| (0..logs.members.len()).rfind(is_follower))?;
             let m = cast.machine(member)?;
             let act = Act::on(member)
                 .at(from, format!("lose {m}"), proof)
@@ -358,7 +352,7 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
             return Some(act.at(until, "wait", None).losing(&m));
         }
         Cause::RemovedMember => {
-            let (act, m) = one().filter(|_| member.is_some_and(|member| night.members[member].left.is_some()))?;
+            let (act, m) = one().filter(|_| member.is_some_and(|member| logs.members[member].left.is_some()))?;
             return Some(
                 act.at(from, format!("kill {m}"), proof)
                     .expecting(format!("start {m} fails with \"removed\""), format!("{m} was refused")),
@@ -375,17 +369,17 @@ fn of_trouble(night: &Night, cast: &Cast, trouble: &Trouble) -> Option<Act> {
 const YEAR: Micros = 365 * 86_400 * SECOND;
 
 /// A stop or a crash, and the next start.
-fn of_down(night: &Night, member: usize, machine: &str, down: &Down) -> Option<Act> {
+fn of_down(logs: &ClusterLogs, member: usize, machine: &str, down: &Down) -> Option<Act> {
     let is_missed =
         |trouble: &Trouble| trouble.members.contains(&member) && trouble.until >= down.from && trouble.matters();
-    let is_shutdown = down.until.is_none() && down.exit == Exit::Stopped && !night.troubles.iter().any(is_missed);
-    let has_left = night.members[member].left.is_some_and(|left| left <= down.from + SECOND);
+    let is_shutdown = down.until.is_none() && down.exit == Exit::Stopped && !logs.troubles.iter().any(is_missed);
+    let has_left = logs.members[member].left.is_some_and(|left| left <= down.from + SECOND);
     if is_shutdown || has_left || down.exit == Exit::Failed(Ending::DiskFull) {
         return None;
     }
     let verb = match down.exit {
         Exit::Stopped => "stop",
-        _ if night.was_silent(down) => "crash",
+        _ if logs.was_silent(down) => "crash",
         _ => "kill",
     };
     let act = Act::on(member).at(down.from, format!("{verb} {machine}"), Some(down.proof));
@@ -393,16 +387,16 @@ fn of_down(night: &Night, member: usize, machine: &str, down: &Down) -> Option<A
 }
 
 /// The addition, the promotion and the removal of a member.
-fn changes(night: &Night, member: usize, machine: &str) -> Vec<Act> {
-    let (own, mut acts) = (&night.members[member], Vec::new());
+fn changes(logs: &ClusterLogs, member: usize, machine: &str) -> Vec<Act> {
+    let (own, mut acts) = (&logs.members[member], Vec::new());
     if let Some(joined) = own.joined {
         let learner = if own.learner_until.is_some() { " as learner" } else { "" };
         acts.push(Act::on(member).at(joined, format!("add {machine}{learner}"), None).then(format!("start {machine}")));
-        let promoted = own.learner_until.filter(|at| (joined..=night.end).contains(at));
+        let promoted = own.learner_until.filter(|at| (joined..=logs.end).contains(at));
         acts.extend(promoted.map(|at| Act::on(member).at(at, format!("promote {machine}"), None)));
     }
     if let Some(left) = own.left {
-        let act = Act::on(member).at(left.max(night.begin - 5 * SECOND), format!("remove {machine}"), None);
+        let act = Act::on(member).at(left.max(logs.begin - 5 * SECOND), format!("remove {machine}"), None);
         acts.push(act.then(format!("expect {machine} ended with \"removed\" within 20s")));
     }
     acts

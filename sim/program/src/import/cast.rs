@@ -1,6 +1,6 @@
 //! Gives each member of the logs a machine of the simulator.
 
-use quorate_explain::{Cause, Member, Micros, Night, Standing};
+use quorate_explain::{Cause, ClusterLogs, Member, Micros, Standing};
 
 /// Further members get no machine.
 const FOUNDERS_MAX: usize = 9;
@@ -18,19 +18,19 @@ pub struct Cast {
 
 impl Cast {
     /// The founders come first, in the order of their names.
-    pub fn of(night: &Night) -> Self {
+    pub fn of(logs: &ClusterLogs) -> Self {
         let calls_again = |at: usize| {
-            night.troubles.iter().any(|trouble| trouble.cause == Cause::RemovedMember && trouble.members == [at])
+            logs.troubles.iter().any(|trouble| trouble.cause == Cause::RemovedMember && trouble.members == [at])
         };
         let takes_part = |(at, member): &(usize, &Member)| {
             member.standing == Standing::Member && (member.left != Some(Micros::MIN) || calls_again(*at))
         };
         let (mut first, mut later): (Vec<_>, Vec<_>) =
-            night.members.iter().enumerate().filter(takes_part).partition(|(_, member)| member.joined.is_none());
+            logs.members.iter().enumerate().filter(takes_part).partition(|(_, member)| member.joined.is_none());
         first.truncate(FOUNDERS_MAX);
         later.truncate(SPARES_MAX);
-        let founders = first.len().max(night.voters_and_quorum(night.begin).0).min(FOUNDERS_MAX);
-        let mut numbers = vec![None; night.members.len()];
+        let founders = first.len().max(logs.voters_and_quorum(logs.begin).0).min(FOUNDERS_MAX);
+        let mut numbers = vec![None; logs.members.len()];
         for ((at, _), number) in first.iter().zip(1..).chain(later.iter().zip(founders + 1..)) {
             numbers[*at] = Some(number);
         }

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use quorate_explain::{Micros, Night, Reach, SECOND, count, span};
+use quorate_explain::{ClusterLogs, Micros, Reach, SECOND, count, span};
 use quorate_sim::scenario::budget::Impact;
 
 use super::acts::{self, Step};
@@ -18,22 +18,22 @@ pub struct Logged {
 
 impl Logged {
     /// The harm in the times that `steps` play. A replay cuts long pauses short, and ends with the logs.
-    pub fn of(night: &Night, steps: &[Step]) -> Self {
-        let times = Vec::from_iter(steps.iter().map(|step| step.at).chain([night.end]));
+    pub fn of(logs: &ClusterLogs, steps: &[Step]) -> Self {
+        let times = Vec::from_iter(steps.iter().map(|step| step.at).chain([logs.end]));
         let played =
-            Vec::from_iter(times.windows(2).map(|pair| (pair[0], pair[1].min(pair[0] + acts::pause_max(night)))));
-        let harms = Vec::from_iter(night.harms.iter().filter(|harm| harm.reach == Reach::Cluster));
+            Vec::from_iter(times.windows(2).map(|pair| (pair[0], pair[1].min(pair[0] + acts::pause_max(logs)))));
+        let harms = Vec::from_iter(logs.harms.iter().filter(|harm| harm.reach == Reach::Cluster));
         let harm = played
             .iter()
             .flat_map(|(from, until)| harms.iter().map(|it| (it.until.min(*until) - it.from.max(*from)).max(0)));
-        let elections = played.iter().flat_map(|&(from, until)| night.elections_between(from, until));
+        let elections = played.iter().flat_map(|&(from, until)| logs.elections_between(from, until));
         Self {
             elections: elections.filter(|election| !election.is_planned).count(),
             harm: harm.sum(),
             is_leaderless: harms
                 .iter()
-                .all(|it| night.outages.iter().any(|(from, until)| *from <= it.from && it.until <= *until)),
-            election_timeout: night.election_timeout,
+                .all(|it| logs.outages.iter().any(|(from, until)| *from <= it.from && it.until <= *until)),
+            election_timeout: logs.election_timeout,
         }
     }
 

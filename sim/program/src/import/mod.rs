@@ -12,7 +12,7 @@ mod logged;
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use quorate_explain::{Micros, Night, SECOND, Trouble, count};
+use quorate_explain::{ClusterLogs, Micros, SECOND, Trouble, count};
 use quorate_sim::checkers::EXPECT;
 use quorate_sim::run::Report;
 use quorate_sim::scenario::budget::{Harm, Impact};
@@ -45,7 +45,7 @@ pub struct Imported {
 
 /// A scenario that has not been played yet.
 pub struct Draft<'a> {
-    night: &'a Night,
+    logs: &'a ClusterLogs,
     path: &'a str,
     cast: Cast,
     steps: Vec<Step>,
@@ -54,11 +54,11 @@ pub struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// The draft of `night` for the file `path`.
-    pub fn of(night: &'a Night, path: &'a str) -> Self {
-        let cast = Cast::of(night);
-        let (steps, left_out) = acts::steps(night, &cast);
-        Self { night, path, cast, steps, left_out, budget: USUAL_BUDGET.to_vec() }
+    /// The draft of `logs` for the file `path`.
+    pub fn of(logs: &'a ClusterLogs, path: &'a str) -> Self {
+        let cast = Cast::of(logs);
+        let (steps, left_out) = acts::steps(logs, &cast);
+        Self { logs, path, cast, steps, left_out, budget: USUAL_BUDGET.to_vec() }
     }
 
     /// The draft as it is now.
@@ -102,7 +102,7 @@ impl<'a> Draft<'a> {
         // What helps against another incident would only make CI green.
         let mut search =
             (!matching.is_empty() && !breaking.is_empty()).then(|| trials.search(&self.scenario(), &as_written));
-        let stall = acts::stall_of_etcd(self.night);
+        let stall = acts::stall_of_etcd(self.logs);
         let etcd_would_wait = Harm::WithoutService(Duration::from_micros(stall as u64)) > self.budget[1];
         if let Some(search) = search.as_mut().filter(|_| trials.world.is_none() && etcd_would_wait) {
             let waits = |cure: &mut Trial| cure.changes.iter().any(|change| change.name == "election-timeout");
@@ -125,21 +125,21 @@ impl<'a> Draft<'a> {
 
     /// Why no replay can be compared with the logs.
     fn doubt(&self) -> Option<&'static str> {
-        Some(match self.night.cause() {
+        Some(match self.logs.cause() {
             None => "no cause was found in the logs",
             Some(cause) if cause.is_open() => {
                 "the logs do not show what did most of the harm, so the file does not test this incident"
             }
-            _ if !acts::plays_cause(self.night, &self.cast) => {
+            _ if !acts::plays_cause(self.logs, &self.cast) => {
                 "the likely cause cannot be replayed, so the file does not test this incident"
             }
             _ if self.steps.iter().any(|step| step.unmet.is_some() && step.outcome.is_none()) => {
                 "a step of the incident could not be played"
             }
-            _ if self.night.outages.iter().any(|(from, _)| self.night.earliest(*from).is_some()) => {
+            _ if self.logs.outages.iter().any(|(from, _)| self.logs.earliest(*from).is_some()) => {
                 "the members died together, so no log shows when the outage began"
             }
-            _ if !Logged::of(self.night, &self.steps).has_harm() => {
+            _ if !Logged::of(self.logs, &self.steps).has_harm() => {
                 "the logs show no election and no outage to compare the replay with"
             }
             _ => return None,
@@ -151,7 +151,7 @@ impl<'a> Draft<'a> {
         if let Some(why) = replay.failure.as_ref().map(|_| "the replay has failed a check").or(self.doubt()) {
             return (Vec::new(), format!("Not judged: {why}."));
         }
-        let logged = Logged::of(self.night, &self.steps);
+        let logged = Logged::of(self.logs, &self.steps);
         let matching =
             Vec::from_iter(replay.impacts.iter().filter(|(_, it)| logged.resembles(it)).map(|(seed, _)| *seed));
         let shown = replay.impacts.iter().find(|(seed, _)| matching.first().is_none_or(|first| first == seed));
@@ -189,14 +189,14 @@ impl<'a> Draft<'a> {
     }
 }
 
-fn cause(night: &Night, cast: &Cast) -> String {
-    let members = night.cause().map(|cause| cast.all(&cause.members)).filter(|members| !members.is_empty());
-    format!("{}{}.", night.headline(), members.map_or(String::new(), |members| format!(" ({members})")))
+fn cause(logs: &ClusterLogs, cast: &Cast) -> String {
+    let members = logs.cause().map(|cause| cast.all(&cause.members)).filter(|members| !members.is_empty());
+    format!("{}{}.", logs.headline(), members.map_or(String::new(), |members| format!(" ({members})")))
 }
 
-fn summary(Draft { night, cast, steps, left_out, .. }: &Draft<'_>) -> String {
-    let mut lines = vec![cause(night, cast)];
-    let renamed = night.members.iter().enumerate().filter_map(|(at, member)| {
+fn summary(Draft { logs, cast, steps, left_out, .. }: &Draft<'_>) -> String {
+    let mut lines = vec![cause(logs, cast)];
+    let renamed = logs.members.iter().enumerate().filter_map(|(at, member)| {
         cast.machine(at)
             .filter(|machine| *machine != member.name)
             .map(|machine| format!("{machine} is {}", member.name))
@@ -218,20 +218,20 @@ fn summary(Draft { night, cast, steps, left_out, .. }: &Draft<'_>) -> String {
 
 /// The text of the file, and the number of the line of each step that is played.
 fn write(draft: &Draft<'_>, remarks: &[String]) -> (String, Vec<Option<usize>>) {
-    let Draft { night, cast, steps, left_out, budget, .. } = draft;
-    let title = night.cause().map_or("no cause found", |cause| cause.cause.title());
-    let logs = count(night.members.iter().filter(|member| member.has_log()).count(), "member");
+    let Draft { logs, cast, steps, left_out, budget, .. } = draft;
+    let title = logs.cause().map_or("no cause found", |cause| cause.cause.title());
+    let members = count(logs.members.iter().filter(|member| member.has_log()).count(), "member");
     let mut lines = vec![
         format!("title:   From the logs: {title}"),
-        format!("source:  the logs of {logs}, imported"),
-        format!("then:    {}", cause(night, cast)),
-        format!("         The logs have {}.", Logged::of(night, steps)),
+        format!("source:  the logs of {members}, imported"),
+        format!("then:    {}", cause(logs, cast)),
+        format!("         The logs have {}.", Logged::of(logs, steps)),
     ];
     lines.extend(left_out.iter().map(|what| format!("         Not played: {what}.")));
     let spares = if cast.spares == 0 { String::new() } else { format!(" and {}", count(cast.spares, "spare machine")) };
     lines.push(format!("cluster: {}{spares}", count(cast.founders, "member")));
-    lines.extend(acts::settings(night).into_iter().map(|setting| format!("option:  {setting}")));
-    let values = if night.troubles.iter().any(Trouble::is_of_large_packets) { "pods" } else { "padding 100" };
+    lines.extend(acts::settings(logs).into_iter().map(|setting| format!("option:  {setting}")));
+    let values = if logs.troubles.iter().any(Trouble::is_of_large_packets) { "pods" } else { "padding 100" };
     lines.push(format!("load:    2 register at 20 calls a second {values}"));
     lines.extend(budget.iter().map(|limit| format!("budget:  at most {limit}")));
     lines.extend(remarks.iter().cloned().chain([String::new()]));
@@ -242,10 +242,10 @@ fn write(draft: &Draft<'_>, remarks: &[String]) -> (String, Vec<Option<usize>>) 
     for step in steps {
         let tenths = step.at.div_euclid(SECOND / 10);
         let pause =
-            before.replace(tenths).map_or(20, |before| (tenths - before).min(acts::pause_max(night) / (SECOND / 10)));
+            before.replace(tenths).map_or(20, |before| (tenths - before).min(acts::pause_max(logs) / (SECOND / 10)));
         if let Some(proof) = step.proof {
             let mut comment = format!("# {}: ", cast.alias(proof.member));
-            let _ = write!(comment, "{:.110}", night.anonymous_line(proof, &|member| cast.alias(member)));
+            let _ = write!(comment, "{:.110}", logs.anonymous_line(proof, &|member| cast.alias(member)));
             lines.push(comment);
         }
         let when = if pause == 0 { "then".to_owned() } else { format!("after {}s", pause as f64 / 10.0) };

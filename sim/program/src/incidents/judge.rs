@@ -1,6 +1,6 @@
 //! Compares the answers of `explain` and `import` with the truth. It reads the JSON that a user's script would read.
 
-use quorate_explain::{Micros, Night, Reader, SECOND};
+use quorate_explain::{ClusterLogs, Micros, Reader, SECOND};
 use quorate_sim::scenario::budget::Impact;
 use quorate_sim::world::dice::Dice;
 use serde_json::Value;
@@ -30,7 +30,7 @@ pub enum Mark {
 }
 
 /// Explains the logs of `record`.
-pub fn explain(record: &Record, seed: u64) -> Result<Night, String> {
+pub fn explain(record: &Record, seed: u64) -> Result<ClusterLogs, String> {
     let (mut reader, mut dice) = (Reader::default(), Dice::new(seed, "missing log"));
     let missing = dice.percent(LOG_MISSING_PERCENT).then(|| dice.below(record.logs.len().max(1) as u64));
     for (_, (name, text)) in (0..).zip(&record.logs).filter(|(number, _)| Some(*number) != missing) {
@@ -68,8 +68,8 @@ fn harm(record: &Record, struck: &Struck) -> Micros {
 }
 
 /// Marks the answer of `explain`.
-pub fn mark(record: &Record, night: &Night) -> Mark {
-    let response: Value = serde_json::from_str(&night.json()).expect("explain writes JSON");
+pub fn mark(record: &Record, logs: &ClusterLogs) -> Mark {
+    let response: Value = serde_json::from_str(&logs.json()).expect("explain writes JSON");
     let time = |value: &Value| Some(value.as_str()?.parse::<jiff::Timestamp>().ok()?.as_microsecond());
     let is_true = |cause: &Value, (from, until): (Option<Micros>, Option<Micros>)| {
         let is_near = |struck: &&Struck| {

@@ -6,9 +6,9 @@ use super::pauses::{self, Silence};
 use super::processes::RESTART;
 use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble, details, measured, names};
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Failure, Kind, Micros, SECOND, runs};
 use crate::member::Proof;
-use crate::night::Night;
 use crate::words::span;
 
 /// A time in which one member could not reach another.
@@ -28,10 +28,10 @@ pub struct Complaint {
 pub struct Away(Vec<Vec<(Micros, Micros)>>);
 
 impl Away {
-    pub fn of(night: &Night, absences: &[Trouble]) -> Self {
-        let mut all = vec![Vec::new(); night.members.len()];
+    pub fn of(logs: &ClusterLogs, absences: &[Trouble]) -> Self {
+        let mut all = vec![Vec::new(); logs.members.len()];
         for trouble in absences {
-            all[trouble.members[0]].push((trouble.from, trouble.end(night)));
+            all[trouble.members[0]].push((trouble.from, trouble.end(logs)));
         }
         all.iter_mut().for_each(|times| times.sort());
         Self(all)
@@ -45,16 +45,16 @@ impl Away {
 }
 
 /// The complaints that the end of a process does not explain, in the order of their beginning.
-fn complaints(night: &Night) -> Vec<Complaint> {
+fn complaints(logs: &ClusterLogs) -> Vec<Complaint> {
     let mut all = Vec::new();
-    for (by, member) in night.members.iter().enumerate() {
+    for (by, member) in logs.members.iter().enumerate() {
         let mut open = BTreeMap::<usize, Complaint>::new();
         let mut reached = BTreeMap::new();
-        for (proof, event) in night.lines_of(by) {
+        for (proof, event) in logs.lines_of(by) {
             if matches!(event.fact.kind, Kind::Stopping | Kind::Boot | Kind::Hole) {
                 all.extend(std::mem::take(&mut open).into_values());
             }
-            let Some(about) = night.index_of(event.fact.peer).filter(|about| *about != by) else { continue };
+            let Some(about) = logs.index_of(event.fact.peer).filter(|about| *about != by) else { continue };
             if event.fact.kind == Kind::Reachable {
                 reached.insert(about, event.at);
                 all.extend(open.remove(&about).map(|complaint| Complaint {
@@ -64,7 +64,7 @@ fn complaints(night: &Night) -> Vec<Complaint> {
                 }));
             }
             let Some(failure) = event.fact.kind.failure() else { continue };
-            let other = &night.members[about];
+            let other = &logs.members[about];
             let is_stale = matches!(event.fact.kind, Kind::ProbeFailed(_))
                 && reached.get(&about).is_some_and(|at| event.at - at < LAG / 2 + SECOND);
             let is_down = other.down_near(event.at, SECOND, if failure == Failure::Silent { 0 } else { LAG }).is_some();
@@ -108,21 +108,21 @@ fn complaints(night: &Night) -> Vec<Complaint> {
 }
 
 /// The absences, and the complaints about members that ran and logged.
-pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
-    let all = complaints(night);
+pub fn find(logs: &ClusterLogs) -> (Vec<Trouble>, Vec<Complaint>) {
+    let all = complaints(logs);
     let (mut troubles, mut rest) = (Vec::new(), Vec::new());
-    let mut paused = pauses::find(night);
-    for about in 0..night.members.len() {
+    let mut paused = pauses::find(logs);
+    for about in 0..logs.members.len() {
         let mut frozen = Vec::from_iter(paused.extract_if(.., |trouble| trouble.members == [about]));
-        frozen.extend(measured::pauses(night, about));
+        frozen.extend(measured::pauses(logs, about));
         let own: Vec<&Complaint> = all.iter().filter(|complaint| complaint.about == about).collect();
         for group in runs(&own, LAG / 2, |complaint| (complaint.from, complaint.until)) {
-            let (member, from) = (&night.members[about], group[0].from);
+            let (member, from) = (&logs.members[about], group[0].from);
             let was_back_unlogged = member.log_end().is_some_and(|end| end < from)
                 && group.iter().any(|complaint| complaint.failures.contains_key(&Failure::Refused));
             if !member.runs_at(from) || was_back_unlogged {
-                troubles.push(unlogged(night, group));
-            } else if let Some(trouble) = frozen_while_missed(night, group) {
+                troubles.push(unlogged(logs, group));
+            } else if let Some(trouble) = frozen_while_missed(logs, group) {
                 frozen.push(trouble);
             } else {
                 rest.extend(group.iter().copied().cloned());
@@ -145,12 +145,12 @@ pub fn find(night: &Night) -> (Vec<Trouble>, Vec<Complaint>) {
 }
 
 /// A member that is missed at a time that its log does not cover.
-fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
+fn unlogged(logs: &ClusterLogs, group: &[&Complaint]) -> Trouble {
     let (about, from) = (group[0].about, group[0].from);
     let until = group.iter().map(|complaint| complaint.until).max().unwrap_or(from);
     let proof = |failure| group.iter().find_map(|complaint| complaint.failures.get(&failure).copied());
     let by = Vec::from_iter(BTreeSet::from_iter(group.iter().map(|complaint| complaint.by)));
-    let (name, by) = (night.name(about), names(night, &by));
+    let (name, by) = (logs.name(about), names(logs, &by));
     let time = if until - from >= SECOND { format!(" for {}", span(until - from)) } else { String::new() };
     use Failure::{Closed, Name, NoResponse, Refused, Silent, Tls, Unserved};
     let kinds = [Tls, Refused, Name, NoResponse, Unserved, Silent, Closed];
@@ -162,23 +162,23 @@ fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
             (Cause::MemberDown, format!("{by} found no process at the peer URL of {name}{time}."))
         }
         // The name of a pod goes with the pod.
-        Some(Failure::Name) if proof(Failure::Closed).is_some_and(|closed| night.event(closed).at < from + SECOND) => {
+        Some(Failure::Name) if proof(Failure::Closed).is_some_and(|closed| logs.event(closed).at < from + SECOND) => {
             (Cause::MemberUnreachable, format!("{by} lost the connection to {name}{time}, and then its name was gone."))
         }
         Some(Failure::Name) => (Cause::UnresolvedName, format!("{by} could not connect to {name}{time}.")),
         Some(Failure::Closed) => (Cause::MemberUnreachable, format!("{by} lost the connection to {name}{time}.")),
         _ => (Cause::MemberUnreachable, format!("{by} got no response from {name}{time}.")),
     };
-    let member = &night.members[about];
+    let member = &logs.members[about];
     let began = member.events.first().map(|first| first.at).filter(|first| *first > from - 2 * SECOND);
     let is_over = began.is_some() || group.iter().any(|complaint| complaint.is_over && complaint.until == until);
-    let is_shut_down = group.iter().all(|complaint| night.members[complaint.by].down_near(until, LAG, 0).is_some());
+    let is_shut_down = group.iter().all(|complaint| logs.members[complaint.by].down_near(until, LAG, 0).is_some());
     let is_like_a_restart = [Failure::Tls, Failure::Silent].into_iter().all(|failure| proof(failure).is_none());
     let is_restart = (is_over || is_shut_down) && is_like_a_restart && until - from < RESTART;
     let gravity = if is_restart { Gravity::Normal } else { Gravity::Fault };
     let trouble =
         Trouble::new(cause, vec![about], (from, began.map_or(until, |began| until.min(began))), gravity, what);
-    let why = match member.may_be_among(&night.members) {
+    let why = match member.may_be_among(&logs.members) {
         true => "no log shows that id as its own",
         false if member.startups.iter().any(|(begun, ready)| (*begun..=*ready).contains(&from)) => "it was starting",
         false => "its log of that time is missing",
@@ -188,7 +188,7 @@ fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
         Cause::UnresolvedName => format!("Whether the name is gone because {name} does not run: {why}."),
         _ => format!("What {name} did: {why}."),
     };
-    let text = |failure| proof(failure).map(|proof| &*night.event(proof).text);
+    let text = |failure| proof(failure).map(|proof| &*logs.event(proof).text);
     let trouble = trouble.detailed(match cause {
         Cause::TlsFailure => text(Failure::Tls).and_then(details::certificate),
         Cause::UnresolvedName => text(Failure::Name).and_then(details::name),
@@ -198,7 +198,7 @@ fn unlogged(night: &Night, group: &[&Complaint]) -> Trouble {
 }
 
 /// A member that others miss, while it logs nothing.
-fn frozen_while_missed(night: &Night, group: &[&Complaint]) -> Option<Trouble> {
+fn frozen_while_missed(logs: &ClusterLogs, group: &[&Complaint]) -> Option<Trouble> {
     let (about, from) = (group[0].about, group[0].from);
     let has = |failure| group.iter().any(|complaint| complaint.failures.contains_key(&failure));
     let last = group.iter().map(|complaint| complaint.until).max()?;
@@ -211,11 +211,11 @@ fn frozen_while_missed(night: &Night, group: &[&Complaint]) -> Option<Trouble> {
     // It takes some seconds until a silent connection is given up.
     let began = from - if has(Failure::Silent) { 4 * SECOND } else { 2 * SECOND };
     // A leader that logs its own replacement was not heard although it ran.
-    let deposed = night.elections.iter().filter(|election| !election.is_planned && election.previous == Some(about));
+    let deposed = logs.elections.iter().filter(|election| !election.is_planned && election.previous == Some(about));
     let saw_it = |silence: &Silence| deposed.clone().any(|it| (silence.from - it.at).abs() < SECOND / 2);
-    let silence = Silence::at(night, about, began + SECOND).filter(|silence| !saw_it(silence))?;
+    let silence = Silence::at(logs, about, began + SECOND).filter(|silence| !saw_it(silence))?;
     let lasts = silence.until >= back.unwrap_or(last - LAG / 2).max(from) - 3 * SECOND / 2;
-    let is_silent = silence.wake.is_none() || (lasts && silence.outlasts_timer(night, began));
+    let is_silent = silence.wake.is_none() || (lasts && silence.outlasts_timer(logs, began));
     // A member whose database is blocked does not respond either. It logs the timeouts of its requests meanwhile.
     let is_blocked = !has(Failure::Silent)
         && !has(Failure::NoResponse)
@@ -225,5 +225,5 @@ fn frozen_while_missed(night: &Night, group: &[&Complaint]) -> Option<Trouble> {
     let proofs = group.iter().filter_map(|complaint| {
         [Failure::Silent, Failure::NoResponse, Failure::Unserved].iter().find_map(|how| complaint.failures.get(how))
     });
-    (is_silent && !is_blocked).then(|| silence.judge(night, began, back).shown_by(proofs.copied().take(2)))
+    (is_silent && !is_blocked).then(|| silence.judge(logs, began, back).shown_by(proofs.copied().take(2)))
 }

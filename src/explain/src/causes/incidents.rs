@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use super::trouble::{Damage, LAG, Reach, STALL};
 use super::{Cause, Finding, Gravity, Incident, Reason, Trouble, Verdict};
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Micros, SECOND};
-use crate::night::Night;
 
 /// Troubles with a longer pause between them belong to two incidents.
 const PAUSE: Micros = 300 * SECOND;
@@ -15,16 +15,16 @@ const PAUSE: Micros = 300 * SECOND;
 const REACH: Micros = 1800 * SECOND;
 
 /// An incident that is this much older than the last fault is not the likely cause.
-const NIGHT: Micros = 12 * 3600 * SECOND;
+const LOGS: Micros = 12 * 3600 * SECOND;
 
 /// The incidents with the newest first, and the verdict on all of them.
-pub fn find(night: &Night) -> (Vec<Incident>, Verdict) {
-    let troubles = &night.troubles;
+pub fn find(logs: &ClusterLogs) -> (Vec<Incident>, Verdict) {
+    let troubles = &logs.troubles;
     let key = |finding: Finding| (troubles[finding.worst].cause, &troubles[finding.worst].members);
     let mut groups = close_in_time(troubles);
     groups.dedup_by(|next, earlier| {
         let is_same =
-            key(findings(night, next)[0].1) == key(findings(night, &earlier[earlier.len().saturating_sub(256)..])[0].1);
+            key(findings(logs, next)[0].1) == key(findings(logs, &earlier[earlier.len().saturating_sub(256)..])[0].1);
         if is_same {
             earlier.append(next);
         }
@@ -33,7 +33,7 @@ pub fn find(night: &Night) -> (Vec<Incident>, Verdict) {
     let mut rest = Vec::from_iter((0..troubles.len()).filter(|&at| troubles[at].gravity == Gravity::Slight));
     let mut incidents = Vec::new();
     for group in groups.iter().rev() {
-        let findings = findings(night, group);
+        let findings = findings(logs, group);
         let (damage, cause) = findings[0];
         // Large reads may have slowed the member down or filled its memory, whatever else went wrong.
         let counts = |finding: &Finding| {
@@ -58,7 +58,7 @@ pub fn find(night: &Night) -> (Vec<Incident>, Verdict) {
         newest.is_some_and(|newest| {
             // A long trouble beside the cause, such as days without power, does not make the cause recent.
             let end = if cause.is_over { cause.until.max(incident.last) } else { incident.from };
-            newest.cause.worst == incident.cause.worst || end > newest.from - NIGHT
+            newest.cause.worst == incident.cause.worst || end > newest.from - LOGS
         })
     };
     // A fault that goes on at the end of the logs is what the reader has come for.
@@ -74,7 +74,7 @@ pub fn find(night: &Night) -> (Vec<Incident>, Verdict) {
         troubles.iter().any(|it| it.cause == Cause::TlsFailure || it.reason == Some(Reason::Authentication));
     let is_harmless = |it: &Finding| troubles[it.worst].cause == Cause::ClockDrift && !has_refusals;
     let (harmless, mut not_judged): (Vec<_>, _) =
-        findings(night, &rest).into_iter().map(|it| it.1).partition(is_harmless);
+        findings(logs, &rest).into_iter().map(|it| it.1).partition(is_harmless);
     not_judged.sort_by_key(|finding| troubles[finding.worst].is_symptom());
     (incidents, Verdict { cause, also, harmless, not_judged })
 }
@@ -109,33 +109,32 @@ fn close_in_time(troubles: &[Trouble]) -> Vec<Vec<usize>> {
 }
 
 /// What the troubles with these indexes have done together.
-fn damage(night: &Night, group: &[usize]) -> Damage {
+fn damage(logs: &ClusterLogs, group: &[usize]) -> Damage {
     let mut sum = Damage::default();
     for &at in group {
-        let trouble = &night.troubles[at];
+        let trouble = &logs.troubles[at];
         // An error that keeps a member from running also stands for the absence that it follows or is a part of.
         let is_absence = |other: &&Trouble| {
-            let is_near = other.from - LAG <= trouble.from && trouble.from <= other.end(night) + LAG;
+            let is_near = other.from - LAG <= trouble.from && trouble.from <= other.end(logs) + LAG;
             other.is_symptom()
                 && !other.is_open()
                 && is_near
                 && other.members.iter().any(|it| trouble.members.contains(it))
         };
-        let near = night.troubles[at.saturating_sub(16)..].iter().take(32);
+        let near = logs.troubles[at.saturating_sub(16)..].iter().take(32);
         for it in near.filter(|_| trouble.cause.keeps_away() && trouble.strikes()).filter(is_absence).chain([trouble]) {
             let is_out = it.gravity >= Gravity::Fault && it.strikes() && !it.cause.is_slowness();
             let own = it.harmed[Reach::Member as usize].max(it.harmed[Reach::Cluster as usize]);
-            sum.away += own.max(if is_out { it.end(night) - it.from } else { 0 }) / SECOND;
+            sum.away += own.max(if is_out { it.end(logs) - it.from } else { 0 }) / SECOND;
             // Members that die together leave no line, so such an outage is longer than the logs show.
             let least = if it.cause == Cause::LostMajority { STALL } else { 0 };
             sum.of_cluster += it.harmed[Reach::Cluster as usize].max(least);
             // A busy machine has short stalls without a cause.
             sum.of_members += if it.is_open() && own < LAG { 0 } else { own };
             sum.is_slow |= it.harmed[Reach::Slowness as usize] > 0;
-            let is_last =
-                |harm: &super::Harm| std::ptr::eq(&night.troubles[harm.trouble], it) && harm.until == night.end;
+            let is_last = |harm: &super::Harm| std::ptr::eq(&logs.troubles[harm.trouble], it) && harm.until == logs.end;
             sum.stops_cluster_at_the_end |= !it.is_over
-                && night.harms.iter().rev().take(64).any(|harm| harm.reach == Reach::Cluster && is_last(harm));
+                && logs.harms.iter().rev().take(64).any(|harm| harm.reach == Reach::Cluster && is_last(harm));
         }
         sum.is_violation |= trouble.gravity == Gravity::Violation;
         sum.has_lost_data |= trouble.gravity == Gravity::Grave;
@@ -150,19 +149,19 @@ fn damage(night: &Night, group: &[usize]) -> Damage {
 }
 
 /// The troubles with these indexes by their kinds and members, with the damage of each finding. The worst is first.
-fn findings(night: &Night, indexes: &[usize]) -> Vec<(Damage, Finding)> {
-    let (troubles, mut groups) = (&night.troubles, BTreeMap::<_, Vec<usize>>::new());
+fn findings(logs: &ClusterLogs, indexes: &[usize]) -> Vec<(Damage, Finding)> {
+    let (troubles, mut groups) = (&logs.troubles, BTreeMap::<_, Vec<usize>>::new());
     for &at in indexes {
         groups.entry((troubles[at].cause, troubles[at].reason, &troubles[at].members)).or_default().push(at);
     }
     let mut findings = Vec::from_iter(groups.into_values().map(|group| {
         let own = |&at: &usize| {
             let goes_on = !troubles[at].is_over && troubles[at].gravity >= Gravity::Fault;
-            (goes_on, damage(night, &[at]), troubles[at].amount.abs(), Reverse(at))
+            (goes_on, damage(logs, &[at]), troubles[at].amount.abs(), Reverse(at))
         };
         let worst = group.iter().copied().max_by_key(own).expect("a group has a trouble");
         let elections = group.iter().map(|&at| troubles[at].elections).sum();
-        (damage(night, &group), Finding { worst, times: group.len(), elections })
+        (damage(logs, &group), Finding { worst, times: group.len(), elections })
     }));
     findings.sort_by_key(|(damage, it)| (Reverse(*damage), troubles[it.worst].cause, troubles[it.worst].from));
     findings

@@ -4,32 +4,32 @@ use std::collections::BTreeMap;
 
 use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble};
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Ending, Event, Kind, Micros, Note, Start, Step};
 use crate::member::Proof;
-use crate::night::Night;
 use crate::words::span;
 
 type Line<'a> = (Proof, &'a Event);
 
 /// Adds a trouble for each mending, in place of those that are only its signs.
-pub fn find(night: &Night, troubles: &mut Vec<Trouble>) {
+pub fn find(logs: &ClusterLogs, troubles: &mut Vec<Trouble>) {
     let mut by_name = BTreeMap::<&str, Vec<Line<'_>>>::new();
-    for (proof, event) in night.lines() {
+    for (proof, event) in logs.lines() {
         let about = match event.fact.kind {
-            Kind::Mending(Step::Evicted) => night.index_of(event.fact.peer),
+            Kind::Mending(Step::Evicted) => logs.index_of(event.fact.peer),
             Kind::Mending(_) | Kind::Started(Start::Empty) => Some(proof.member),
             _ => None,
         };
-        about.into_iter().for_each(|member| by_name.entry(given_name(night, member)).or_default().push((proof, event)));
+        about.into_iter().for_each(|member| by_name.entry(given_name(logs, member)).or_default().push((proof, event)));
     }
     let mut mendings = Vec::new();
     for (name, mut lines) in by_name {
         lines.sort_by_key(|(_, event)| event.at);
         for lines in lines.split_inclusive(|(_, event)| ends_it(event.fact.kind)) {
-            let Some(mending) = judge(night, name, lines) else { continue };
+            let Some(mending) = judge(logs, name, lines) else { continue };
             troubles.retain(|other| {
                 use Cause::*;
-                let is_its = matches!(other.members[..], [member] if given_name(night, member) == name);
+                let is_its = matches!(other.members[..], [member] if given_name(logs, member) == name);
                 let is_sign = matches!(other.cause, CorruptData | WipedMember | LostWrites | RemovedMember);
                 !(is_its && is_sign && (mending.from - LAG..=mending.until).contains(&other.from))
             });
@@ -40,9 +40,9 @@ pub fn find(night: &Night, troubles: &mut Vec<Trouble>) {
 }
 
 /// The name that a member shares with the one that replaces it.
-fn given_name(night: &Night, member: usize) -> &str {
-    let mut names = night.members[member].notes();
-    names.find_map(|note| if let Note::Name(name) = note { Some(&**name) } else { None }).unwrap_or(night.name(member))
+fn given_name(logs: &ClusterLogs, member: usize) -> &str {
+    let mut names = logs.members[member].notes();
+    names.find_map(|note| if let Note::Name(name) = note { Some(&**name) } else { None }).unwrap_or(logs.name(member))
 }
 
 fn ends_it(kind: Kind) -> bool {
@@ -50,15 +50,15 @@ fn ends_it(kind: Kind) -> bool {
 }
 
 /// `lines` are those of one mending. There is no trouble if a new member has only founded or joined its cluster.
-fn judge(night: &Night, name: &str, lines: &[Line<'_>]) -> Option<Trouble> {
+fn judge(logs: &ClusterLogs, name: &str, lines: &[Line<'_>]) -> Option<Trouble> {
     let line = |step| lines.iter().find(|(_, event)| event.fact.kind == Kind::Mending(step));
     let (&(first, begin), &(last, end)) = (lines.first()?, lines.last()?);
-    let evicted = line(Step::Evicted).and_then(|(_, event)| night.index_of(event.fact.peer));
+    let evicted = line(Step::Evicted).and_then(|(_, event)| logs.index_of(event.fact.peer));
     let member = evicted.unwrap_or(first.member);
     let is_over = ends_it(end.fact.kind);
     let has_gone_back =
         lines.iter().any(|(_, event)| event.fact.value == 1 && matches!(event.fact.kind, Kind::Mending(_)))
-            || night.members[member].logged(Kind::Ended(Ending::LogTooShort), begin.at - LAG, end.at);
+            || logs.members[member].logged(Kind::Ended(Ending::LogTooShort), begin.at - LAG, end.at);
     let (cause, found) = if has_gone_back {
         (Cause::LostWrites, format!("The log of {name} had gone back, as on a volume that is rolled back."))
     } else if line(Step::Replacing).is_some() || evicted.is_some() {
@@ -77,8 +77,8 @@ fn judge(night: &Night, name: &str, lines: &[Line<'_>]) -> Option<Trouble> {
         Kind::Mending(Step::Repaired) => (format!("It repaired itself from a majority in {took}."), disk),
         Kind::Mending(Step::LogShed) => ("It dropped that part, whose entries are in its database.".to_owned(), disk),
         Kind::Mending(Step::Joined) => {
-            let new = &night.members[last.member];
-            let is_voter = new.votes_at(night.end) || new.logged(Kind::Mending(Step::Voter), end.at, Micros::MAX);
+            let new = &logs.members[last.member];
+            let is_voter = new.votes_at(logs.end) || new.logged(Kind::Mending(Step::Voter), end.at, Micros::MAX);
             let role = if is_voter { "votes again" } else { "is still a learner" };
             (format!("It replaced itself by the new member {:x}, which {role}.", new.id), disk)
         }
@@ -99,7 +99,7 @@ fn judge(night: &Night, name: &str, lines: &[Line<'_>]) -> Option<Trouble> {
         _ => ("It is repairing itself when the logs end.".to_owned(), "Wait, and run `quoratectl doctor`."),
     };
     let gravity = if line(Step::GaveUp).is_some() && !is_over { Gravity::Grave } else { Gravity::Fault };
-    let until = if is_over { end.at } else { night.end };
+    let until = if is_over { end.at } else { logs.end };
     let trouble = Trouble::new(cause, vec![member], (begin.at, until), gravity, format!("{found} {outcome}"));
     Some(Trouble { is_over, ..trouble.shown_by([first, last]).advising(advice) })
 }

@@ -32,10 +32,10 @@ pub(crate) use trouble::{Gravity, Stall};
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Kind, Micros};
 use crate::leaders;
 use crate::member::Proof;
-use crate::night::Night;
 use crate::words::list;
 
 impl Trouble {
@@ -71,10 +71,10 @@ impl Trouble {
     }
 
     /// What an operator can do. A step that destroys data names its member, or is left out.
-    pub(crate) fn advice(&self, night: &Night) -> String {
+    pub(crate) fn advice(&self, logs: &ClusterLogs) -> String {
         let advice = self.advice.as_deref().unwrap_or(self.words().2);
         let member = match self.members[..] {
-            [member] if night.members[member].id != 0 && night.members.len() > 1 => &night.members[member],
+            [member] if logs.members[member].id != 0 && logs.members.len() > 1 => &logs.members[member],
             _ => return advice.to_owned(),
         };
         let (name, id) = (&member.name, member.id);
@@ -84,7 +84,7 @@ impl Trouble {
         match self.cause {
             _ if self.reason == Some(Reason::OtherDirectory) => advice.to_owned(),
             // Several members with this trouble may have the only copies that are left.
-            _ if self.gravity < Gravity::Grave || night.troubles.iter().any(is_alike) => advice.to_owned(),
+            _ if self.gravity < Gravity::Grave || logs.troubles.iter().any(is_alike) => advice.to_owned(),
             Cause::WipedMember | Cause::CorruptData | Cause::LostWrites | Cause::DiskError => format!(
                 "{advice} If the others serve without {name}: `member remove {id:x}`, `member add`, and start {name} {anew}.{disarm}"
             ),
@@ -136,14 +136,14 @@ impl Trouble {
     }
 
     /// True if it is the time after a signal to stop, which the member has logged.
-    pub fn is_stop(&self, night: &Night) -> bool {
+    pub fn is_stop(&self, logs: &ClusterLogs) -> bool {
         self.cause == Cause::MemberDown
-            && self.proofs.first().is_some_and(|proof| night.event(*proof).fact.kind == Kind::Stopping)
+            && self.proofs.first().is_some_and(|proof| logs.event(*proof).fact.kind == Kind::Stopping)
     }
 
     /// When it ended, or else the logs.
-    fn end(&self, night: &Night) -> Micros {
-        if self.is_over { self.until } else { night.end }
+    fn end(&self, logs: &ClusterLogs) -> Micros {
+        if self.is_over { self.until } else { logs.end }
     }
 
     /// True if it is a fault or has done harm.
@@ -152,40 +152,40 @@ impl Trouble {
     }
 }
 
-fn names(night: &Night, members: &[usize]) -> String {
-    list(members.iter().map(|&member| night.name(member)))
+fn names(logs: &ClusterLogs, members: &[usize]) -> String {
+    list(members.iter().map(|&member| logs.name(member)))
 }
 
-/// Sets the troubles, the harm and the verdict of `night`, and drops what was over before `since`.
-pub(crate) fn find(night: &mut Night, since: Micros) {
-    night.stalls = harm::stalls(night);
-    let mut troubles = processes::find(night);
-    let maintenance = stalls::maintenance(night);
-    let (mut absences, complaints) = absences::find(night);
+/// Sets the troubles, the harm and the verdict of `logs`, and drops what was over before `since`.
+pub(crate) fn find(logs: &mut ClusterLogs, since: Micros) {
+    logs.stalls = harm::stalls(logs);
+    let mut troubles = processes::find(logs);
+    let maintenance = stalls::maintenance(logs);
+    let (mut absences, complaints) = absences::find(logs);
     absences.retain(|absence| !maintenance.iter().any(|work| stalls::blocks(work, absence)));
-    let away = absences::Away::of(night, &absences);
-    let warnings = [maintenance, settings::find(night), warnings::find(night, &away)].concat();
-    troubles.extend(links::find(night, &complaints, &away, &warnings));
-    troubles.extend(rules::check(night).into_iter().chain(warnings).chain(pauses::joined(night, absences)));
-    mending::find(night, &mut troubles);
-    troubles.extend(measured::network(night, &troubles));
+    let away = absences::Away::of(logs, &absences);
+    let warnings = [maintenance, settings::find(logs), warnings::find(logs, &away)].concat();
+    troubles.extend(links::find(logs, &complaints, &away, &warnings));
+    troubles.extend(rules::check(logs).into_iter().chain(warnings).chain(pauses::joined(logs, absences)));
+    mending::find(logs, &mut troubles);
+    troubles.extend(measured::network(logs, &troubles));
     let absent = troubles
         .iter()
-        .filter(|trouble| trouble.is_absence() && trouble.gravity != Gravity::Slight && !trouble.is_stop(night));
+        .filter(|trouble| trouble.is_absence() && trouble.gravity != Gravity::Slight && !trouble.is_stop(logs));
     let absent =
         absent.flat_map(|it| it.members.iter().map(|&member| (member, it.from, it.is_over.then_some(it.until))));
-    night.outages = leaders::outages(night, &Vec::from_iter(absent));
-    troubles.iter_mut().for_each(|trouble| changes::of_peer_url(night, trouble));
-    troubles.iter_mut().for_each(|trouble| changes::of_directory(night, trouble));
-    let mut harms = blame::find(night, &mut troubles);
-    troubles.extend(startups::find(night, &troubles));
-    troubles.extend(refusals::find(night));
-    troubles.extend(warnings::floods(night, &away, &troubles));
-    night.begin = night.begin.max(since);
-    night.outages.retain(|(_, until)| *until >= since);
+    logs.outages = leaders::outages(logs, &Vec::from_iter(absent));
+    troubles.iter_mut().for_each(|trouble| changes::of_peer_url(logs, trouble));
+    troubles.iter_mut().for_each(|trouble| changes::of_directory(logs, trouble));
+    let mut harms = blame::find(logs, &mut troubles);
+    troubles.extend(startups::find(logs, &troubles));
+    troubles.extend(refusals::find(logs));
+    troubles.extend(warnings::floods(logs, &away, &troubles));
+    logs.begin = logs.begin.max(since);
+    logs.outages.retain(|(_, until)| *until >= since);
     // The last election before that time tells who leads.
-    night.elections.drain(..night.elections.partition_point(|election| election.at < since).saturating_sub(1));
-    night.stalls.retain(|stall| stall.until >= since);
+    logs.elections.drain(..logs.elections.partition_point(|election| election.at < since).saturating_sub(1));
+    logs.stalls.retain(|stall| stall.until >= since);
     harms.retain(|harm| harm.until >= since);
     let blamed = BTreeSet::from_iter(harms.iter().map(|harm| harm.trouble));
     let mut kept =
@@ -193,7 +193,7 @@ pub(crate) fn find(night: &mut Night, since: Micros) {
     kept.sort_by_key(|(_, trouble)| trouble.from);
     let places = BTreeMap::from_iter(kept.iter().enumerate().map(|(now, (before, _))| (*before, now)));
     harms.iter_mut().for_each(|harm| harm.trouble = places[&harm.trouble]);
-    (night.troubles, night.harms) = (kept.into_iter().map(|(_, trouble)| trouble).collect(), harms);
-    (night.incidents, night.verdict) = incidents::find(night);
-    night.differences = settings::differences(night, night.cause().map_or(night.end, |cause| cause.until));
+    (logs.troubles, logs.harms) = (kept.into_iter().map(|(_, trouble)| trouble).collect(), harms);
+    (logs.incidents, logs.verdict) = incidents::find(logs);
+    logs.differences = settings::differences(logs, logs.cause().map_or(logs.end, |cause| cause.until));
 }

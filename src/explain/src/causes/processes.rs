@@ -2,9 +2,9 @@
 
 use super::trouble::LAG;
 use super::{Cause, Gravity, Reason, Trouble, details, names};
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Ending, Kind, Micros, Note, SECOND, Start, Step};
 use crate::member::{Down, Exit, Member, Proof, Standing};
-use crate::night::Night;
 use crate::read::phrases::is_panic;
 use crate::words::span;
 
@@ -19,21 +19,21 @@ const LOOP: usize = 3;
 
 const NO_DATA: &str = "Whether its data were deleted, or are not where it looked for them.";
 
-pub fn find(night: &Night) -> Vec<Trouble> {
+pub fn find(logs: &ClusterLogs) -> Vec<Trouble> {
     let mut troubles = Vec::new();
-    for (at, member) in night.members.iter().enumerate() {
+    for (at, member) in logs.members.iter().enumerate() {
         if member.standing == Standing::Clone {
-            troubles.push(cloned(night, at));
+            troubles.push(cloned(logs, at));
             continue;
         }
-        troubles.extend(member.downs.iter().filter_map(|down| of_down(night, at, down)));
-        troubles.extend(stopped_again_and_again(night, at));
+        troubles.extend(member.downs.iter().filter_map(|down| of_down(logs, at, down)));
+        troubles.extend(stopped_again_and_again(logs, at));
         let mut earlier = None;
-        for (proof, event) in night.lines_of(at) {
+        for (proof, event) in logs.lines_of(at) {
             match event.fact.kind {
                 Kind::Ended(ending) if member.standing == Standing::Mixed => {
                     let down = Down { from: event.at, until: None, exit: Exit::Failed(ending), proof, back: None };
-                    troubles.extend(of_down(night, at, &down));
+                    troubles.extend(of_down(logs, at, &down));
                 }
                 Kind::Started(Start::Empty)
                     if member.id != 0
@@ -44,24 +44,24 @@ pub fn find(night: &Night) -> Vec<Trouble> {
                         Trouble::new(Cause::WipedMember, vec![at], (event.at, event.at), Gravity::Grave, what);
                     troubles.push(trouble.shown_by([earlier, proof]).doubting(NO_DATA));
                 }
-                Kind::Started(Start::Forced) => troubles.push(forced(night, proof)),
+                Kind::Started(Start::Forced) => troubles.push(forced(logs, proof)),
                 // The flag alone counts if the start has not got as far as its own line.
                 _ if event.fact.is_forced()
                     && !member.logged(Kind::Started(Start::Forced), event.at, event.at + 10 * RESTART) =>
                 {
-                    troubles.push(forced(night, proof));
+                    troubles.push(forced(logs, proof));
                 }
                 Kind::Leader => earlier = Some(proof),
                 _ => {}
             }
         }
     }
-    troubles.extend(went_to_another_cluster(night));
+    troubles.extend(went_to_another_cluster(logs));
     troubles
 }
 
-fn cloned(night: &Night, clone: usize) -> Trouble {
-    let (own, lines) = (&night.members[clone], || night.lines_of(clone).map(|(proof, _)| proof));
+fn cloned(logs: &ClusterLogs, clone: usize) -> Trouble {
+    let (own, lines) = (&logs.members[clone], || logs.lines_of(clone).map(|(proof, _)| proof));
     let what = format!("While the member itself ran, {} was started.", own.name);
     let trouble = Trouble::new(
         Cause::ForeignCluster,
@@ -74,28 +74,28 @@ fn cloned(night: &Night, clone: usize) -> Trouble {
 }
 
 /// The members whose logs go on with a start in another cluster.
-fn went_to_another_cluster(night: &Night) -> Option<Trouble> {
+fn went_to_another_cluster(logs: &ClusterLogs) -> Option<Trouble> {
     let has_gone = |own: &&Member| own.left.is_none() && own.next_cluster.is_some();
-    let gone = night.members.iter().enumerate().filter(|(_, own)| has_gone(own));
+    let gone = logs.members.iter().enumerate().filter(|(_, own)| has_gone(own));
     let (members, downs): (Vec<_>, Vec<&Down>) =
         gone.filter_map(|(at, own)| Some((at, own.downs.last().filter(|down| down.until.is_none())?))).unzip();
     let from = downs.iter().map(|down| down.from).min()?;
     let what =
-        format!("After that exit, the log of {} goes on with a start in another cluster.", names(night, &members));
-    let trouble = Trouble::new(Cause::ForeignCluster, members, (from, night.end), Gravity::Fault, what);
+        format!("After that exit, the log of {} goes on with a start in another cluster.", names(logs, &members));
+    let trouble = Trouble::new(Cause::ForeignCluster, members, (from, logs.end), Gravity::Fault, what);
     let trouble = trouble.shown_by(downs.iter().map(|down| down.proof)).doubting("Whether that was intended.");
     Some(Trouble { reason: Some(Reason::OtherCluster), is_over: false, ..trouble })
 }
 
 /// The times in which `member` is told to stop soon after each start.
-fn stopped_again_and_again(night: &Night, member: usize) -> Vec<Trouble> {
-    let own = &night.members[member];
+fn stopped_again_and_again(logs: &ClusterLogs, member: usize) -> Vec<Trouble> {
+    let own = &logs.members[member];
     let is_first_start =
         |event: &crate::event::Event| event.at - own.events[0].at < RESTART && event.fact.kind.is_start();
     let first = own.events.iter().take(64).find(|event| is_first_start(event)).map(|event| event.at);
     let starts = [first].into_iter().chain(own.downs.iter().map(|down| down.until));
     let life = |(down, start): (&Down, Option<Micros>)| {
-        let was_told = down.exit == Exit::Stopped && !is_own_restart(night, down);
+        let was_told = down.exit == Exit::Stopped && !is_own_restart(logs, down);
         (*down, start.map(|start| down.from - start).filter(|life| was_told && *life < SHORT_LIFE))
     };
     let lives: Vec<_> = own.downs.iter().zip(starts).map(life).collect();
@@ -108,8 +108,8 @@ fn stopped_again_and_again(night: &Night, member: usize) -> Vec<Trouble> {
             run.len(),
             span(longest)
         );
-        let is_over = last.until.is_some_and(|back| night.end - back > 2 * longest);
-        let until = last.until.filter(|_| is_over).unwrap_or(night.end);
+        let is_over = last.until.is_some_and(|back| logs.end - back > 2 * longest);
+        let until = last.until.filter(|_| is_over).unwrap_or(logs.end);
         let trouble = Trouble::new(Cause::RestartLoop, vec![member], (run[0].0.from, until), Gravity::Fault, what);
         let proofs = [Some(run[0].0.proof), run[0].0.back, Some(last.proof)].into_iter().flatten();
         Trouble { is_over, ..trouble.shown_by(proofs).doubting("Who sent the signals.") }
@@ -117,26 +117,26 @@ fn stopped_again_and_again(night: &Night, member: usize) -> Vec<Trouble> {
     runs.map(judge).collect()
 }
 
-fn is_own_restart(night: &Night, down: &Down) -> bool {
-    night.event(down.proof).fact.kind == Kind::Mending(Step::Again)
+fn is_own_restart(logs: &ClusterLogs, down: &Down) -> bool {
+    logs.event(down.proof).fact.kind == Kind::Mending(Step::Again)
 }
 
-fn forced(night: &Night, proof: Proof) -> Trouble {
-    let at = night.event(proof).at;
-    let others = || (0..night.members.len()).filter(|&other| other != proof.member);
+fn forced(logs: &ClusterLogs, proof: Proof) -> Trouble {
+    let at = logs.event(proof).at;
+    let others = || (0..logs.members.len()).filter(|&other| other != proof.member);
     // An etcd believes the forced member that it was removed, and may end before that member has logged its start.
     let lives = |other: usize| {
-        let member = &night.members[other];
+        let member = &logs.members[other];
         [at - 2 * SECOND, at].into_iter().any(|at| member.runs_at(at) && member.log_end().is_some_and(|end| end > at))
     };
     let (gravity, more) =
         if others().any(lives) { (Gravity::Grave, ", while other members still ran") } else { (Gravity::Fault, "") };
-    let what = format!("{} was started with --force-new-cluster{more}.", night.name(proof.member));
+    let what = format!("{} was started with --force-new-cluster{more}.", logs.name(proof.member));
     Trouble::new(Cause::ForcedNewCluster, vec![proof.member], (at, at), gravity, what).shown_by([proof])
 }
 
-fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
-    let (member, until) = (&night.members[at], down.until.unwrap_or(night.end));
+fn of_down(logs: &ClusterLogs, at: usize, down: &Down) -> Option<Trouble> {
+    let (member, until) = (&logs.members[at], down.until.unwrap_or(logs.end));
     let name = &member.name;
     let blind = member.blind.binary_search_by_key(&down.from, |(_, gone)| *gone).ok().map(|at| member.blind[at]);
     let how_long = match down.until {
@@ -147,10 +147,10 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         _ => String::new(),
     };
     let start =
-        night.lines_between(at, down.from - 30 * SECOND, down.from).rfind(|(_, event)| event.fact.kind.is_start());
-    let text = &*night.event(down.proof).text;
-    let ended = night.event(down.proof).at;
-    let ends = || night.lines_between(at, ended, ended + SECOND).take(64).map(|(_, event)| event);
+        logs.lines_between(at, down.from - 30 * SECOND, down.from).rfind(|(_, event)| event.fact.kind.is_start());
+    let text = &*logs.event(down.proof).text;
+    let ended = logs.event(down.proof).at;
+    let ends = || logs.lines_between(at, ended, ended + SECOND).take(64).map(|(_, event)| event);
     let has_panicked = ends().any(|event| matches!(event.fact.kind, Kind::Ended(_)) && is_panic(&event.text));
     let notes = || ends().flat_map(|event| &event.fact.notes);
     let frames = || notes().filter_map(|note| if let Note::Frame(frame) = note { Some(frame) } else { None });
@@ -159,7 +159,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
     let is_vague = matches!(down.exit, Exit::Failed(Ending::Other | Ending::Configuration));
     let mut detail = details::stated(text).filter(|_| is_vague);
     // etcd compares URLs by their addresses. If it cannot resolve one, it complains that its flags differ.
-    let mut before = night.lines_between(at, down.from - LAG, down.from);
+    let mut before = logs.lines_between(at, down.from - LAG, down.from);
     let reason = before.rfind(|(_, it)| text.contains("--initial-cluster ") && it.text.contains(details::GAVE_UP_NAME));
     detail = detail.or_else(|| details::stated(&reason?.1.text));
     // An error of the file system shows a wrong configuration only at a start.
@@ -167,14 +167,14 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         && member.runs_at(down.from - LAG / 2)
         && start.is_none_or(|(_, start)| member.logged(Kind::Leader, start.at, down.from - LAG / 2));
     detail = detail.filter(|detail| !had_served || detail.cause != Cause::BadConfiguration);
-    let is_alone = night.members.iter().filter(|member| member.has_log()).count() == 1;
+    let is_alone = logs.members.iter().filter(|member| member.has_log()).count() == 1;
     let is_of_wal =
         ["wal: ", "walpb: ", "wal error", " WAL"].iter().any(|word| text.contains(word)) && !text.contains("snapshot");
     let new = |cause, gravity, what| Trouble::new(cause, vec![at], (down.from, until), gravity, what);
     let fault = |cause, what| new(cause, Gravity::Fault, what);
     let grave = |cause, what| new(cause, Gravity::Grave, what);
     let trouble = match down.exit {
-        Exit::Stopped if is_own_restart(night, down) => return None,
+        Exit::Stopped if is_own_restart(logs, down) => return None,
         // etcd may panic while it applies its own removal.
         Exit::Failed(Ending::Other) if member.left.is_some_and(|left| (left - down.from).abs() < SECOND) => {
             return None;
@@ -186,12 +186,11 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         }
         Exit::Stopped => {
             let is_missed = |other: usize| {
-                night
-                    .lines_between(other, down.from + RESTART, until)
+                logs.lines_between(other, down.from + RESTART, until)
                     .any(|(_, event)| event.fact.peer == member.id && event.fact.kind.failure().is_some())
             };
             // A stop is a fault only if the member is missed.
-            let stays = down.until.is_none() && member.left.is_none() && (0..night.members.len()).any(is_missed);
+            let stays = down.until.is_none() && member.left.is_none() && (0..logs.members.len()).any(is_missed);
             let (gravity, more) =
                 if stays { (Gravity::Fault, " It was not started again.") } else { (Gravity::Normal, &*how_long) };
             new(Cause::MemberDown, gravity, format!("{name} was stopped.{more}")).doubting("Who stopped it.")
@@ -252,7 +251,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
         Exit::Failed(Ending::LogTooShort) => {
             // A new log has one entry for each founder.
             let is_empty = start.is_some_and(|(_, event)| event.fact.kind == Kind::Started(Start::Empty));
-            if is_empty || night.event(down.proof).fact.value <= 9 {
+            if is_empty || logs.event(down.proof).fact.value <= 9 {
                 let what = format!(
                     "{name} came back with an empty WAL, but the leader knows that it had acknowledged entries."
                 );
@@ -263,7 +262,7 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
                     .doubting("Whether the disk lost them, or older files were put back.")
             }
         }
-        Exit::Failed(Ending::Removed) if most_believe_a_removal(night) => {
+        Exit::Failed(Ending::Removed) if most_believe_a_removal(logs) => {
             let what =
                 format!("{name} exited as if it had been removed. Most members did so, but no log shows a removal.");
             fault(Cause::MemberCrashed, what).doubting("Who responded at the peer URLs.")
@@ -289,9 +288,9 @@ fn of_down(night: &Night, at: usize, down: &Down) -> Option<Trouble> {
 }
 
 /// True if several members, and most, exit as removed although no log shows their removal.
-fn most_believe_a_removal(night: &Night) -> bool {
-    let believers = night.members.iter().filter(|member| {
+fn most_believe_a_removal(logs: &ClusterLogs) -> bool {
+    let believers = logs.members.iter().filter(|member| {
         member.left.is_none() && member.downs.iter().any(|down| down.exit == Exit::Failed(Ending::Removed))
     });
-    believers.count() >= night.voters_and_quorum(night.end).1.max(2)
+    believers.count() >= logs.voters_and_quorum(logs.end).1.max(2)
 }

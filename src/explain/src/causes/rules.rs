@@ -3,22 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Cause, Gravity, Reason, Trouble};
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Ending, Id, Kind, Micros, Note, Role, SECOND, Start};
 use crate::member::{Proof, Standing};
-use crate::night::Night;
 
 /// A member logs a term before it writes it. If it still logs this much later, the write has ended.
 const WRITTEN_AFTER: Micros = 3 * SECOND;
 
-pub fn check(night: &Night) -> Vec<Trouble> {
-    let counted: BTreeSet<(Id, u64)> = night
+pub fn check(logs: &ClusterLogs) -> Vec<Trouble> {
+    let counted: BTreeSet<(Id, u64)> = logs
         .lines()
         .filter(|(_, event)| event.fact.kind == Kind::VoteCounted && event.fact.peer != event.fact.own)
         .map(|(_, event)| (event.fact.peer, event.fact.term))
         .collect();
-    let members = (0..night.members.len())
-        .filter(|&member| night.members[member].standing == Standing::Member && night.members[member].id != 0);
-    let mut troubles: Vec<Trouble> = members.flat_map(|member| forgotten(night, member, &counted)).collect();
+    let members = (0..logs.members.len())
+        .filter(|&member| logs.members[member].standing == Standing::Member && logs.members[member].id != 0);
+    let mut troubles: Vec<Trouble> = members.flat_map(|member| forgotten(logs, member, &counted)).collect();
     // After a restore, or when a cluster is founded anew, all members count their terms from the beginning.
     let mut beginnings: Vec<Micros> = troubles
         .iter()
@@ -26,36 +26,36 @@ pub fn check(night: &Night) -> Vec<Trouble> {
         .map(|trouble| trouble.from)
         .collect();
     let is_beginning = |kind| matches!(kind, Kind::Started(Start::Empty | Start::Forced));
-    beginnings.extend(night.lines().filter(|(_, event)| is_beginning(event.fact.kind)).map(|(_, event)| event.at));
+    beginnings.extend(logs.lines().filter(|(_, event)| is_beginning(event.fact.kind)).map(|(_, event)| event.at));
     beginnings.sort();
-    let mut claims: Vec<_> = night
+    let mut claims: Vec<_> = logs
         .lines()
         .filter(|(_, event)| matches!(event.fact.kind, Kind::Leader | Kind::Became(Role::Leader)))
         .collect();
     claims.sort_by_key(|(_, event)| event.at);
     // A forced member has a cluster of its own.
-    let was_forced: Vec<bool> = night
+    let was_forced: Vec<bool> = logs
         .members
         .iter()
         .map(|member| member.logged(Kind::Started(Start::Forced), Micros::MIN, Micros::MAX))
         .collect();
     // A follower takes the id of its leader from a message, which may be damaged.
-    let notes = night.members.iter().flat_map(|member| member.notes());
+    let notes = logs.members.iter().flat_map(|member| member.notes());
     let listed = BTreeSet::from_iter(notes.filter_map(|note| if let Note::Peer(id) = note { Some(*id) } else { None }));
-    let exists = |id: Id| listed.contains(&id) || night.index_of(id).is_some_and(|at| night.members[at].has_log());
+    let exists = |id: Id| listed.contains(&id) || logs.index_of(id).is_some_and(|at| logs.members[at].has_log());
     claims.retain(|(_, event)| event.fact.kind != Kind::Leader || exists(event.fact.peer));
     let mut leaders = BTreeMap::new();
     for (proof, event) in claims.into_iter().filter(|(_, event)| event.fact.term > 0) {
         let leader = if event.fact.kind == Kind::Leader { event.fact.peer } else { event.fact.own };
         let era = beginnings.partition_point(|at| *at <= event.at);
         let &mut (first, first_proof) = leaders.entry((era, event.fact.term)).or_insert((leader, proof));
-        if let (Some(one), Some(other)) = (night.index_of(first), night.index_of(leader))
+        if let (Some(one), Some(other)) = (logs.index_of(first), logs.index_of(leader))
             && one != other
             && !was_forced[one]
             && !was_forced[other]
         {
-            let what = format!("Both {} and {} led in term {}.", night.name(one), night.name(other), event.fact.term);
-            let times = (night.event(first_proof).at, event.at);
+            let what = format!("Both {} and {} led in term {}.", logs.name(one), logs.name(other), event.fact.term);
+            let times = (logs.event(first_proof).at, event.at);
             let trouble =
                 Trouble::new(Cause::TwoLeaders, vec![one.min(other), one.max(other)], times, Gravity::Violation, what);
             troubles.push(
@@ -74,12 +74,12 @@ pub fn check(night: &Night) -> Vec<Trouble> {
 
 /// What `member` had on its disk and no longer knew after a start. `counted` has each voter and term of a vote that
 /// reached its candidate.
-fn forgotten(night: &Night, member: usize, counted: &BTreeSet<(Id, u64)>) -> Vec<Trouble> {
-    let (own, mut troubles) = (&night.members[member], Vec::new());
+fn forgotten(logs: &ClusterLogs, member: usize, counted: &BTreeSet<(Id, u64)>) -> Vec<Trouble> {
+    let (own, mut troubles) = (&logs.members[member], Vec::new());
     // Each is a term and its line: the newest one that was logged, the newest that is certain to be on disk, and that of a vote.
     let (mut logged, mut written, mut vote) = (None::<(u64, Proof)>, None::<(u64, Proof)>, None::<(u64, Proof)>);
     let (mut start, mut has_restarted) = (None, false);
-    for (proof, event) in night.lines_of(member) {
+    for (proof, event) in logs.lines_of(member) {
         let fact = &event.fact;
         match fact.kind {
             Kind::Started(Start::Empty) | Kind::Ended(Ending::DiskError) => {
@@ -95,7 +95,7 @@ fn forgotten(night: &Night, member: usize, counted: &BTreeSet<(Id, u64)>) -> Vec
             // The next process writes a few lines before the one that shows its start.
             kind if kind.is_plain()
                 && own.between(event.at, event.at + 2 * SECOND).any(|(_, next)| next.fact.kind.is_start()) => {}
-            _ => written = logged.filter(|(_, line)| event.at - night.event(*line).at >= WRITTEN_AFTER).or(written),
+            _ => written = logged.filter(|(_, line)| event.at - logs.event(*line).at >= WRITTEN_AFTER).or(written),
         }
         if fact.term == 0 || fact.kind == Kind::Alive {
             continue;
@@ -128,7 +128,7 @@ fn forgotten(night: &Night, member: usize, counted: &BTreeSet<(Id, u64)>) -> Vec
             has_restarted
                 && is_ballot
                 && *term == fact.term
-                && night.event(*line).fact.peer != fact.value.cast_unsigned()
+                && logs.event(*line).fact.peer != fact.value.cast_unsigned()
         }) {
             let what =
                 format!("{} forgot its vote of term {term} over a restart, although it had been synced.", own.name);
@@ -141,7 +141,7 @@ fn forgotten(night: &Night, member: usize, counted: &BTreeSet<(Id, u64)>) -> Vec
         // A vote is sent only once it is on disk.
         if fact.kind == Kind::Voted && counted.contains(&(own.id, fact.term)) {
             (written, vote, has_restarted) = (Some((fact.term, proof)), Some((fact.term, proof)), false);
-        } else if fact.kind == Kind::Became(Role::Leader) && night.voters_and_quorum(event.at).0 > 1 {
+        } else if fact.kind == Kind::Became(Role::Leader) && logs.voters_and_quorum(event.at).0 > 1 {
             written = Some((fact.term, proof));
         }
     }

@@ -2,21 +2,21 @@
 
 use super::trouble::{STALL, Stall};
 use super::{Cause, Gravity, Trouble};
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Act, Event, Kind, Micros, SECOND};
 use crate::member::Proof;
-use crate::night::Night;
 use crate::words::span;
 
 /// The stalls that overlap this time.
-pub fn during(night: &Night, (from, until): (Micros, Micros)) -> impl Iterator<Item = &Stall> {
-    let begun = &night.stalls[..night.stalls.partition_point(|stall| stall.from < until)];
+pub fn during(logs: &ClusterLogs, (from, until): (Micros, Micros)) -> impl Iterator<Item = &Stall> {
+    let begun = &logs.stalls[..logs.stalls.partition_point(|stall| stall.from < until)];
     begun.iter().rev().take(256).filter(move |stall| stall.until > from)
 }
 
 /// The defragmentations and compactions that were long enough to cause a stall.
-pub fn maintenance(night: &Night) -> Vec<Trouble> {
+pub fn maintenance(logs: &ClusterLogs) -> Vec<Trouble> {
     let mut troubles = Vec::new();
-    for (member, own) in night.members.iter().enumerate() {
+    for (member, own) in logs.members.iter().enumerate() {
         // etcd serves no request while it defragments. Quorate does, and both do while they compact.
         let blocks = own.program().is_none_or(|program| program.starts_with("etcd"));
         let mut add = |cause: Cause, (from, until): (Micros, Micros), is_over: bool, proofs: &[Proof]| {
@@ -28,7 +28,7 @@ pub fn maintenance(night: &Night) -> Vec<Trouble> {
             troubles.push(Trouble { is_over, ..trouble.shown_by(proofs.iter().copied()) });
         };
         let mut begun = None;
-        for (proof, event) in night.lines_of(member) {
+        for (proof, event) in logs.lines_of(member) {
             let logged = (event.at - event.fact.value, proof);
             let (cause, (from, first)) = match event.fact.kind {
                 Kind::Act(Act::Defragmented) => (Cause::Defragmentation, begun.take().unwrap_or(logged)),
@@ -60,18 +60,18 @@ pub fn blocks(work: &Trouble, absence: &Trouble) -> bool {
 
 /// True if `member` logs in this time that its own work is late. It then reads its messages late too, and its timeouts
 /// expire although the responses have arrived.
-pub fn is_late(night: &Night, member: usize, from: Micros, until: Micros) -> bool {
-    night.members[member].between(from, until).any(|(_, event)| {
+pub fn is_late(logs: &ClusterLogs, member: usize, from: Micros, until: Micros) -> bool {
+    logs.members[member].between(from, until).any(|(_, event)| {
         matches!(event.fact.kind, Kind::LateHeartbeat | Kind::SlowSync) && event.fact.value > SECOND / 2
     })
 }
 
 /// True if the large reads that `member` finished during `wait` can have taken so long. Otherwise they only waited too.
-pub fn reads_explain(night: &Night, member: usize, wait: &Event) -> bool {
+pub fn reads_explain(logs: &ClusterLogs, member: usize, wait: &Event) -> bool {
     /// A member that does nothing but read returns 40 MB a second, and half as much as in its fastest recent read.
     const BYTES_PER_MICRO: i64 = 40;
     const RECENT: Micros = 600 * SECOND;
-    let since = |from| night.members[member].between(from, wait.until + SECOND).rev().take(1024).map(|(_, read)| read);
+    let since = |from| logs.members[member].between(from, wait.until + SECOND).rev().take(1024).map(|(_, read)| read);
     let fastest = since(wait.at - RECENT).filter_map(|read| read.fact.size.checked_div(read.fact.value)).max();
     let sizes = since(wait.at - wait.fact.value).map(|read| read.fact.size.saturating_mul(read.count.into()));
     let bytes = sizes.fold(0, i64::saturating_add);
@@ -79,8 +79,8 @@ pub fn reads_explain(night: &Night, member: usize, wait: &Event) -> bool {
 }
 
 /// True if `trouble` is a run of slow or failed requests.
-pub fn is_slowness(night: &Night, trouble: &Trouble) -> bool {
+pub fn is_slowness(logs: &ClusterLogs, trouble: &Trouble) -> bool {
     trouble.cause == Cause::Overload
         || (trouble.cause == Cause::Unknown
-            && trouble.proofs.first().is_some_and(|proof| night.event(*proof).fact.kind == Kind::TimedOut))
+            && trouble.proofs.first().is_some_and(|proof| logs.event(*proof).fact.kind == Kind::TimedOut))
 }

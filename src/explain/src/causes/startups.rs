@@ -2,15 +2,15 @@
 
 use super::trouble::LAG;
 use super::{Cause, Gravity, Reason, Trouble, stalls};
+use crate::cluster_logs::ClusterLogs;
 use crate::event::Kind;
-use crate::night::Night;
 use crate::words::span;
 
 /// The slow starts that none of `known` explains. A member serves only once it has published its attributes by Raft.
-pub fn find(night: &Night, known: &[Trouble]) -> Vec<Trouble> {
+pub fn find(logs: &ClusterLogs, known: &[Trouble]) -> Vec<Trouble> {
     let mut troubles = Vec::new();
-    for (member, own) in night.members.iter().enumerate() {
-        let lines = night.lines_of(member).filter(|(_, event)| {
+    for (member, own) in logs.members.iter().enumerate() {
+        let lines = logs.lines_of(member).filter(|(_, event)| {
             matches!(event.fact.kind, Kind::Started(_))
                 || (event.fact.kind == Kind::TimedOut && event.text.contains("publish"))
         });
@@ -18,14 +18,14 @@ pub fn find(night: &Night, known: &[Trouble]) -> Vec<Trouble> {
             let [(start, first), .., (failure, last)] = *run else { continue };
             let (from, until) = (first.at, last.until);
             let explains = |other: &Trouble| {
-                let is_at_once = other.from <= until && from + LAG / 2 <= other.end(night);
-                is_at_once && other.gravity >= Gravity::Fault && !stalls::is_slowness(night, other)
+                let is_at_once = other.from <= until && from + LAG / 2 <= other.end(logs);
+                is_at_once && other.gravity >= Gravity::Fault && !stalls::is_slowness(logs, other)
             };
             let is_slow_start = first.fact.kind != Kind::TimedOut && until - from >= LAG;
-            if !is_slow_start || night.leader_at(from).is_none() || known.iter().any(explains) {
+            if !is_slow_start || logs.leader_at(from).is_none() || known.iter().any(explains) {
                 continue;
             }
-            let snapshot = night
+            let snapshot = logs
                 .lines_between(member, until, until + 2 * LAG)
                 .find(|(_, event)| event.fact.kind == Kind::SnapshotReceived);
             let until = snapshot.map_or(until, |(_, event)| event.at);
@@ -40,7 +40,7 @@ pub fn find(night: &Night, known: &[Trouble]) -> Vec<Trouble> {
                     Trouble { reason: Some(Reason::SnapshotTransfer), what, ..trouble.shown_by([proof]) }
                 }
                 None => Trouble {
-                    is_over: night.end - until > LAG,
+                    is_over: logs.end - until > LAG,
                     ..trouble.advising("Begin with the error in its last line.")
                 },
             });

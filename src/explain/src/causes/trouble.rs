@@ -23,8 +23,8 @@ pub struct Harm {
     pub until: Micros,
     /// The number of unplanned elections in it.
     pub elections: usize,
-    /// The index of its cause in [`Night::troubles`](crate::Night::troubles). If that [is open](Trouble::is_open), the
-    /// harm is unexplained.
+    /// The index of its cause in [`ClusterLogs::troubles`](crate::ClusterLogs::troubles). If that [is
+    /// open](Trouble::is_open), the harm is unexplained.
     pub trouble: usize,
     /// The part of it without a leader.
     pub(crate) leaderless: Micros,
@@ -128,7 +128,7 @@ pub(crate) enum Gravity {
 /// Troubles of one kind and of the same members.
 #[derive(Clone, Copy, Debug)]
 pub struct Finding {
-    /// The index of the worst of them in [`Night::troubles`](crate::Night::troubles).
+    /// The index of the worst of them in [`ClusterLogs::troubles`](crate::ClusterLogs::troubles).
     pub worst: usize,
     /// How many there were.
     pub times: usize,

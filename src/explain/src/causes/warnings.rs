@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::absences::Away;
 use super::trouble::LAG;
 use super::{Cause, Gravity, Trouble, details, measured, names};
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Event, Id, Kind, Micros, SECOND};
 use crate::member::{Proof, Standing};
-use crate::night::Night;
 use crate::words::{count, span};
 
 /// Warnings with a longer pause between them belong to two troubles.
@@ -21,25 +21,26 @@ pub const FLOOD: u64 = 20;
 
 pub type Lines<'a> = [(Proof, &'a Event)];
 
-pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
+pub fn find(logs: &ClusterLogs, away: &Away) -> Vec<Trouble> {
     let mut troubles = Vec::new();
-    let mut add = |mut lines: Vec<(Proof, &Event)>, pause: Micros, judge: &dyn Fn(&Night, &Lines<'_>) -> Trouble| {
-        lines.sort_by_key(|(_, event)| event.at);
-        let runs = lines.chunk_by(|(_, one), (_, next)| next.at - one.until <= pause);
-        troubles.extend(runs.map(|lines| judge(night, lines)));
-    };
+    let mut add =
+        |mut lines: Vec<(Proof, &Event)>, pause: Micros, judge: &dyn Fn(&ClusterLogs, &Lines<'_>) -> Trouble| {
+            lines.sort_by_key(|(_, event)| event.at);
+            let runs = lines.chunk_by(|(_, one), (_, next)| next.at - one.until <= pause);
+            troubles.extend(runs.map(|lines| judge(logs, lines)));
+        };
     let of_all =
-        |kinds: &[Kind]| night.lines().filter(|(_, event)| kinds.contains(&event.fact.kind)).collect::<Vec<_>>();
-    for member in 0..night.members.len() {
+        |kinds: &[Kind]| logs.lines().filter(|(_, event)| kinds.contains(&event.fact.kind)).collect::<Vec<_>>();
+    for member in 0..logs.members.len() {
         // A member that stood still takes that time for a slow disk, or for a difference of the clocks.
         let own = |kinds: &[Kind]| {
-            let lines = night.lines_of(member).filter(|(_, event)| kinds.contains(&event.fact.kind));
+            let lines = logs.lines_of(member).filter(|(_, event)| kinds.contains(&event.fact.kind));
             lines.filter(|(_, event)| !away.has(member, event.at, 2 * SECOND)).collect::<Vec<_>>()
         };
-        let measures = night.members[member].measures;
+        let measures = logs.members[member].measures;
         add(own(if measures { &[] } else { &[Kind::SlowSync] }), PAUSE, &slow_disk);
-        add(own(&[Kind::LateHeartbeat, Kind::SlowRequest, Kind::TimedOut]), PAUSE, &|night, lines| {
-            overload(night, away, lines)
+        add(own(&[Kind::LateHeartbeat, Kind::SlowRequest, Kind::TimedOut]), PAUSE, &|logs, lines| {
+            overload(logs, away, lines)
         });
         add(own(&[Kind::SlowRequest]).into_iter().filter(is_large).collect(), 10 * PAUSE, &large_reads);
         add(own(&[Kind::DiskFull]), LONG_PAUSE, &disk_full);
@@ -47,13 +48,13 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
         add(own(&[Kind::Unresolved]), LONG_PAUSE, &unresolved);
         add(own(&[Kind::FileLimit]), LONG_PAUSE, &file_limit);
         // The others miss a member that waits for its data, so these lines count while it is away too.
-        let waits = night.lines_of(member).filter(|(_, event)| event.fact.kind == Kind::Locked);
+        let waits = logs.lines_of(member).filter(|(_, event)| event.fact.kind == Kind::Locked);
         add(waits.collect(), LONG_PAUSE, &blocked_start);
     }
     let mut drifts = of_all(&[Kind::ClockAhead]);
     drifts.retain(|(proof, event)| {
-        let has_stalled = |member: usize| night.members[member].has_log() && away.has(member, event.at, PAUSE);
-        let is_stall = has_stalled(proof.member) || night.index_of(event.fact.peer).is_some_and(has_stalled);
+        let has_stalled = |member: usize| logs.members[member].has_log() && away.has(member, event.at, PAUSE);
+        let is_stall = has_stalled(proof.member) || logs.index_of(event.fact.peer).is_some_and(has_stalled);
         event.fact.value > 60 * SECOND || !is_stall
     });
     add(drifts, Micros::MAX, &clock_drift);
@@ -65,44 +66,44 @@ pub fn find(night: &Night, away: &Away) -> Vec<Trouble> {
     }
     let mut callers = of_all(&[Kind::RemovedCalls]);
     callers.retain(|(_, event)| {
-        let left = night.index_of(event.fact.peer).and_then(|peer| night.members[peer].left);
+        let left = logs.index_of(event.fact.peer).and_then(|peer| logs.members[peer].left);
         left.is_none_or(|left| event.until > left.saturating_add(LAG))
     });
     add(callers, Micros::MAX, &removed_calls);
-    troubles.extend((0..night.members.len()).flat_map(|member| measured::disks(night, member)));
+    troubles.extend((0..logs.members.len()).flat_map(|member| measured::disks(logs, member)));
     troubles
 }
 
 /// False while a member is missing, and just after: requests are slow then, and queues are full.
-fn is_calm(night: &Night, away: &Away, at: Micros) -> bool {
-    !night.members.iter().enumerate().any(|(member, own)| {
+fn is_calm(logs: &ClusterLogs, away: &Away, at: Micros) -> bool {
+    !logs.members.iter().enumerate().any(|(member, own)| {
         own.down_near(at, SECOND, LAG).is_some_and(|down| down.until.is_some() || at < down.from + 2 * LAG)
             || (own.has_log() && away.has(member, at, LAG))
     })
 }
 
 /// Many warnings that are not understood, at a time at which no trouble and no restart explains them.
-pub fn floods(night: &Night, away: &Away, troubles: &[Trouble]) -> Vec<Trouble> {
+pub fn floods(logs: &ClusterLogs, away: &Away, troubles: &[Trouble]) -> Vec<Trouble> {
     let faults: Vec<_> = troubles.iter().filter(|trouble| trouble.gravity >= Gravity::Fault).collect();
     let is_changing = |at: Micros| {
-        night.members.iter().enumerate().any(|(member, own)| {
+        logs.members.iter().enumerate().any(|(member, own)| {
             let has_changed = [own.left, own.joined].into_iter().flatten().any(|it| it.abs_diff(at) < LAG as u64);
             has_changed || own.down_near(at, SECOND, LAG).is_some() || away.has(member, at, LAG)
         })
     };
     let mut floods = Vec::new();
-    for member in 0..night.members.len() {
+    for member in 0..logs.members.len() {
         let mut topics = BTreeMap::<_, Vec<_>>::new();
-        for line in night.lines_of(member).filter(|(_, it)| it.fact.kind == Kind::Warning && !is_changing(it.at)) {
+        for line in logs.lines_of(member).filter(|(_, it)| it.fact.kind == Kind::Warning && !is_changing(it.at)) {
             topics.entry(line.1.fact.topic).or_default().push(line);
         }
         let runs = topics.values().flat_map(|lines| lines.chunk_by(|one, next| next.1.at - one.1.until <= 10 * PAUSE));
-        for lines in runs.filter(|lines| total(lines) >= FLOOD || fill_the_logs(night, lines)) {
+        for lines in runs.filter(|lines| total(lines) >= FLOOD || fill_the_logs(logs, lines)) {
             let (from, until) = times(lines);
             if faults.iter().rev().take(256).any(|fault| fault.from - PAUSE <= from && until <= fault.until + PAUSE) {
                 continue;
             }
-            let (name, warnings) = (night.name(member), count(total(lines), "warning"));
+            let (name, warnings) = (logs.name(member), count(total(lines), "warning"));
             let what = format!("{name} logged {warnings} like this, which explain does not know.");
             let trouble = Trouble::new(Cause::Unknown, vec![member], (from, until), Gravity::Warning, what);
             let trouble = trouble.shown_by([lines[0].0]).advising("Begin with the text of this warning.");
@@ -131,21 +132,21 @@ fn worst<'a>(lines: &Lines<'a>, kind: Kind) -> Option<(Proof, &'a Event)> {
 }
 
 /// True if `lines` are a large part of all logs, as in an excerpt that was made for them.
-pub fn fill_the_logs(night: &Night, lines: &Lines<'_>) -> bool {
-    4 * total(lines) >= night.files.iter().map(|file| file.lines - file.unplaced).sum()
+pub fn fill_the_logs(logs: &ClusterLogs, lines: &Lines<'_>) -> bool {
+    4 * total(lines) >= logs.files.iter().map(|file| file.lines - file.unplaced).sum()
 }
 
-fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
+fn slow_disk(logs: &ClusterLogs, lines: &Lines<'_>) -> Trouble {
     let (member, (from, until)) = (lines[0].0.member, times(lines));
     let (proof, longest) = worst(lines, Kind::SlowSync).unwrap_or(lines[0]);
     let took = longest.fact.value;
-    let (name, syncs) = (night.name(member), count(total(lines), "WAL fsync"));
+    let (name, syncs) = (logs.name(member), count(total(lines), "WAL fsync"));
     let what = format!("{syncs} of {name} took more than 1 s, up to {}.", span(took));
-    if may_lack_cpu(night, lines) {
+    if may_lack_cpu(logs, lines) {
         let trouble = Trouble::new(Cause::Overload, vec![member], (from, until), Gravity::Normal, what);
         return trouble.shown_by([proof]);
     }
-    let is_much = lines.len() >= 2 || took > 5 * SECOND || fill_the_logs(night, lines);
+    let is_much = lines.len() >= 2 || took > 5 * SECOND || fill_the_logs(logs, lines);
     let gravity = if is_much { Gravity::Warning } else { Gravity::Slight };
     let trouble = Trouble::new(Cause::SlowDisk, vec![member], (from - lines[0].1.fact.value, until), gravity, what);
     Trouble {
@@ -159,8 +160,8 @@ fn slow_disk(night: &Night, lines: &Lines<'_>) -> Trouble {
 
 /// True if these slow syncs of a member may be a lack of CPU time. Then it is as late between them, or
 /// handles only at their ends the timers and messages that do not wait for a disk.
-fn may_lack_cpu(night: &Night, syncs: &Lines<'_>) -> bool {
-    let (own, (from, until)) = (&night.members[syncs[0].0.member], times(syncs));
+fn may_lack_cpu(logs: &ClusterLogs, syncs: &Lines<'_>) -> bool {
+    let (own, (from, until)) = (&logs.members[syncs[0].0.member], times(syncs));
     let mut took = Vec::from_iter(syncs.iter().map(|(_, sync)| sync.fact.value));
     // A pause that is far longer than all these syncs together has another reason.
     let explained = 2 * took.iter().zip(syncs).map(|(took, (_, sync))| took * Micros::from(sync.count)).sum::<Micros>();
@@ -188,7 +189,7 @@ fn may_lack_cpu(night: &Night, syncs: &Lines<'_>) -> bool {
     4 * signs >= syncs.len()
 }
 
-fn overload(night: &Night, away: &Away, lines: &Lines<'_>) -> Trouble {
+fn overload(logs: &ClusterLogs, away: &Away, lines: &Lines<'_>) -> Trouble {
     let (member, (from, until)) = (lines[0].0.member, times(lines));
     let mut parts = Vec::new();
     let kinds = [
@@ -204,14 +205,14 @@ fn overload(night: &Night, away: &Away, lines: &Lines<'_>) -> Trouble {
         parts.push(count(number, noun) + &most);
     }
     let amount = lines.iter().map(|(_, event)| event.fact.value).max().unwrap_or(0);
-    let calm = Vec::from_iter(lines.iter().copied().filter(|(_, event)| is_calm(night, away, event.until)));
+    let calm = Vec::from_iter(lines.iter().copied().filter(|(_, event)| is_calm(logs, away, event.until)));
     let is_much = (calm.len() >= 5 && calm.iter().any(|(_, event)| event.fact.is_long_wait()))
         || calm.len() >= 30
         || calm.iter().any(|(_, event)| event.fact.kind == Kind::TimedOut && u64::from(event.count) >= FLOOD)
         || total(&calm) >= 5 * FLOOD
-        || fill_the_logs(night, &calm)
-        || (night.elections.is_empty() && night.end - until < PAUSE);
-    let what = format!("{} logged {}.", night.name(member), crate::words::list(parts));
+        || fill_the_logs(logs, &calm)
+        || (logs.elections.is_empty() && logs.end - until < PAUSE);
+    let what = format!("{} logged {}.", logs.name(member), crate::words::list(parts));
     let gravity = if is_much { Gravity::Warning } else { Gravity::Slight };
     let times = (from - lines[0].1.fact.value.min(PAUSE), until);
     // A request times out without a leader too, however idle the member is.
@@ -240,11 +241,11 @@ fn is_large((_, event): &(Proof, &Event)) -> bool {
     event.fact.size > 0
 }
 
-fn large_reads(night: &Night, lines: &Lines<'_>) -> Trouble {
+fn large_reads(logs: &ClusterLogs, lines: &Lines<'_>) -> Trouble {
     let ((slowest, _), (from, until)) = (worst(lines, Kind::SlowRequest).unwrap_or(lines[0]), times(lines));
     let largest = lines.iter().map(|(_, event)| event.fact.size).max().unwrap_or(0) / 1_000_000;
     let prefix = heaviest(lines).map_or(String::new(), |(prefix, _)| format!(" The heaviest prefix is {prefix}"));
-    let (name, warnings) = (night.name(slowest.member), count(total(lines), "warning"));
+    let (name, warnings) = (logs.name(slowest.member), count(total(lines), "warning"));
     let what = format!("{name} logged {warnings} about reads of up to {largest} MB.{prefix}");
     let times = (from - lines[0].1.fact.value, until);
     // A large read is slow by its nature. It counts only once it has been given a stall, slowness or an election.
@@ -253,14 +254,14 @@ fn large_reads(night: &Night, lines: &Lines<'_>) -> Trouble {
     trouble.shown_by([proof]).doubting("Which client sent them, and whether the disk or the CPU was short too.")
 }
 
-fn unresolved(night: &Night, lines: &Lines<'_>) -> Trouble {
+fn unresolved(logs: &ClusterLogs, lines: &Lines<'_>) -> Trouble {
     let ((proof, last), (from, until)) = (lines[lines.len() - 1], times(lines));
-    let own = &night.members[proof.member];
+    let own = &logs.members[proof.member];
     // The name of a pod appears some seconds after its start.
     let is_over = own.logged(Kind::Leader, until, Micros::MAX) || own.log_end().is_some_and(|end| end > until + PAUSE);
     let gravity = match is_over {
         false => Gravity::Fault,
-        true if until - from > PAUSE || fill_the_logs(night, lines) => Gravity::Warning,
+        true if until - from > PAUSE || fill_the_logs(logs, lines) => Gravity::Warning,
         true => Gravity::Slight,
     };
     let what = format!("{} logged {}.", own.name, count(total(lines), "failed DNS lookup"));
@@ -268,9 +269,9 @@ fn unresolved(night: &Night, lines: &Lines<'_>) -> Trouble {
     Trouble { is_over, ..trouble.detailed(details::name(&last.text)).shown_by([proof]) }
 }
 
-fn blocked_start(night: &Night, lines: &Lines<'_>) -> Trouble {
+fn blocked_start(logs: &ClusterLogs, lines: &Lines<'_>) -> Trouble {
     let ((proof, _), (from, until)) = (lines[lines.len() - 1], times(lines));
-    let own = &night.members[proof.member];
+    let own = &logs.members[proof.member];
     let is_over = own.logged(Kind::Leader, until, Micros::MAX);
     let gravity = if is_over { Gravity::Warning } else { Gravity::Fault };
     let what = format!("{} could not open its data: another process holds their lock, or they open slowly.", own.name);
@@ -278,30 +279,30 @@ fn blocked_start(night: &Night, lines: &Lines<'_>) -> Trouble {
     Trouble { is_over, ..trouble.shown_by([proof]).doubting("Which process, if any, has the directory.") }
 }
 
-fn file_limit(night: &Night, lines: &Lines<'_>) -> Trouble {
+fn file_limit(logs: &ClusterLogs, lines: &Lines<'_>) -> Trouble {
     let reached = lines.iter().find(|(_, event)| event.text.contains("too many open files"));
     let (gravity, how) =
         if reached.is_some() { (Gravity::Fault, "had reached") } else { (Gravity::Warning, "was near") };
     let (proof, _) = reached.unwrap_or(&lines[0]);
-    let what = format!("{} {how} its limit of open files.", night.name(proof.member));
+    let what = format!("{} {how} its limit of open files.", logs.name(proof.member));
     let trouble = Trouble::new(Cause::FileLimit, vec![proof.member], times(lines), gravity, what).shown_by([*proof]);
-    Trouble { is_over: night.end - trouble.until > PAUSE, ..trouble }
+    Trouble { is_over: logs.end - trouble.until > PAUSE, ..trouble }
 }
 
-fn disk_full(night: &Night, lines: &Lines<'_>) -> Trouble {
+fn disk_full(logs: &ClusterLogs, lines: &Lines<'_>) -> Trouble {
     let member = lines[0].0.member;
-    let what = format!("The disk of {} ran out of space.", night.name(member));
+    let what = format!("The disk of {} ran out of space.", logs.name(member));
     let trouble = Trouble::new(Cause::DiskFull, vec![member], times(lines), Gravity::Fault, what);
-    until_disarmed(night, trouble.shown_by([lines[0].0]))
+    until_disarmed(logs, trouble.shown_by([lines[0].0]))
 }
 
-fn refused_certificates(night: &Night, lines: &Lines<'_>) -> Trouble {
+fn refused_certificates(logs: &ClusterLogs, lines: &Lines<'_>) -> Trouble {
     let member = lines[0].0.member;
     let (from, until) = times(lines);
     let during = if until - from >= SECOND { format!(" in {}", span(until - from)) } else { String::new() };
-    let what = format!("{} logged {}{during}.", night.name(member), count(total(lines), "failed TLS handshake"));
+    let what = format!("{} logged {}{during}.", logs.name(member), count(total(lines), "failed TLS handshake"));
     let has_ended = lines.iter().any(|(_, event)| event.text.contains("expired"));
-    let is_much = fill_the_logs(night, lines) || total(lines) >= FLOOD;
+    let is_much = fill_the_logs(logs, lines) || total(lines) >= FLOOD;
     let gravity = if is_much || (has_ended && total(lines) > 1) { Gravity::Warning } else { Gravity::Slight };
     let stated =
         lines.iter().rev().take(1000).find_map(|(proof, event)| Some((*proof, details::certificate(&event.text)?)));
@@ -312,54 +313,54 @@ fn refused_certificates(night: &Night, lines: &Lines<'_>) -> Trouble {
     trouble.doubting("Which clients or members those were: look up their addresses.")
 }
 
-fn clock_drift(night: &Night, lines: &Lines<'_>) -> Trouble {
+fn clock_drift(logs: &ClusterLogs, lines: &Lines<'_>) -> Trouble {
     let (proof, largest) = worst(lines, Kind::ClockAhead).unwrap_or(lines[0]);
     // Only the member that is ahead warns. The wrong clock is that of the member in most pairs.
     let pairs: BTreeSet<(usize, Option<usize>)> =
-        lines.iter().map(|(proof, event)| (proof.member, night.index_of(event.fact.peer))).collect();
+        lines.iter().map(|(proof, event)| (proof.member, logs.index_of(event.fact.peer))).collect();
     let in_pairs =
         |member: usize| pairs.iter().filter(|(ahead, behind)| *ahead == member || *behind == Some(member)).count();
-    let behind = night.index_of(largest.fact.peer);
-    let is_off = |member: usize| (in_pairs(member), night.members[member].clock_offset != 0);
+    let behind = logs.index_of(largest.fact.peer);
+    let is_off = |member: usize| (in_pairs(member), logs.members[member].clock_offset != 0);
     let (odd, amount, relation, other) = match behind.filter(|behind| is_off(*behind) > is_off(proof.member)) {
-        Some(behind) => (behind, -largest.fact.value, "behind", night.name(proof.member)),
-        None => (proof.member, largest.fact.value, "ahead of", behind.map_or("a peer", |behind| night.name(behind))),
+        Some(behind) => (behind, -largest.fact.value, "behind", logs.name(proof.member)),
+        None => (proof.member, largest.fact.value, "ahead of", behind.map_or("a peer", |behind| logs.name(behind))),
     };
     let what = format!(
         "The clock of {} is {} {relation} that of {other}. That causes no election.",
-        night.name(odd),
+        logs.name(odd),
         span(amount)
     );
     let trouble = Trouble::new(Cause::ClockDrift, vec![odd], times(lines), Gravity::Warning, what).shown_by([proof]);
     Trouble { amount, is_over: false, ..trouble.doubting("Which clock has the true time.") }
 }
 
-fn foreign_cluster(night: &Night, lines: &Lines<'_>) -> Trouble {
+fn foreign_cluster(logs: &ClusterLogs, lines: &Lines<'_>) -> Trouble {
     let nameless = Vec::from_iter(lines.iter().copied().filter(|(_, event)| event.fact.value == 1));
     let are_most = 2 * total(&nameless) > total(lines);
     if let Some((proof, _)) = worst(lines, Kind::Mismatch).filter(|(_, event)| are_most && event.fact.value == 1) {
         let what = "Members refuse each other's cluster ID, but no line names another cluster.".to_owned();
         let trouble = Trouble::new(Cause::Unknown, vec![proof.member], times(lines), Gravity::Fault, what);
         let trouble = trouble.advising("Check whether a proxy between the members drops the header X-Etcd-Cluster-ID.");
-        return Trouble { is_over: night.end - trouble.until > PAUSE, ..trouble.shown_by([proof]) };
+        return Trouble { is_over: logs.end - trouble.until > PAUSE, ..trouble.shown_by([proof]) };
     }
     let is_ours = |member: usize| {
-        let own = &night.members[member];
-        own.standing != Standing::Foreign && own.clusters().last().is_none_or(|cluster| Some(cluster) == night.cluster)
+        let own = &logs.members[member];
+        own.standing != Standing::Foreign && own.clusters().last().is_none_or(|cluster| Some(cluster) == logs.cluster)
     };
     let (ours, theirs): (Vec<_>, Vec<_>) = lines.iter().partition(|(proof, _)| is_ours(proof.member));
     let peers: BTreeSet<Id> = ours.iter().map(|(_, event)| event.fact.peer).filter(|peer| *peer != 0).collect();
-    let is_replaced = |member: &usize| night.members[*member].standing == Standing::Member;
-    let replaced: Vec<usize> = peers.iter().filter_map(|peer| night.index_of(*peer)).filter(is_replaced).collect();
+    let is_replaced = |member: &usize| logs.members[*member].standing == Standing::Member;
+    let replaced: Vec<usize> = peers.iter().filter_map(|peer| logs.index_of(*peer)).filter(is_replaced).collect();
     let strangers = Vec::from_iter(theirs.iter().map(|(proof, _)| proof.member).collect::<BTreeSet<_>>());
     let asks = |event: &Event| event.text.contains("request sent") || event.text.contains("dial");
-    let first = night.name(lines[0].0.member);
+    let first = logs.name(lines[0].0.member);
     let (members, gravity, what) = if !replaced.is_empty() {
-        let what = format!("A member of another cluster responds at the peer URL of {}.", names(night, &replaced));
+        let what = format!("A member of another cluster responds at the peer URL of {}.", names(logs, &replaced));
         (replaced, Gravity::Fault, what)
     } else if !strangers.is_empty() {
         let what =
-            format!("{} belongs to another cluster, and has the peer URLs of this one.", names(night, &strangers));
+            format!("{} belongs to another cluster, and has the peer URLs of this one.", names(logs, &strangers));
         let gravity = if strangers.iter().any(is_replaced) { Gravity::Fault } else { Gravity::Warning };
         (strangers, gravity, what)
     } else if ours.iter().any(|(_, event)| asks(event)) {
@@ -371,63 +372,63 @@ fn foreign_cluster(night: &Night, lines: &Lines<'_>) -> Trouble {
     let proofs = [asking, ours.first(), theirs.first()].into_iter().flatten().map(|(proof, _)| *proof);
     let trouble = Trouble::new(Cause::ForeignCluster, members, times(lines), gravity, what).shown_by(proofs);
     Trouble {
-        is_over: night.end - trouble.until > PAUSE,
+        is_over: logs.end - trouble.until > PAUSE,
         ..trouble.doubting("Which of the two clusters has the data that you want.")
     }
 }
 
-fn diverged(night: &Night, lines: &Lines<'_>) -> Trouble {
-    let (voters, quorum) = night.voters_and_quorum(lines[0].1.at);
+fn diverged(logs: &ClusterLogs, lines: &Lines<'_>) -> Trouble {
+    let (voters, quorum) = logs.voters_and_quorum(lines[0].1.at);
     let mut differs = BTreeMap::<usize, BTreeSet<usize>>::new();
     for (proof, event) in lines.iter().filter(|(_, event)| !event.text.contains("raised")) {
-        differs.entry(proof.member).or_default().extend(night.index_of(event.fact.peer));
+        differs.entry(proof.member).or_default().extend(logs.index_of(event.fact.peer));
     }
     // A member compares the others with itself. If a majority differs from it, its own data are the odd ones.
     let odd = differs.iter().find(|(_, peers)| peers.len() >= quorum).map(|(member, _)| vec![*member]);
     // Otherwise the accused are odd only if enough other members ran to agree with it.
-    let accused = BTreeSet::from_iter(lines.iter().filter_map(|(_, event)| night.index_of(event.fact.peer)));
+    let accused = BTreeSet::from_iter(lines.iter().filter_map(|(_, event)| logs.index_of(event.fact.peer)));
     let down =
-        night.members.iter().filter(|own| own.votes_at(lines[0].1.at) && own.down_near(lines[0].1.at, 0, 0).is_some());
+        logs.members.iter().filter(|own| own.votes_at(lines[0].1.at) && own.down_near(lines[0].1.at, 0, 0).is_some());
     let is_outvoted = voters.saturating_sub(accused.len() + down.count()) >= quorum;
     let members = odd.unwrap_or_else(|| Vec::from_iter(accused.into_iter().filter(|_| is_outvoted)));
     let what = match members.is_empty() {
         true => "The data of the members differ. No line shows whose are right: compare `endpoint hashkv --cluster`."
             .to_owned(),
-        false => format!("The data of {} differ from those of the others.", names(night, &members)),
+        false => format!("The data of {} differ from those of the others.", names(logs, &members)),
     };
     let trouble = Trouble::new(Cause::CorruptData, members, times(lines), Gravity::Grave, what);
     let trouble = trouble.shown_by(lines.iter().map(|(proof, _)| *proof).take(2));
-    until_disarmed(night, trouble.doubting("Since when they differ, and in which keys."))
+    until_disarmed(logs, trouble.doubting("Since when they differ, and in which keys."))
 }
 
-fn quota_full(night: &Night, lines: &Lines<'_>) -> Trouble {
+fn quota_full(logs: &ClusterLogs, lines: &Lines<'_>) -> Trouble {
     let over = worst(lines, Kind::OverQuota);
-    let whose = over.map_or(String::new(), |(proof, _)| format!(" of {}", night.name(proof.member)));
+    let whose = over.map_or(String::new(), |(proof, _)| format!(" of {}", logs.name(proof.member)));
     let what = format!("The database{whose} reached its quota. The alarm NOSPACE refused all writes.");
     let members = Vec::from_iter(over.map(|(proof, _)| proof.member));
     let proofs = [over, worst(lines, Kind::NoSpace)].into_iter().flatten().map(|(proof, _)| proof);
     let trouble = Trouble::new(Cause::QuotaFull, members, times(lines), Gravity::Fault, what).shown_by(proofs);
     let doubt = "Whether keys or their history fill it: compare dbSize and dbSizeInUse after a compaction.";
-    until_disarmed(night, trouble.doubting(doubt))
+    until_disarmed(logs, trouble.doubting(doubt))
 }
 
 /// Makes `trouble` last until its alarm is taken back.
-fn until_disarmed(night: &Night, trouble: Trouble) -> Trouble {
+fn until_disarmed(logs: &ClusterLogs, trouble: Trouble) -> Trouble {
     let disarmed =
-        night.lines().filter(|(_, event)| event.fact.kind == Kind::Disarmed && event.at >= trouble.until - SECOND);
+        logs.lines().filter(|(_, event)| event.fact.kind == Kind::Disarmed && event.at >= trouble.until - SECOND);
     let end = disarmed.map(|(_, event)| event.at).min();
     // A release that does not log the raising of an alarm does not log its end, but it logs each refused write.
-    let is_raised = |at: &Proof| ["raised", "nearly full"].iter().any(|word| night.event(*at).text.contains(word));
+    let is_raised = |at: &Proof| ["raised", "nearly full"].iter().any(|word| logs.event(*at).text.contains(word));
     let tells_its_end = trouble.cause == Cause::CorruptData || trouble.proofs.iter().any(is_raised);
-    let end = end.or((!tells_its_end && night.end - trouble.until > LONG_PAUSE).then_some(trouble.until));
-    let until = end.unwrap_or(night.end).max(trouble.from);
-    let is_alarm = trouble.cause != Cause::DiskFull || night.lines().any(|(_, event)| event.fact.kind == Kind::NoSpace);
+    let end = end.or((!tells_its_end && logs.end - trouble.until > LONG_PAUSE).then_some(trouble.until));
+    let until = end.unwrap_or(logs.end).max(trouble.from);
+    let is_alarm = trouble.cause != Cause::DiskFull || logs.lines().any(|(_, event)| event.fact.kind == Kind::NoSpace);
     Trouble { until, is_alarm, is_over: end.is_some(), ..trouble }
 }
 
-fn removed_calls(night: &Night, lines: &Lines<'_>) -> Trouble {
-    let (id, member) = (lines[0].1.fact.peer, night.index_of(lines[0].1.fact.peer));
-    let name = member.map_or_else(|| format!("{id:x}"), |member| night.name(member).to_owned());
+fn removed_calls(logs: &ClusterLogs, lines: &Lines<'_>) -> Trouble {
+    let (id, member) = (lines[0].1.fact.peer, logs.index_of(lines[0].1.fact.peer));
+    let name = member.map_or_else(|| format!("{id:x}"), |member| logs.name(member).to_owned());
     let what = format!("{name} was removed from the cluster, and still calls it.");
     Trouble::new(Cause::RemovedMember, Vec::from_iter(member), times(lines), Gravity::Warning, what)
         .shown_by([lines[0].0])

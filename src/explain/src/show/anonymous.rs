@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
+use crate::cluster_logs::ClusterLogs;
 use crate::member::Proof;
-use crate::night::Night;
 use crate::read::{phrases, stamp};
 
 /// The words of etcd's messages that are in no phrase.
@@ -24,7 +24,7 @@ static WORDS: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     words.map(str::to_lowercase).collect()
 });
 
-impl Night {
+impl ClusterLogs {
     /// The line of `proof`. The id of each member is replaced by `alias` of its index, and each word that might be a
     /// user's by `…`.
     pub fn anonymous_line(&self, proof: Proof, alias: &dyn Fn(usize) -> String) -> String {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Event, Kind, Micros, SECOND};
 use crate::member::{Down, Exit, Proof};
-use crate::night::Night;
 use crate::words::{list, shape};
 
 /// So many lines are shown of each end of a process.
@@ -26,7 +26,7 @@ pub struct End {
     pub lines: Vec<Proof>,
 }
 
-impl Night {
+impl ClusterLogs {
     /// The warnings and errors, the commonest first.
     pub(super) fn commonest(&self) -> Vec<Common> {
         let mut all = BTreeMap::<_, Common>::new();

@@ -1,14 +1,14 @@
 //! The timeline of measured harm, with which each answer begins.
 
 use crate::causes::{Harm, Reach, Trouble};
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Micros, SECOND};
-use crate::night::Night;
 use crate::words::{count, list, span};
 
 /// Intervals with one cause share a row if they follow each other within this time.
 const GAP: Micros = 10 * SECOND;
 
-impl Night {
+impl ClusterLogs {
     /// What clients have suffered, as a word for programs.
     pub(super) fn harm_word(&self, harm: &Harm) -> &'static str {
         match harm.reach {

@@ -1,12 +1,12 @@
-//! The night as JSON, for programs. docs/incidents.md lists the fields.
+//! The analysis as JSON, for programs. docs/incidents.md lists the fields.
 
 use serde_json::{Value, json};
 
 use super::story::Row;
 use crate::causes::Finding;
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Calendar, Id, Micros};
 use crate::member::{Proof, Standing};
-use crate::night::Night;
 use crate::read::stamp::civil;
 
 fn seconds(time: Micros) -> f64 {
@@ -17,7 +17,7 @@ fn hex(id: Id) -> Option<String> {
     (id != 0).then(|| format!("{id:x}"))
 }
 
-impl Night {
+impl ClusterLogs {
     /// The explanation as one JSON object.
     pub fn json(&self) -> String {
         let members = self.distinct_members().filter(|member| member.standing != Standing::Mixed).map(|member| {

@@ -1,4 +1,4 @@
-//! The forms in which a night is shown: text, JSON, a page, and lines without names.
+//! The forms in which an analysis is shown: text, JSON, a page, and lines without names.
 
 mod anonymous;
 mod evidence;
@@ -12,9 +12,9 @@ mod text;
 use std::collections::BTreeSet;
 
 use crate::causes::{Cause, Finding, Incident, Trouble};
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Calendar, Kind, Micros};
 use crate::member::{Proof, Standing};
-use crate::night::Night;
 use crate::read::stamp::civil;
 use crate::words::{count, list, span};
 
@@ -22,7 +22,7 @@ use crate::words::{count, list, span};
 const TO_COLLECT: &str = "What to collect: the errors of the clients with their times, the logs of all members from some minutes \
     before, and the metrics grpc_server_handled_total and etcd_server_proposals_committed_total.";
 
-impl Night {
+impl ClusterLogs {
     /// The trouble that is the likely cause.
     pub fn cause(&self) -> Option<&Trouble> {
         self.verdict.cause.map(|finding| &self.troubles[finding.worst])

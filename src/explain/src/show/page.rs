@@ -1,4 +1,4 @@
-//! The night as a page of `quorate-report`.
+//! The analysis as a page of `quorate-report`.
 
 use std::collections::BTreeSet;
 
@@ -7,9 +7,9 @@ use quorate_report::{
 };
 
 use crate::causes::{Cause, Finding};
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Calendar, Kind, Micros, Role};
 use crate::member::{Proof, Standing};
-use crate::night::Night;
 
 /// A page has at most this many lines, those nearest to the cause.
 const EVENTS_MAX: usize = 50_000;
@@ -24,7 +24,7 @@ fn table<const N: usize>(header: [&str; N], rows: impl Iterator<Item = [String; 
     Body::Table([header.map(str::to_owned)].into_iter().chain(rows).map(Vec::from).collect())
 }
 
-impl Night {
+impl ClusterLogs {
     /// The explanation as a page, with a lane for each member.
     pub fn page(&self) -> Page {
         let cause = self.cause();

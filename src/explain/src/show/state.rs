@@ -1,9 +1,9 @@
 //! Whether the cluster serves at the end of the logs.
 
 use crate::causes::{Cause, Reason, Trouble};
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Kind, Micros, SECOND};
 use crate::member::Exit;
-use crate::night::Night;
 use crate::words::{list, span};
 
 /// How the cluster is at the end of the logs.
@@ -14,7 +14,7 @@ pub enum State {
     Unknown,
 }
 
-impl Night {
+impl ClusterLogs {
     /// The state, and the sentences that begin every answer.
     pub(super) fn state(&self) -> (State, String) {
         let (state, why) = self.state_and_reason();

@@ -1,11 +1,11 @@
-//! The night as a list of short sentences, each with its time.
+//! The analysis as a list of short sentences, each with its time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::causes::Cause;
+use crate::cluster_logs::ClusterLogs;
 use crate::event::{Act, Ending, Kind, Micros, Note, SECOND, Start, Step};
 use crate::member::{Exit, Standing};
-use crate::night::Night;
 use crate::words::list;
 
 /// One row of the story.
@@ -19,7 +19,7 @@ pub struct Row {
 /// An act that is older than this when a trouble begins is not named with it.
 const ACT_REACH: Micros = 120 * SECOND;
 
-impl Night {
+impl ClusterLogs {
     /// The last acts of operators before the likely cause began.
     pub(super) fn acts_before(&self) -> Vec<Row> {
         let Some(cause) = self.cause() else { return Vec::new() };

@@ -1,11 +1,11 @@
-//! The night as text for a terminal of 80 columns.
+//! The analysis as text for a terminal of 80 columns.
 
 use textwrap::core::Word;
 use textwrap::{Options, WordSplitter};
 
 use crate::causes::{Finding, Incident};
+use crate::cluster_logs::ClusterLogs;
 use crate::member::Standing;
-use crate::night::Night;
 use crate::words::count;
 
 const COLUMNS: usize = 80;
@@ -51,7 +51,7 @@ impl Screen {
     }
 }
 
-impl Night {
+impl ClusterLogs {
     /// The explanation. With `shows_all` nothing is left out to make it fit a screen.
     pub fn text(&self, shows_all: bool) -> String {
         let most = |usual: usize| if shows_all { usize::MAX } else { usual };

@@ -5,7 +5,7 @@ use super::verdicts::assert_says;
 use super::*;
 
 /// A fourth file has a start from old data of cedar, which ends in a panic.
-fn with_stale_start(more: Vec<Line>) -> Night {
+fn with_stale_start(more: Vec<Line>) -> ClusterLogs {
     let start = lines(&[
         (2, 60.0, "etcd Version: 3.4.1"),
         (2, 60.1, "name = cedar"),
@@ -22,11 +22,11 @@ fn a_stale_clone_that_panics_does_not_get_the_member_wiped() {
     // A healthy member may log nothing for hours.
     let idle = alive(90.0)[..2].to_vec();
     for more in [alive(90.0), idle] {
-        let night = with_stale_start(more);
-        let json: serde_json::Value = serde_json::from_str(&night.json()).unwrap();
-        assert_eq!(json["cause"]["kind"], "cloned-member", "{}", night.text(true));
+        let logs = with_stale_start(more);
+        let json: serde_json::Value = serde_json::from_str(&logs.json()).unwrap();
+        assert_eq!(json["cause"]["kind"], "cloned-member", "{}", logs.text(true));
         let unsaid = ["member remove", "empty data directory", "VIOLATED", "cedar is down"];
-        assert_says(&night, &["the cluster is up", "Do not change the member itself"], &unsaid);
+        assert_says(&logs, &["the cluster is up", "Do not change the member itself"], &unsaid);
     }
 }
 

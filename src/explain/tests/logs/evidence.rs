@@ -1,7 +1,7 @@
 //! A cause needs evidence that overlaps the harm in time and can produce it. Harm is measured, and never assumed.
 
 use super::stalls::{alive, late, waited};
-use super::verdicts::{alone, assert_says, night_with};
+use super::verdicts::{alone, assert_says, logs_with};
 use super::*;
 
 /// `times` lines, `step` seconds apart.
@@ -44,10 +44,10 @@ fn slowness_outweighs_the_warnings_that_cannot_have_caused_it() {
         standing("rejected connection (tls: first record does not look like a TLS handshake)"),
         vec![synced(0, 20.0, 1.1), synced(0, 30.0, 1.1)],
     ] {
-        assert_eq!(blamed(&night_with([slowness(0), warnings].concat())), "overload ash");
+        assert_eq!(blamed(&logs_with([slowness(0), warnings].concat())), "overload ash");
     }
     let syncs = every(100.0, 20.0, 6, |at| synced(0, at, 1.5));
-    assert_eq!(blamed(&night_with([slowness(0), syncs, skew()].concat())), "slow-disk ash");
+    assert_eq!(blamed(&logs_with([slowness(0), syncs, skew()].concat())), "slow-disk ash");
     let round_trips = every(100.0, 20.0, 6, |at| (0, at, format!("prober found high round-trip time {} 0.8s", IDS[1])));
     let form = |line: &Line| json(line).replace(" 0.8s\"", "\",\"rtt\":\"0.8s\"");
     assert_eq!(blamed(&explain(&files(&[founding(), slowness(0), round_trips].concat(), &form))), "slow-network");
@@ -57,14 +57,14 @@ fn slowness_outweighs_the_warnings_that_cannot_have_caused_it() {
 fn syncs_do_not_explain_a_far_longer_pause() {
     let with = |pause: f64| {
         let lines = vec![synced(0, 100.0, 2.1), synced(0, 103.0, 2.8), late(103.0, pause), waited(0, 103.0, 5.0)];
-        blamed(&night_with(lines))
+        blamed(&logs_with(lines))
     };
     assert_eq!((with(2.8).as_str(), with(16.0).as_str()), ("slow-disk ash", "overload ash"));
 }
 
 #[test]
 fn a_slow_follower_explains_only_the_election_that_it_overlaps() {
-    let with = |more: Vec<Line>| blamed(&night_with([more, deposed(100.0)].concat()));
+    let with = |more: Vec<Line>| blamed(&logs_with([more, deposed(100.0)].concat()));
     assert_eq!(with(vec![synced(1, 95.0, 1.1)]), "unknown ash");
     assert_eq!(with(vec![synced(1, 99.9, 1.1)]), "slow-disk birch");
     let defragmented = lines(&[(1, 93.0, "starting defragment"), (1, 95.5, "finished defragment")]);
@@ -76,21 +76,21 @@ fn a_slow_follower_explains_only_the_election_that_it_overlaps() {
 #[test]
 fn timeouts_alone_explain_no_election() {
     let timeout = lines(&[(1, 99.9, "timed out waiting for read index response")]);
-    assert_eq!(blamed(&night_with([timeout, deposed(100.0)].concat())), "unknown ash");
+    assert_eq!(blamed(&logs_with([timeout, deposed(100.0)].concat())), "unknown ash");
 }
 
 #[test]
 fn an_error_that_the_process_outlives_is_not_its_end() {
     let error = lines(&[(1, 60.0, "failed to find database snapshot file")]);
-    assert_says(&night_with([error.clone(), alive(90.0)].concat()), &["no fault was found"], &["birch is down"]);
+    assert_says(&logs_with([error.clone(), alive(90.0)].concat()), &["no fault was found"], &["birch is down"]);
     let fatal = |line: &Line| if line.1 == 60.0 { text(line).replace(" I | ", " C | ") } else { text(line) };
-    let logs = files(&[founding(), error.clone(), alive(90.0)].concat(), &fatal);
-    assert_eq!(blamed(&explain(&logs)), "corrupt-data birch");
+    let texts = files(&[founding(), error.clone(), alive(90.0)].concat(), &fatal);
+    assert_eq!(blamed(&explain(&texts)), "corrupt-data birch");
     // This line is the first of the next process.
     let restart = lines(&[(1, 90.5, "etcd Version: 3.4.1")]);
-    assert_eq!(blamed(&night_with([error, alive(90.0), restart].concat())), "corrupt-data birch");
+    assert_eq!(blamed(&logs_with([error, alive(90.0), restart].concat())), "corrupt-data birch");
     let mistyped = lines(&[(1, 60.0, "reject downgrade request: invalid downgrade target version")]);
-    assert_eq!(blamed(&night_with(mistyped)), "");
+    assert_eq!(blamed(&logs_with(mistyped)), "");
 }
 
 #[test]
@@ -101,14 +101,14 @@ fn an_old_blip_does_not_outweigh_an_outage() {
         lines(&[(2, 100.0, "accept4: too many open files")]),
         [lines(&[(2, 100.0, "deleted a user")]), tokens].concat(),
     ] {
-        assert_eq!(blamed(&night_with([blip, outage.clone()].concat())), "slow-disk ash");
+        assert_eq!(blamed(&logs_with([blip, outage.clone()].concat())), "slow-disk ash");
     }
 }
 
 #[test]
 fn a_large_read_is_blamed_only_if_its_size_explains_the_wait() {
     let (small, huge) = ("count:9 size:6000000", "count:9 size:1900000000");
-    let with = |result, more: Vec<Line>| night_with([vec![read(120.0, 45.0, result)], alive(110.0), more].concat());
+    let with = |result, more: Vec<Line>| logs_with([vec![read(120.0, 45.0, result)], alive(110.0), more].concat());
     assert_says(
         &with(small, Vec::new()),
         &["Cause unknown", "stall for at least 45 s: unexplained", "up to 6 MB"],
@@ -117,35 +117,35 @@ fn a_large_read_is_blamed_only_if_its_size_explains_the_wait() {
     assert_says(&with(huge, Vec::new()), &["Likely cause: expensive range", "waited for up to 45 s"], &[]);
     assert_eq!(blamed(&with(small, deposed(100.0))), "overload ash");
     let list = |size: &str, at, took| read(at, took, &format!("count:9 size:{size}000000"));
-    let verdict = |reads: Vec<Line>| blamed(&night_with([reads, alive(110.0)].concat()));
+    let verdict = |reads: Vec<Line>| blamed(&logs_with([reads, alive(110.0)].concat()));
     assert_eq!(verdict(vec![list("30", 120.0, 2.0)]), "overload ash");
     assert_eq!(verdict(vec![list("40", 120.0, 0.15)]), "");
     let piled_up = every(120.0, 0.01, 5, |at| list("30", at, 2.0));
     assert_eq!(verdict(piled_up.clone()), "large-reads ash");
     assert_eq!(verdict([vec![list("30", 100.0, 0.11)], piled_up].concat()), "overload ash");
     let lists = every(20.0, 30.0, 9, |at| read(at, 0.2, small));
-    assert_eq!(blamed(&night_with([lists, deposed(100.0)].concat())), "unknown ash");
+    assert_eq!(blamed(&logs_with([lists, deposed(100.0)].concat())), "unknown ash");
 }
 
 #[test]
 fn a_missing_file_is_no_wrong_configuration_once_the_member_has_served() {
     let error = "save snapshot error: open /d/member/snap/1.snap: no such file or directory";
     let form = |line: &Line| if line.2 == error { text(line).replace(" I | ", " C | ") } else { text(line) };
-    let night = explain(&files(&[founding(), alive(50.0), vec![(0, 60.0, error.to_owned())]].concat(), &form));
-    assert_says(&night, &["Cause unknown", "ash exited with an error", "1.snap"], &["refused to start"]);
+    let logs = explain(&files(&[founding(), alive(50.0), vec![(0, 60.0, error.to_owned())]].concat(), &form));
+    assert_says(&logs, &["Cause unknown", "ash exited with an error", "1.snap"], &["refused to start"]);
 }
 
 #[test]
 fn an_entry_that_cannot_be_decoded_proves_no_corruption() {
     let stop = lines(&[(0, 60.0, "received terminated signal, shutting down..."), (0, 61.0, "etcd Version: 3.7.1")]);
-    let mut logs = files(&[founding(), stop].concat(), &text);
-    logs[0] += "panic: unmarshal should never fail (proto: cannot parse invalid wire-format data)\n";
-    assert_says(&explain(&logs), &["could not decode", "another version"], &["data corruption"]);
+    let mut texts = files(&[founding(), stop].concat(), &text);
+    texts[0] += "panic: unmarshal should never fail (proto: cannot parse invalid wire-format data)\n";
+    assert_says(&explain(&texts), &["could not decode", "another version"], &["data corruption"]);
 }
 
 #[test]
 fn the_fields_of_a_line_outweigh_its_message() {
-    let with = |line: &str| super::mending::night_with(every(60.0, 1.0, 9, |at| (0, at, line.to_owned())));
+    let with = |line: &str| super::mending::logs_with(every(60.0, 1.0, 9, |at| (0, at, line.to_owned())));
     let mismatch =
         r#"request cluster ID mismatch|"local-member-cluster-id":"77aa77aa77aa77aa","remote-peer-cluster-id""#;
     assert_says(&with(&format!(r#"{mismatch}:"""#)), &["Cause unknown", "a proxy"], &["member of another cluster"]);
@@ -157,19 +157,19 @@ fn the_fields_of_a_line_outweigh_its_message() {
 #[test]
 fn failed_or_slow_requests_are_never_called_harmless() {
     let failed = every(100.0, 0.1, 90, |at| read(at, 0.45, "error:context deadline exceeded"));
-    assert_says(&night_with([failed, alive(300.0)].concat()), &["Cause unknown", "90 timeouts"], &["Not the cause"]);
+    assert_says(&logs_with([failed, alive(300.0)].concat()), &["Cause unknown", "90 timeouts"], &["Not the cause"]);
     let retries = every(100.5, 0.5, 13, |at| (1, at, "waiting for ReadIndex response took too long".to_owned()));
-    let night = night_with([vec![waited(1, 100.0, 0.12)], retries, alive(300.0)].concat());
-    assert_says(&night, &["1 slow-request warning (up to 120 ms) and 13 timeouts"], &["Not the cause"]);
+    let logs = logs_with([vec![waited(1, 100.0, 0.12)], retries, alive(300.0)].concat());
+    assert_says(&logs, &["1 slow-request warning (up to 120 ms) and 13 timeouts"], &["Not the cause"]);
 }
 
 #[test]
 fn clock_skew_is_not_excused_beside_a_refused_certificate() {
     let refused = every(100.0, 2.0, 30, |at| (0, at, "rejected connection (x509: now is before 2025)".to_owned()));
     let said = ["Likely cause: failed TLS", "Not judged, 12:00:30: The clock of cedar"];
-    assert_says(&night_with([skew(), refused.clone()].concat()), &said, &["Not the cause"]);
+    assert_says(&logs_with([skew(), refused.clone()].concat()), &said, &["Not the cause"]);
     let hours = lines(&[(2, 30.0, "the clock difference against peer $a is too high [2h0m0s > 1s]")]);
-    assert_says(&night_with([hours, refused].concat()), &["Likely cause: clock skew"], &["Not the cause"]);
+    assert_says(&logs_with([hours, refused].concat()), &["Likely cause: clock skew"], &["Not the cause"]);
 }
 
 #[test]
@@ -180,12 +180,12 @@ fn a_short_fault_does_not_explain_a_long_stall() {
         (2, 101.0, "raft.node: $c elected leader $a at term 2"),
     ]);
     let stall =
-        |times| blamed(&night_with([restart.clone(), every(104.0, 6.0, times, |at| waited(0, at, 6.1))].concat()));
+        |times| blamed(&logs_with([restart.clone(), every(104.0, 6.0, times, |at| waited(0, at, 6.1))].concat()));
     assert_eq!((stall(1), stall(20)), ("overload ash".to_owned(), "overload ash".to_owned()));
-    assert_eq!(blamed(&night_with(restart)), "out-of-memory cedar");
+    assert_eq!(blamed(&logs_with(restart)), "out-of-memory cedar");
     let killed = lines(&[(0, 100.0, "etcd.service: Main process exited, code=killed, status=9/KILL")]);
     let waits = every(106.5, 6.0, 20, |at| waited(1, at, 6.1));
-    assert_eq!(blamed(&night_with([killed, election(101.0, 3, 1, 2), waits].concat())), "overload birch");
+    assert_eq!(blamed(&logs_with([killed, election(101.0, 3, 1, 2), waits].concat())), "overload birch");
 }
 
 /// Each request for a vote arrives when the next one is sent, so it looks prompt unless its term is read.
@@ -200,7 +200,7 @@ fn a_vote_that_is_as_late_as_the_next_campaign_shows_a_slow_network() {
         ]
     };
     let rounds = (3..12).flat_map(|term| [round((1, 2), term), round((2, 1), term)]).flatten().collect();
-    assert_says(&night_with(rounds), &["Likely cause: high network latency", "took about 2.0 s"], &[]);
+    assert_says(&logs_with(rounds), &["Likely cause: high network latency", "took about 2.0 s"], &[]);
 }
 
 #[test]
@@ -216,16 +216,16 @@ fn many_lines_without_times_are_not_all_compared_with_each_other() {
 fn the_largest_term_after_a_start_breaks_no_rule() {
     let start =
         lines(&[(0, 49.0, "etcd Version: 3.4.1"), (0, 50.0, "$a became follower at term 18446744073709551615")]);
-    assert_says(&night_with(start), &["no line shows a violation"], &[]);
+    assert_says(&logs_with(start), &["no line shows a violation"], &[]);
 }
 
 #[test]
 fn refusals_end_when_authentication_is_disabled() {
     let refused = every(61.0, 0.1, 120, |at| (0, at, "invalid auth token".to_owned()));
     let log = [lines(&[(0, 60.0, "enabled authentication")]), refused].concat();
-    assert_says(&night_with(log.clone()), &["lately refused the"], &[]);
+    assert_says(&logs_with(log.clone()), &["lately refused the"], &[]);
     let disabled = lines(&[(0, 73.0, "disabled authentication")]);
-    assert_says(&night_with([log, disabled].concat()), &["failed authentication"], &["lately refused"]);
+    assert_says(&logs_with([log, disabled].concat()), &["failed authentication"], &["lately refused"]);
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn a_failed_handshake_gets_the_advice_for_its_error() {
         ("client certificate authentication failed", "--peer-cert-allowed-cn"),
     ] {
         let refused = every(60.0, 0.1, 121, |at| (0, at, format!("rejected connection ({error})")));
-        assert_says(&night_with(refused), &["12:01:00 to 12:01:12", advice], &["expiry"]);
+        assert_says(&logs_with(refused), &["12:01:00 to 12:01:12", advice], &["expiry"]);
     }
 }
 
@@ -258,8 +258,8 @@ fn a_forced_member_leads_alone_when_the_others_exit_as_removed() {
 #[test]
 fn a_removal_that_most_members_believe_and_none_has_logged_is_not_blamed() {
     let exits = [0, 1, 2].map(|member| (member, 60.0, "the member has been permanently removed from the cluster"));
-    let night = explain(&files(&[founding(), lines(&exits)].concat(), &text));
-    assert_says(&night, &["Cause unknown", "HTTP_PROXY"], &["Keep it stopped"]);
+    let logs = explain(&files(&[founding(), lines(&exits)].concat(), &text));
+    assert_says(&logs, &["Cause unknown", "HTTP_PROXY"], &["Keep it stopped"]);
 }
 
 #[test]
@@ -268,8 +268,8 @@ fn an_error_of_the_system_is_named_without_a_guess_at_its_reason() {
         ("cannot open database at /data/db (cannot allocate memory)", "a refused request for memory"),
         ("listen tcp 192.0.2.1:2380: bind: cannot assign requested address", "does not have that address"),
     ] {
-        let night = explain(&[format!("2024-05-06 12:00:00.000000 C | etcdmain: {error}")]);
-        assert_says(&night, &[said], &["OOM", "is killed"]);
+        let logs = explain(&[format!("2024-05-06 12:00:00.000000 C | etcdmain: {error}")]);
+        assert_says(&logs, &[said], &["OOM", "is killed"]);
     }
 }
 
@@ -283,13 +283,13 @@ fn restarted(start: &[(usize, f64, &str)]) -> Vec<Line> {
 fn a_member_that_looks_in_another_directory_has_lost_no_data() {
     let with = |directory| {
         let start = [(2, 62.1, directory), (2, 62.2, "starting member $c in cluster 77aa77aa77aa77aa")];
-        night_with([lines(&[(2, 0.1, "data dir = /old")]), restarted(&start), alive(90.0)].concat())
+        logs_with([lines(&[(2, 0.1, "data dir = /old")]), restarted(&start), alive(90.0)].concat())
     };
     assert_says(&with("data dir = /new"), &["another data directory", "was /old before"], &["member remove"]);
     assert_says(&with("data dir = /old/"), &["a missing WAL", "member remove"], &["another data directory"]);
     let broken = lines(&[(2, 0.1, "data dir = /old"), (2, 59.0, "walpb: crc mismatch")]);
     let start = restarted(&[(2, 62.1, "data dir = /new"), (2, 62.2, "starting member $c in cluster 77aa77aa77aa77aa")]);
-    assert_says(&night_with([broken, start, alive(90.0)].concat()), &[], &["was /old before"]);
+    assert_says(&logs_with([broken, start, alive(90.0)].concat()), &[], &["was /old before"]);
 }
 
 #[test]
@@ -299,7 +299,7 @@ fn a_member_that_founds_another_cluster_does_not_lead_this_one() {
         (2, 62.3, "$c became follower at term 1"),
         (2, 63.0, "$c became leader at term 2"),
     ];
-    assert_says(&night_with([restarted(&start), alive(90.0)].concat()), &["ash leads."], &["cedar leads"]);
+    assert_says(&logs_with([restarted(&start), alive(90.0)].concat()), &["ash leads."], &["cedar leads"]);
 }
 
 #[test]
@@ -315,16 +315,16 @@ fn a_restart_explains_the_warnings_just_after_it() {
 
 #[test]
 fn a_stack_dump_shows_the_signal_that_ended_a_member() {
-    let mut logs = files(&[founding(), alive(50.0)].concat(), &text);
-    logs[2] += "SIGQUIT: quit\nPC=0x4723a1 m=0 sigcode=0\n";
-    assert_says(&explain(&logs), &["cedar was killed", "SIGQUIT"], &["without a log line"]);
+    let mut texts = files(&[founding(), alive(50.0)].concat(), &text);
+    texts[2] += "SIGQUIT: quit\nPC=0x4723a1 m=0 sigcode=0\n";
+    assert_says(&explain(&texts), &["cedar was killed", "SIGQUIT"], &["without a log line"]);
 }
 
 #[test]
 fn a_start_under_a_wrong_name_is_no_further_member() {
     let start = [(2, 62.1, "name = host7"), (2, 62.2, "couldn't find local name \"host7\" in the initial cluster")];
-    let night = night_with([restarted(&start), alive(61.0)].concat());
-    assert_eq!((blamed(&night), night.members.len()), ("bad-configuration cedar".to_owned(), 3));
+    let logs = logs_with([restarted(&start), alive(61.0)].concat());
+    assert_eq!((blamed(&logs), logs.members.len()), ("bad-configuration cedar".to_owned(), 3));
 }
 
 #[test]
@@ -336,7 +336,7 @@ fn members_that_start_as_another_cluster_are_not_just_stopped() {
             (at, 62.2, "restarting member 8e9e05c52164694d in cluster cdf818194e3a8c32".to_owned()),
         ]
     };
-    assert_says(&night_with((0..3).flat_map(anew).collect()), &["a restart as another cluster"], &["are stopped"]);
+    assert_says(&logs_with((0..3).flat_map(anew).collect()), &["a restart as another cluster"], &["are stopped"]);
 }
 
 #[test]
@@ -344,7 +344,7 @@ fn refused_connections_are_no_partition() {
     let with = |error: &str| {
         let probe = format!("health check for peer {} could not connect: dial tcp: {error}", IDS[2]);
         let probes = [0, 1].map(|by| every(61.0, 5.0, 4, |at| (by, at, probe.clone()))).concat();
-        night_with([alone(2, 60.0), probes, alive(70.0), alive(90.0)].concat())
+        logs_with([alone(2, 60.0), probes, alive(70.0), alive(90.0)].concat())
     };
     assert_says(&with("i/o timeout"), &["a network partition"], &[]);
     assert_says(&with("connection refused"), &["--listen-peer-urls"], &["a network partition"]);
@@ -354,9 +354,9 @@ fn refused_connections_are_no_partition() {
 fn a_panic_after_a_defragmentation_without_room_is_a_full_disk() {
     let with = |error: &str| {
         let failed = vec![(2, 55.0, format!("failed to defragment the storage backend (write db.tmp.1: {error})"))];
-        let mut logs = files(&[founding(), alive(50.0), failed].concat(), &text);
-        logs[2] += "panic: runtime error: invalid memory address or nil pointer dereference\n";
-        explain(&logs)
+        let mut texts = files(&[founding(), alive(50.0), failed].concat(), &text);
+        texts[2] += "panic: runtime error: invalid memory address or nil pointer dereference\n";
+        explain(&texts)
     };
     assert_says(
         &with("no space left on device"),
@@ -384,6 +384,6 @@ fn a_crashed_leader_is_gone_when_its_streams_close_and_its_new_election_is_unpla
         (0, 60.5, "etcd Version: 3.4.1"),
         (0, 60.6, "restarting member $a in cluster 77aa77aa77aa77aa"),
     ]);
-    let night = night_with([crash, election(61.5, 3, 0, 1), alive(90.0)].concat());
-    assert_says(&night, &["1 unplanned", "12:01:00 ash is gone"], &["12:00:55 ash is gone"]);
+    let logs = logs_with([crash, election(61.5, 3, 0, 1), alive(90.0)].concat());
+    assert_says(&logs, &["1 unplanned", "12:01:00 ash is gone"], &["12:00:55 ash is gone"]);
 }

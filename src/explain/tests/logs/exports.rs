@@ -19,7 +19,7 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// The incident, with so many lines before it that no export fits into 16 KiB.
-fn long_night() -> Vec<Line> {
+fn long_log() -> Vec<Line> {
     let filler = (0..200).map(|at| (at % 3, 2.0 + at as f64 / 4.0, format!("compacted raft log at {at}")));
     let mut all = [slow_disk(), filler.collect()].concat();
     all.sort_by(|one, other| one.1.total_cmp(&other.1));
@@ -67,7 +67,7 @@ fn records_are_read_one_a_line_and_as_one_array() {
         ),
     ];
     for (name, form) in forms {
-        let records = Vec::from_iter(long_night().iter().map(|line| form(line, NAMES[line.0])));
+        let records = Vec::from_iter(long_log().iter().map(|line| form(line, NAMES[line.0])));
         let newest_first = Vec::from_iter(records.iter().rev());
         let hits = Vec::from_iter(records.iter().map(|record| json!({"_id": "x", "_source": record})));
         for (layout, file) in [
@@ -84,16 +84,16 @@ fn records_are_read_one_a_line_and_as_one_array() {
 
 #[test]
 fn responses_of_queries_are_read() {
-    let night = long_night();
+    let logs = long_log();
     let stream = |member: usize| {
-        let own = night.iter().filter(|line| line.0 == member).rev();
+        let own = logs.iter().filter(|line| line.0 == member).rev();
         let values = Vec::from_iter(own.map(|line| json!([format!("{}000000", millis(line)), json(line)])));
         json!({"stream": {"pod": NAMES[member]}, "values": values})
     };
     let loki = json!({"status": "success", "data": {"resultType": "streams", "result": ([0, 1, 2].map(stream))}});
     assert_slow_disk(&explain(&[loki.to_string()]), "Loki");
     let row = |line: &Line| json!([{"field": "@logStream", "value": NAMES[line.0]}, {"field": "@message", "value": json(line)}]);
-    let insights = json!({"results": Vec::from_iter(night.iter().map(row)), "status": "Complete"}).to_string();
+    let insights = json!({"results": Vec::from_iter(logs.iter().map(row)), "status": "Complete"}).to_string();
     assert_slow_disk(&explain(&[&insights]), "CloudWatch");
     assert_slow_disk(&explain(&[format!("```json\n{insights}\n```\n")]), "fenced");
     let cut = explain(&[&insights[..insights.len() - 60]]);
@@ -128,18 +128,18 @@ fn a_table_is_read_by_its_header() {
         };
         let file =
             format!("{title}{}\r\n{}", ["Id", "Time", "Pod", "Message"].join(separator), log(&slow_disk(), &row));
-        let night = explain(&[&file]);
-        assert_slow_disk(&night, separator);
+        let logs = explain(&[&file]);
+        assert_slow_disk(&logs, separator);
         let line = 1 + file.lines().position(|line| line.contains("3.25s")).unwrap();
-        assert!(words(&night).contains(&format!("file0.log:{line} 12:01:02 sync")), "{}", words(&night));
+        assert!(words(&logs).contains(&format!("file0.log:{line} 12:01:02 sync")), "{}", words(&logs));
     }
 }
 
 #[test]
 fn a_bundle_is_unpacked_and_its_other_programs_are_no_members() {
-    let logs = files(&slow_disk(), &json);
+    let texts = files(&slow_disk(), &json);
     let path = |at: usize| format!("b/namespaces/etcd/pods/{}/etcd/etcd/logs/current.log.gz", NAMES[at]);
-    let mut entries = Vec::from_iter((0..3).map(|at| (path(at), gzip(logs[at].as_bytes()))));
+    let mut entries = Vec::from_iter((0..3).map(|at| (path(at), gzip(texts[at].as_bytes()))));
     let client = r#"{"level":"warn","ts":"2024-05-06T12:01:00Z","caller":"app/main.go:1","msg":"etcdserver: request timed out"}"#;
     entries.push(("b/app.log".to_owned(), client.into()));
     entries.push(("b/notes.txt".to_owned(), b"we saw apply request took too long again".into()));
@@ -150,8 +150,8 @@ fn a_bundle_is_unpacked_and_its_other_programs_are_no_members() {
         header.set_size(bytes.len() as u64);
         bundle.append_data(&mut header, path, &bytes[..]).unwrap();
     }
-    let night = explain(&[gzip(&bundle.into_inner().unwrap())]);
-    let members = night.members.iter().filter(|member| member.standing == quorate_explain::Standing::Member);
+    let logs = explain(&[gzip(&bundle.into_inner().unwrap())]);
+    let members = logs.members.iter().filter(|member| member.standing == quorate_explain::Standing::Member);
     assert_eq!(Vec::from_iter(members.map(|member| &member.name)), NAMES);
-    assert_eq!(blamed(&night), "slow-disk ash");
+    assert_eq!(blamed(&logs), "slow-disk ash");
 }

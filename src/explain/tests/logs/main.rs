@@ -13,7 +13,7 @@ use std::io::{Read, Write as _};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use quorate_explain::{Cause, Error, Night, Reader, SECOND};
+use quorate_explain::{Cause, ClusterLogs, Error, Reader, SECOND};
 
 const IDS: [&str; 3] = ["a1a1a1a1a1a1a1a1", "b2b2b2b2b2b2b2b2", "c3c3c3c3c3c3c3c3"];
 const NAMES: [&str; 3] = ["ash", "birch", "cedar"];
@@ -101,7 +101,7 @@ fn files(lines: &[Line], form: &dyn Fn(&Line) -> String) -> Vec<String> {
     (0..3).map(|member| log(lines.iter().filter(|line| line.0 == member), form)).collect()
 }
 
-fn try_explain(files: &[impl AsRef<[u8]>]) -> Result<Night, Error> {
+fn try_explain(files: &[impl AsRef<[u8]>]) -> Result<ClusterLogs, Error> {
     let mut reader = Reader::default();
     for (number, file) in files.iter().enumerate() {
         reader.read(&format!("file{number}.log"), &mut file.as_ref());
@@ -109,30 +109,30 @@ fn try_explain(files: &[impl AsRef<[u8]>]) -> Result<Night, Error> {
     reader.explain(None)
 }
 
-fn explain(files: &[impl AsRef<[u8]>]) -> Night {
-    let night = try_explain(files).unwrap();
-    let text = night.text(false);
+fn explain(files: &[impl AsRef<[u8]>]) -> ClusterLogs {
+    let logs = try_explain(files).unwrap();
+    let text = logs.text(false);
     assert!(text.lines().all(|line| line.chars().count() <= 80) && text.lines().count() <= 66, "{text}");
-    night
+    logs
 }
 
 /// The name of the cause, and those of its members.
-fn blamed(night: &Night) -> String {
-    let Some(cause) = night.cause() else { return String::new() };
-    cause.members.iter().fold(cause.cause.name().to_owned(), |text, &member| text + " " + &night.members[member].name)
+fn blamed(logs: &ClusterLogs) -> String {
+    let Some(cause) = logs.cause() else { return String::new() };
+    cause.members.iter().fold(cause.cause.name().to_owned(), |text, &member| text + " " + &logs.members[member].name)
 }
 
-fn words(night: &Night) -> String {
-    night.text(true).split_whitespace().collect::<Vec<_>>().join(" ")
+fn words(logs: &ClusterLogs) -> String {
+    logs.text(true).split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 #[track_caller]
-fn assert_slow_disk(night: &Night, form: &str) {
-    let terms: Vec<_> = night.elections.iter().map(|election| (election.term, election.leader)).collect();
-    let found = (blamed(night), night.members.len(), terms, night.cause().map(|cause| (cause.elections, cause.amount)));
+fn assert_slow_disk(logs: &ClusterLogs, form: &str) {
+    let terms: Vec<_> = logs.elections.iter().map(|election| (election.term, election.leader)).collect();
+    let found = (blamed(logs), logs.members.len(), terms, logs.cause().map(|cause| (cause.elections, cause.amount)));
     let wanted = ("slow-disk ash".to_owned(), 3, vec![(2, 0), (3, 1)], Some((1, 2_375_000)));
-    assert_eq!(found, wanted, "{form}\n{}", night.text(true));
-    assert!((SECOND..2 * SECOND).contains(&night.leaderless()), "{form}\n{}", night.text(true));
+    assert_eq!(found, wanted, "{form}\n{}", logs.text(true));
+    assert!((SECOND..2 * SECOND).contains(&logs.leaderless()), "{form}\n{}", logs.text(true));
 }
 
 #[test]
@@ -234,12 +234,12 @@ fn files_may_be_packed_rotated_doubled_reversed_or_cut_off() {
 
 #[test]
 fn a_warning_that_caused_nothing_is_not_blamed() {
-    let night = explain(&files(&slow_disk(), &text));
+    let logs = explain(&files(&slow_disk(), &text));
     assert_eq!(
-        Vec::from_iter(night.verdict.harmless.iter().map(|finding| night.troubles[finding.worst].cause)),
+        Vec::from_iter(logs.verdict.harmless.iter().map(|finding| logs.troubles[finding.worst].cause)),
         [Cause::ClockDrift]
     );
-    let json: serde_json::Value = serde_json::from_str(&night.json()).unwrap();
+    let json: serde_json::Value = serde_json::from_str(&logs.json()).unwrap();
     let proof = json["cause"]["evidence"]
         .as_array()
         .unwrap()
@@ -281,9 +281,9 @@ fn one_log_tells_a_stopped_leader_from_a_killed_one() {
 fn a_clock_that_was_set_back_is_told_and_corrected() {
     let form =
         |line: &Line| json(&(line.0, line.1 - if line.0 == 0 && line.1 > 30.0 { 3600.0 } else { 0.0 }, line.2.clone()));
-    let night = explain(&files(&slow_disk(), &form));
-    assert!(words(&night).contains("The clock of ash was set back"), "{}", words(&night));
-    assert_eq!(blamed(&night), "slow-disk ash");
+    let logs = explain(&files(&slow_disk(), &form));
+    assert!(words(&logs).contains("The clock of ash was set back"), "{}", words(&logs));
+    assert_eq!(blamed(&logs), "slow-disk ash");
 }
 
 #[test]
@@ -370,9 +370,9 @@ fn short_excerpts_of_one_member_get_a_verdict() {
             "overload",
         ),
     ] {
-        let night = explain(&[&lines(&[(0, 0.0, excerpt)])[0].2]);
-        assert_eq!(night.cause().map(|cause| cause.cause.name()), Some(cause), "{excerpt}\n{}", night.text(true));
-        assert!(!night.cause().unwrap().proofs.is_empty(), "{excerpt}");
+        let logs = explain(&[&lines(&[(0, 0.0, excerpt)])[0].2]);
+        assert_eq!(logs.cause().map(|cause| cause.cause.name()), Some(cause), "{excerpt}\n{}", logs.text(true));
+        assert!(!logs.cause().unwrap().proofs.is_empty(), "{excerpt}");
     }
 }
 
@@ -393,9 +393,9 @@ fn what_is_no_log_gets_a_clear_sentence() {
 fn of_two_clusters_one_is_explained_and_the_other_is_named() {
     let other = files(&founding(), &|line| text(line).replace("a1", "d4").replace("b2", "e5").replace("77aa", "88bb"));
     let heap = [files(&slow_disk(), &text), other[..2].to_vec()].concat();
-    let night = explain(&heap);
-    assert_slow_disk(&night, "two clusters");
-    assert!(words(&night).contains("another cluster, 88bb88bb88bb88bb"), "{}", words(&night));
+    let logs = explain(&heap);
+    assert_slow_disk(&logs, "two clusters");
+    assert!(words(&logs).contains("another cluster, 88bb88bb88bb88bb"), "{}", words(&logs));
     let mut reader = Reader::default();
     heap.iter().for_each(|file| reader.read("etcd.log", &mut file.as_bytes()));
     assert_eq!(blamed(&reader.explain(Some(0x88bb_88bb_88bb_88bb)).unwrap()), "");
@@ -422,9 +422,9 @@ fn control_characters_are_escaped_and_anonymous_lines_have_no_names() {
         r#"{{"level":"warn","ts":1714996800,"caller":"rafthttp/a.go:1","msg":"prober detected unhealthy status","remote-peer-id":"{}","error":"{error}"}}"#,
         IDS[1]
     );
-    let night = explain(&[line]);
-    assert!(!night.text(true).contains(['\x1b', '\x07', '\u{202e}']) && night.text(true).contains("example.org"));
-    let anonymous = night.anonymous_line(night.cause().unwrap().proofs[0], &|_| "m2".to_owned());
+    let logs = explain(&[line]);
+    assert!(!logs.text(true).contains(['\x1b', '\x07', '\u{202e}']) && logs.text(true).contains("example.org"));
+    let anonymous = logs.anonymous_line(logs.cause().unwrap().proofs[0], &|_| "m2".to_owned());
     assert!(
         anonymous.starts_with("prober detected unhealthy status remote-peer-id=m2 error=dial tcp …"),
         "{anonymous}"

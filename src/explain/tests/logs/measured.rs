@@ -1,6 +1,6 @@
 //! Each interval of harm gets the cause that Quorate's members have measured, or none.
 
-use super::mending::night_with;
+use super::mending::logs_with;
 use super::stalls::alive;
 use super::verdicts::assert_says;
 use super::*;
@@ -26,8 +26,8 @@ fn pause(until: f64) -> Vec<Line> {
 }
 
 /// The kind of the cause of each interval.
-fn causes(night: &Night) -> Vec<String> {
-    let json: serde_json::Value = serde_json::from_str(&night.json()).unwrap();
+fn causes(logs: &ClusterLogs) -> Vec<String> {
+    let json: serde_json::Value = serde_json::from_str(&logs.json()).unwrap();
     let kind = |harm: &serde_json::Value| harm["cause"]["kind"].as_str().unwrap_or("unexplained").to_owned();
     json["harm"].as_array().unwrap().iter().map(kind).collect()
 }
@@ -43,8 +43,8 @@ fn a_measured_delay_is_the_cause_of_the_stall_in_its_time() {
         ([unheard.clone(), deaf, stall(68.0, 8.0)].concat(), "partition"),
         ([unheard, stall(68.0, 8.0)].concat(), "one-way-link"),
     ] {
-        let night = night_with([lines, alive(90.0)].concat());
-        assert_eq!((blamed(&night), causes(&night)), (format!("{cause} ash"), vec![cause.to_owned()]));
+        let logs = logs_with([lines, alive(90.0)].concat());
+        assert_eq!((blamed(&logs), causes(&logs)), (format!("{cause} ash"), vec![cause.to_owned()]));
     }
 }
 
@@ -57,19 +57,19 @@ fn a_later_pause_is_not_blamed_for_a_black_hole() {
         (member, 60.0 + 5.1 * f64::from(step), message)
     };
     let streams = (1..=5).flat_map(|step| [lost(1, step), lost(2, step)]).collect();
-    let night = night_with([streams, stall(86.0, 26.0), pause(113.0), alive(130.0)].concat());
-    assert_eq!(blamed(&night), "partition ash");
-    assert_eq!(causes(&night), ["partition", "frozen-member"]);
-    assert_says(&night, &["stall for 26 s: connections that open and then stall", "Check the MTU"], &[]);
+    let logs = logs_with([streams, stall(86.0, 26.0), pause(113.0), alive(130.0)].concat());
+    assert_eq!(blamed(&logs), "partition ash");
+    assert_eq!(causes(&logs), ["partition", "frozen-member"]);
+    assert_says(&logs, &["stall for 26 s: connections that open and then stall", "Check the MTU"], &[]);
 }
 
 #[test]
 fn a_stall_without_evidence_is_unexplained() {
-    let night = night_with([stall(80.0, 20.0), alive(130.0)].concat());
-    assert_says(&night, &["stall for 20 s: unexplained", "Cause unknown"], &["Likely cause"]);
-    let night = night_with([stall(80.0, 20.0), pause(113.0), alive(130.0)].concat());
-    assert_eq!(causes(&night), ["unexplained", "frozen-member"]);
-    assert_says(&night, &["Cause unknown"], &["Likely cause"]);
+    let logs = logs_with([stall(80.0, 20.0), alive(130.0)].concat());
+    assert_says(&logs, &["stall for 20 s: unexplained", "Cause unknown"], &["Likely cause"]);
+    let logs = logs_with([stall(80.0, 20.0), pause(113.0), alive(130.0)].concat());
+    assert_eq!(causes(&logs), ["unexplained", "frozen-member"]);
+    assert_says(&logs, &["Cause unknown"], &["Likely cause"]);
 }
 
 /// The logs of a pause of ash, whose clock is off by `before` until second 50, and by `after` from then on. It notices that
@@ -99,9 +99,9 @@ fn stepped_logs(before: f64, after: f64) -> Vec<String> {
 fn a_step_of_a_clock_is_undone_whether_it_makes_the_clock_right_or_wrong() {
     for off in [7200.0, 20.0, 3.0, -3.0, -40.0] {
         for (before, after) in [(off, 0.0), (0.0, off)] {
-            let night = explain(&stepped_logs(before, after));
-            assert_eq!(blamed(&night), "frozen-member ash", "from {before} to {after}\n{}", night.text(true));
-            assert_says(&night, &["The clock of ash was set", "a frozen member (12:01:50 to 12:01:53)"], &[]);
+            let logs = explain(&stepped_logs(before, after));
+            assert_eq!(blamed(&logs), "frozen-member ash", "from {before} to {after}\n{}", logs.text(true));
+            assert_says(&logs, &["The clock of ash was set", "a frozen member (12:01:50 to 12:01:53)"], &[]);
         }
     }
 }
@@ -110,5 +110,5 @@ fn a_step_of_a_clock_is_undone_whether_it_makes_the_clock_right_or_wrong() {
 fn a_short_partition_is_not_asymmetric_because_one_side_reconnects_later() {
     let unheard = Vec::from([1, 2].map(|member| silence(0, member, 65.4, 5.4)));
     let deaf = Vec::from([1, 2].map(|member| silence(member, 0, 63.5, 3.5)));
-    assert_eq!(blamed(&night_with([unheard, deaf, stall(65.4, 5.4), alive(90.0)].concat())), "partition ash");
+    assert_eq!(blamed(&logs_with([unheard, deaf, stall(65.4, 5.4), alive(90.0)].concat())), "partition ash");
 }

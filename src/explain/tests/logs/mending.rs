@@ -5,7 +5,7 @@ use super::*;
 const NEW: &str = "d4d4d4d4d4d4d4d4";
 
 /// Each message may be followed by more fields, after a `|`.
-pub fn night_with(more: Vec<Line>) -> Night {
+pub fn logs_with(more: Vec<Line>) -> ClusterLogs {
     let form = |line: &Line| match line.2.split_once('|') {
         Some((message, fields)) => json(&(line.0, line.1, message.to_owned())).replace('}', &format!(",{fields}}}")),
         None => json(line),
@@ -30,28 +30,28 @@ fn repair(second: f64) -> Vec<Line> {
     [steps, boot(second + 0.7)].concat()
 }
 
-fn assert_told(night: &Night, cause: Cause, is_over: bool, text: &str) {
-    let (trouble, words) = (night.cause().unwrap(), words(night));
+fn assert_told(logs: &ClusterLogs, cause: Cause, is_over: bool, text: &str) {
+    let (trouble, words) = (logs.cause().unwrap(), words(logs));
     assert_eq!((trouble.cause, trouble.is_over), (cause, is_over), "{words}");
-    assert!(blamed(night).contains("cedar") && words.contains(text) && !words.contains("member remove"), "{words}");
+    assert!(blamed(logs).contains("cedar") && words.contains(text) && !words.contains("member remove"), "{words}");
 }
 
 #[test]
 fn repairs_are_named_and_are_no_restart_loop() {
-    let night = night_with([60.0, 120.0, 180.0, 240.0].map(repair).concat());
-    assert_told(&night, Cause::CorruptData, true, "It repaired itself from a majority in 4");
-    assert!(night.troubles.iter().all(|trouble| trouble.cause == Cause::CorruptData), "{}", words(&night));
+    let logs = logs_with([60.0, 120.0, 180.0, 240.0].map(repair).concat());
+    assert_told(&logs, Cause::CorruptData, true, "It repaired itself from a majority in 4");
+    assert!(logs.troubles.iter().all(|trouble| trouble.cause == Cause::CorruptData), "{}", words(&logs));
 }
 
 #[test]
 fn a_repair_without_an_end_is_told_as_far_as_it_got() {
     let until = |second: f64| Vec::from_iter(repair(60.0).into_iter().filter(|line| line.1 <= second));
-    assert_told(&night_with(until(60.0)), Cause::CorruptData, false, "no repair has begun");
-    assert_told(&night_with(until(62.0)), Cause::CorruptData, false, "It is repairing itself");
+    assert_told(&logs_with(until(60.0)), Cause::CorruptData, false, "no repair has begun");
+    assert_told(&logs_with(until(62.0)), Cause::CorruptData, false, "It is repairing itself");
     let waits = lines(&[(2, 66.0, "waiting for a majority of the cluster, or for all founders")]);
-    assert_told(&night_with([until(62.0), waits].concat()), Cause::CorruptData, false, "It waits for a majority");
+    assert_told(&logs_with([until(62.0), waits].concat()), Cause::CorruptData, false, "It waits for a majority");
     let gives_up = lines(&[(2, 91.0, "this member cannot mend itself")]);
-    let words = words(&night_with([until(62.0), gives_up].concat()));
+    let words = words(&logs_with([until(62.0), gives_up].concat()));
     assert!(words.contains("It cannot repair itself") && words.contains("member remove c3c3"), "{words}");
 }
 
@@ -65,12 +65,12 @@ fn a_replacement_is_named_with_the_new_id() {
         (2, 61.3, &format!("starting member {NEW} in cluster 77aa77aa77aa77aa")),
         (2, 62.0, "this learner has the data, and is a voter now"),
     ]);
-    let night = night_with([boot(60.0), replaced].concat());
-    assert_told(&night, Cause::WipedMember, true, &format!("the new member {NEW}, which votes again"));
+    let logs = logs_with([boot(60.0), replaced].concat());
+    assert_told(&logs, Cause::WipedMember, true, &format!("the new member {NEW}, which votes again"));
 }
 
 #[test]
 fn waiting_for_the_founders_is_no_trouble_once_they_came() {
     let waits = lines(&[(2, 0.15, "waiting for a majority of the cluster, or for all founders")]);
-    assert_eq!(blamed(&night_with(waits)), "");
+    assert_eq!(blamed(&logs_with(waits)), "");
 }

@@ -2,15 +2,15 @@
 
 use super::*;
 
-pub fn night_with(more: Vec<Line>) -> Night {
+pub fn logs_with(more: Vec<Line>) -> ClusterLogs {
     explain(&files(&[founding(), more].concat(), &text))
 }
 
 #[track_caller]
-pub fn assert_says(night: &Night, said: &[&str], unsaid: &[&str]) {
-    let words = words(night);
+pub fn assert_says(logs: &ClusterLogs, said: &[&str], unsaid: &[&str]) {
+    let words = words(logs);
     let is_right = said.iter().all(|part| words.contains(part)) && !unsaid.iter().any(|part| words.contains(part));
-    assert!(is_right, "wanted {said:?} and not {unsaid:?} in\n{}", night.text(true));
+    assert!(is_right, "wanted {said:?} and not {unsaid:?} in\n{}", logs.text(true));
 }
 
 /// `member` campaigns in vain for some seconds.
@@ -43,19 +43,19 @@ fn week() -> Vec<String> {
 
 #[test]
 fn an_old_incident_does_not_hide_that_the_cluster_is_down() {
-    let night = explain(&week());
+    let logs = explain(&week());
     assert!(
-        night.text(false).starts_with("At the end of the logs the cluster is DOWN. ash and birch are down."),
+        logs.text(false).starts_with("At the end of the logs the cluster is DOWN. ash and birch are down."),
         "{}",
-        words(&night)
+        words(&logs)
     );
-    let causes = Vec::from_iter(night.incidents.iter().map(|incident| night.troubles[incident.cause.worst].cause));
+    let causes = Vec::from_iter(logs.incidents.iter().map(|incident| logs.troubles[incident.cause.worst].cause));
     assert_eq!(
-        (blamed(&night), causes),
+        (blamed(&logs), causes),
         ("lost-majority ash birch".to_owned(), vec![Cause::LostMajority, Cause::QuotaFull])
     );
-    assert_says(&night, &["start cedar with --force-new-cluster", "Earlier: an exceeded space quota"], &[]);
-    assert!(night.page().summary.contains("What to do: Bring ash and birch back"), "{}", night.page().summary);
+    assert_says(&logs, &["start cedar with --force-new-cluster", "Earlier: an exceeded space quota"], &[]);
+    assert!(logs.page().summary.contains("What to do: Bring ash and birch back"), "{}", logs.page().summary);
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn since_and_until_choose_an_incident() {
         let mut reader = Reader::default();
         reader.limit(since.parse().ok(), until.parse().ok());
         week().iter().for_each(|file| reader.read("etcd.log", &mut file.as_bytes()));
-        reader.explain(None).map(|night| (blamed(&night), night.incidents.len())).map_err(|error| error.to_string())
+        reader.explain(None).map(|logs| (blamed(&logs), logs.incidents.len())).map_err(|error| error.to_string())
     };
     for since in ["2h", "1d", "14:00", "2024-05-12", "2024-05-12T16:00:00+02:00", "May 12 14:00"] {
         assert_eq!(within(since, ""), Ok(("lost-majority ash birch".to_owned(), 1)), "{since}");
@@ -83,9 +83,9 @@ fn a_name_that_does_not_resolve_is_no_cut_network() {
         (2, 60.0 + 5.0 * f64::from(at), format!("health check for peer {} could not connect: {error}", IDS[1]))
     });
     let others = [0, 1].map(|at| (at, 90.0, "compacted raft log at 9".to_owned()));
-    let night = night_with([probes.collect(), others.to_vec(), alone(2, 60.0)].concat());
+    let logs = logs_with([probes.collect(), others.to_vec(), alone(2, 60.0)].concat());
     assert_says(
-        &night,
+        &logs,
         &["Likely cause: a DNS failure", "the DNS server 192.0.2.10:53 gives no response"],
         &["partitioned from ash and birch"],
     );
@@ -94,13 +94,13 @@ fn a_name_that_does_not_resolve_is_no_cut_network() {
         let error = format!("dial tcp: lookup {}.etcd.svc on 192.0.2.10:53: no such host", NAMES[about]);
         (by, 60.0 + 5.0 * f64::from(at), format!("health check for peer {} could not connect: {error}", IDS[about]))
     };
-    let night = night_with(
+    let logs = logs_with(
         (0..6)
             .flat_map(|at| [probe(0, 2, at), probe(1, 2, at), (2, 60.0 + f64::from(at) * 5.0, "compacted".to_owned())])
             .collect(),
     );
-    assert_eq!(blamed(&night), "unresolved-name cedar");
-    assert_says(&night, &["The name cedar.etcd.svc does not resolve"], &["firewall"]);
+    assert_eq!(blamed(&logs), "unresolved-name cedar");
+    assert_says(&logs, &["The name cedar.etcd.svc does not resolve"], &["firewall"]);
 }
 
 #[test]
@@ -108,22 +108,22 @@ fn a_member_that_is_stopped_after_each_start_is_an_incident() {
     let life =
         |at: f64| [start(2, at, 2), lines(&[(2, at + 8.0, "received terminated signal, shutting down...")])].concat();
     let stop = lines(&[(2, 50.0, "received terminated signal, shutting down...")]);
-    let night = night_with([stop.clone(), life(60.0), life(90.0), life(150.0)].concat());
-    assert_eq!(blamed(&night), "restart-loop cedar");
-    assert_says(&night, &["kubelet", "cedar is stopped"], &["no fault was found"]);
-    assert_eq!(blamed(&night_with([stop, start(2, 55.0, 2)].concat())), "");
+    let logs = logs_with([stop.clone(), life(60.0), life(90.0), life(150.0)].concat());
+    assert_eq!(blamed(&logs), "restart-loop cedar");
+    assert_says(&logs, &["kubelet", "cedar is stopped"], &["no fault was found"]);
+    assert_eq!(blamed(&logs_with([stop, start(2, 55.0, 2)].concat())), "");
 }
 
 #[test]
 fn starts_that_die_of_a_flag_get_no_forced_cluster() {
     let stops = [0, 1].map(|at| (at, 60.0, "received terminated signal, shutting down...".to_owned()));
-    let mut logs = files(&[founding(), stops.to_vec(), alone(2, 61.0)].concat(), &text);
-    logs[..2]
+    let mut texts = files(&[founding(), stops.to_vec(), alone(2, 61.0)].concat(), &text);
+    texts[..2]
         .iter_mut()
         .for_each(|log| *log += &"flag provided but not defined: -enable-v2\nUsage:\n\n  etcd [flags]\n".repeat(3));
-    let night = explain(&logs);
-    assert_eq!(blamed(&night), "bad-configuration ash");
-    assert_says(&night, &["is DOWN", "no flag --enable-v2"], &["force-new-cluster"]);
+    let logs = explain(&texts);
+    assert_eq!(blamed(&logs), "bad-configuration ash");
+    assert_says(&logs, &["is DOWN", "no flag --enable-v2"], &["force-new-cluster"]);
 }
 
 #[test]
@@ -134,23 +134,24 @@ fn a_start_that_dies_of_a_value_names_the_flag() {
         "flag needs an argument: -size",
     ] {
         let stop = lines(&[(0, 60.0, "received terminated signal, shutting down...")]);
-        let mut logs = files(&[founding(), stop].concat(), &text);
-        logs[0] += &format!("{error}\nUsage:\n");
-        assert_says(&explain(&logs), &["--size has no valid value", error], &[]);
+        let mut texts = files(&[founding(), stop].concat(), &text);
+        texts[0] += &format!("{error}\nUsage:\n");
+        assert_says(&explain(&texts), &["--size has no valid value", error], &[]);
     }
 }
 
 #[test]
 fn an_exit_shows_its_last_lines_and_no_guess() {
-    let mut logs = files(&[founding(), start(2, 60.0, 2), lines(&[(2, 61.0, "polishing the widget")])].concat(), &text);
-    let before = logs[2].clone();
+    let mut texts =
+        files(&[founding(), start(2, 60.0, 2), lines(&[(2, 61.0, "polishing the widget")])].concat(), &text);
+    let before = texts[2].clone();
     let stack = "panic: runtime error: index out of range [3]\n\ngoroutine 1 [running]:\ngo.etcd.io/etcd/server/v3/lease.(*lessor).Grant(0x0)\n";
-    logs[2] += stack;
+    texts[2] += stack;
     let said = ["cedar panicked in lease.(*lessor).Grant", "polishing the widget"];
-    assert_says(&explain(&logs), &said, &["flags"]);
+    assert_says(&explain(&texts), &said, &["flags"]);
     assert_eq!(explain(&[stack]).cause().unwrap().cause, Cause::Panic);
-    logs[2] = before + "2024-05-06 12:01:02.000000 C | etcdmain: the widget is crooked\n";
-    assert_says(&explain(&logs), &["Cause unknown", "the widget is crooked"], &["flags", "Likely"]);
+    texts[2] = before + "2024-05-06 12:01:02.000000 C | etcdmain: the widget is crooked\n";
+    assert_says(&explain(&texts), &["Cause unknown", "the widget is crooked"], &["flags", "Likely"]);
 }
 
 #[test]
@@ -161,10 +162,10 @@ fn the_kernel_tells_of_a_member_and_is_none() {
         "May  6 12:05:00 birch kernel: etcd invoked oom-killer: gfp_mask=0xcc0",
     ] {
         assert_eq!(explain(&[line]).cause().unwrap().cause, Cause::OutOfMemory, "{line}");
-        let night = explain(&[files(&founding(), &text), vec![line.to_owned()]].concat());
-        assert_eq!(night.voters_and_quorum(night.end), (3, 2));
+        let logs = explain(&[files(&founding(), &text), vec![line.to_owned()]].concat());
+        assert_eq!(logs.voters_and_quorum(logs.end), (3, 2));
         assert_eq!(
-            blamed(&night),
+            blamed(&logs),
             if line.contains("birch") { "out-of-memory birch" } else { "out-of-memory some member" }
         );
     }
@@ -188,22 +189,22 @@ fn large_reads_are_blamed_with_their_heaviest_prefix() {
         read(60.5, "/registry/pods/web/", 310_000_000),
         read(61.0, "/registry/secrets/", 9_000_000),
     ];
-    let night = night_with(reads);
-    assert_eq!(blamed(&night), "large-reads ash");
-    assert_says(&night, &["up to 310 MB", "prefix is /registry/pods/ "], &[]);
-    assert_eq!(blamed(&night_with(vec![read(60.0, "/a", 900)])), "overload ash");
+    let logs = logs_with(reads);
+    assert_eq!(blamed(&logs), "large-reads ash");
+    assert_says(&logs, &["up to 310 MB", "prefix is /registry/pods/ "], &[]);
+    assert_eq!(blamed(&logs_with(vec![read(60.0, "/a", 900)])), "overload ash");
 }
 
 #[test]
 fn a_flood_of_unknown_warnings_is_shown_and_left_open() {
     let flood = (0..40).map(|at| (1, 60.0 + f64::from(at), format!("widget {at} is crooked")));
     let form = |line: &Line| if line.2.contains("widget") { text(line).replace(" I | ", " W | ") } else { text(line) };
-    let night = explain(&files(&[founding(), flood.collect()].concat(), &form));
-    assert_says(&night, &["a warning that may name it", "40x birch: etcdserver: widget"], &["no fault was found"]);
+    let logs = explain(&files(&[founding(), flood.collect()].concat(), &form));
+    assert_says(&logs, &["a warning that may name it", "40x birch: etcdserver: widget"], &["no fault was found"]);
     let one = r#"{"level":"warn","ts":1714996800,"caller":"etcdserver/a.go:1","msg":"the widget is crooked"}"#;
     assert_says(&explain(&[format!("a\nb\n{one}\n")]), &["a warning that may name it", "widget"], &[]);
     assert_says(
-        &night_with(Vec::new()),
+        &logs_with(Vec::new()),
         &["the cluster is up. ash leads.", "Not judged: no fault", "What to collect"],
         &[],
     );
@@ -216,40 +217,40 @@ fn a_member_that_steps_aside_for_a_full_disk_is_not_cut_off() {
         (0, 80.0, "compacted raft log at 9"),
         (1, 80.0, "compacted raft log at 9"),
     ]);
-    let night = night_with([full, alone(2, 60.0)].concat());
-    assert_says(&night, &["the cluster is up", "Likely cause: a full disk"], &["partition", "writes are refused"]);
+    let logs = logs_with([full, alone(2, 60.0)].concat());
+    assert_says(&logs, &["the cluster is up", "Likely cause: a full disk"], &["partition", "writes are refused"]);
 }
 
 #[test]
 fn logs_without_a_fault_get_no_good_verdict() {
-    let night = night_with(Vec::new());
-    let json: serde_json::Value = serde_json::from_str(&night.json()).unwrap();
+    let logs = logs_with(Vec::new());
+    let json: serde_json::Value = serde_json::from_str(&logs.json()).unwrap();
     assert_eq!(json["verdict"], "not-judged");
-    assert_says(&night, &["does not prove that clients were served"], &[]);
-    assert!(matches!(night.page().verdict, quorate_report::Verdict::Open));
+    assert_says(&logs, &["does not prove that clients were served"], &[]);
+    assert!(matches!(logs.page().verdict, quorate_report::Verdict::Open));
 }
 
 #[test]
 fn expired_tokens_do_not_outweigh_a_fault() {
     let refused = Vec::from_iter((0..40).map(|at| (1, 40.0 + f64::from(at), "invalid auth token: abc".to_owned())));
-    assert_says(&night_with(refused.clone()), &["Likely cause: failed authentication"], &[]);
+    assert_says(&logs_with(refused.clone()), &["Likely cause: failed authentication"], &[]);
     assert_eq!(blamed(&explain(&files(&[slow_disk(), refused].concat(), &text))), "slow-disk ash");
 }
 
 #[test]
 fn a_power_cut_gets_no_duration_that_the_logs_lack() {
     let last = (0..3).map(|at| (at, 60.0, "compacted raft log at 9".to_owned())).collect();
-    let night =
-        night_with([last, start(0, 85.0, 2), start(1, 85.0, 2), start(2, 85.0, 2), election(85.5, 3, 1, 2)].concat());
-    assert_eq!(blamed(&night), "lost-majority ash birch cedar");
-    assert_says(&night, &["is up", "between 530 ms and 26 s", "took no part"], &["Also"]);
+    let logs =
+        logs_with([last, start(0, 85.0, 2), start(1, 85.0, 2), start(2, 85.0, 2), election(85.5, 3, 1, 2)].concat());
+    assert_eq!(blamed(&logs), "lost-majority ash birch cedar");
+    assert_says(&logs, &["is up", "between 530 ms and 26 s", "took no part"], &["Also"]);
 }
 
 #[test]
 fn a_gap_in_an_excerpt_is_no_frozen_member() {
     let lost = lines(&[(1, 60.0, "raft.node: $b lost leader $a at term 3"), (0, 400.0, "compacted raft log at 9")]);
-    let night = night_with([lost, election(60.0, 3, 1, 2)].concat());
-    assert_says(&night, &["Cause unknown", "whether lines of its log are missing"], &["frozen member"]);
+    let logs = logs_with([lost, election(60.0, 3, 1, 2)].concat());
+    assert_says(&logs, &["Cause unknown", "whether lines of its log are missing"], &["frozen member"]);
 }
 
 #[test]
@@ -258,8 +259,8 @@ fn a_term_that_goes_back_in_one_log_breaks_a_rule() {
         lines(&[(2, 50.0, "$c became follower at term 8"), (2, 55.0, "compacted raft log at 9")]),
         lines(&[(2, 50.0, "$c became follower at term 8"), (2, 51.0, "received terminated signal, shutting down...")]),
     ] {
-        let night = explain(&[log(&[before, start(2, 60.0, 7)].concat(), &text)]);
-        assert_says(&night, &["went back", "VIOLATED"], &[]);
+        let logs = explain(&[log(&[before, start(2, 60.0, 7)].concat(), &text)]);
+        assert_says(&logs, &["went back", "VIOLATED"], &[]);
     }
 }
 
@@ -287,9 +288,9 @@ fn errors_are_named_whichever_message_has_them() {
             let line = format!(
                 r#"{{"level":"{level}","ts":1714996800,"caller":"embed/a.go:1","msg":"a new message","error":"{error}"}}"#
             );
-            let night = explain(&[line]);
-            assert_eq!(night.cause().map(|cause| cause.cause), Some(cause), "{level} {error}");
-            assert_says(&night, &[said], &[]);
+            let logs = explain(&[line]);
+            assert_eq!(logs.cause().map(|cause| cause.cause), Some(cause), "{level} {error}");
+            assert_says(&logs, &[said], &[]);
         }
     }
 }
@@ -313,9 +314,9 @@ fn a_start_that_does_not_fit_the_data_is_named() {
 #[test]
 fn advice_that_destroys_data_names_its_member_or_is_not_given() {
     let damaged = |member| (member, 60.0, "walpb: crc mismatch".to_owned());
-    assert_says(&night_with(vec![damaged(1)]), &["`member remove b2b2b2b2b2b2b2b2`", "start birch with an empty"], &[]);
+    assert_says(&logs_with(vec![damaged(1)]), &["`member remove b2b2b2b2b2b2b2b2`", "start birch with an empty"], &[]);
     let destructive = ["member remove", "empty", "force-new-cluster"];
-    assert_says(&night_with(vec![damaged(1), damaged(2)]), &["a WAL that fails its checks"], &destructive);
+    assert_says(&logs_with(vec![damaged(1), damaged(2)]), &["a WAL that fails its checks"], &destructive);
     assert_says(&explain(&[text(&damaged(0))]), &["a WAL that fails its checks", "member/wal"], &destructive);
     assert_says(&explain(&[log(&alone(2, 60.0), &text)]), &["a loss of quorum"], &destructive);
 }
@@ -328,11 +329,11 @@ fn deserted(second: f64, error: &str) -> Vec<Line> {
 
 #[test]
 fn members_whose_streams_close_where_their_logs_end_are_down() {
-    let night = night_with(deserted(60.0, "unexpected EOF"));
-    assert_eq!(blamed(&night), "lost-majority ash birch");
-    assert_says(&night, &["is DOWN. ash and birch are down."], &["which ran", "are missing"]);
+    let logs = logs_with(deserted(60.0, "unexpected EOF"));
+    assert_eq!(blamed(&logs), "lost-majority ash birch");
+    assert_says(&logs, &["is DOWN. ash and birch are down."], &["which ran", "are missing"]);
     assert_says(
-        &night_with(deserted(60.0, "i/o timeout")),
+        &logs_with(deserted(60.0, "i/o timeout")),
         &["Nothing has been logged by"],
         &["which ran", "are missing"],
     );
@@ -341,20 +342,20 @@ fn members_whose_streams_close_where_their_logs_end_are_down() {
 #[test]
 fn a_member_that_logs_the_loss_of_a_stream_too_is_not_down() {
     let own = lines(&[0, 1].map(|at| (at, 60.0, "failed to read $c on stream Message (unexpected EOF)")));
-    assert_says(&night_with([own, deserted(60.0, "unexpected EOF")].concat()), &[], &["are down", "is gone"]);
+    assert_says(&logs_with([own, deserted(60.0, "unexpected EOF")].concat()), &[], &["are down", "is gone"]);
 }
 
 #[test]
 fn a_majority_that_stays_lost_outweighs_a_graver_trouble_that_is_over() {
     let quota = lines(&[(0, 20.0, "alarm NOSPACE raised by peer $a"), (0, 30.0, "alarm disarmed")]);
-    let night = night_with([quota, deserted(60.0, "unexpected EOF")].concat());
-    assert_says(&night, &["a loss of quorum (since 12:01:00)"], &[]);
+    let logs = logs_with([quota, deserted(60.0, "unexpected EOF")].concat());
+    assert_says(&logs, &["a loss of quorum (since 12:01:00)"], &[]);
 }
 
 #[test]
 fn the_advice_to_compact_names_its_price() {
-    let night = night_with(lines(&[(0, 20.0, "alarm NOSPACE raised by peer $a")]));
-    assert_says(&night, &["drops the history that `undelete` needs"], &[]);
+    let logs = logs_with(lines(&[(0, 20.0, "alarm NOSPACE raised by peer $a")]));
+    assert_says(&logs, &["drops the history that `undelete` needs"], &[]);
 }
 
 #[test]
@@ -364,8 +365,8 @@ fn an_unseen_end_counts_for_one_outage_only() {
         (2, 3602.03, "raft.node: $c elected leader $a at term 3"),
         (1, 3606.0, "raft.node: $b lost leader $a at term 4"),
     ]);
-    let night = night_with([starts, election(3602.0, 3, 0, 1), lost, election(3606.0, 4, 1, 2)].concat());
-    assert_says(&night, &["and 1 h: no line shows"], &["happened 2 times", "cost 2 elections"]);
+    let logs = logs_with([starts, election(3602.0, 3, 0, 1), lost, election(3606.0, 4, 1, 2)].concat());
+    assert_says(&logs, &["and 1 h: no line shows"], &["happened 2 times", "cost 2 elections"]);
 }
 
 #[test]
@@ -374,16 +375,16 @@ fn an_id_that_may_be_that_of_a_log_is_no_further_member() {
         (0, 0.0, "added member $a [http://ash:2380] to cluster 77aa"),
         (0, 0.1, "cluster cannot be downgraded"),
     ]);
-    let night = explain(&[log(&replay, &text)]);
-    assert_says(&night, &["Whether a log without an id is that of"], &["no log", "is added", "no quorum"]);
+    let logs = explain(&[log(&replay, &text)]);
+    assert_says(&logs, &["Whether a log without an id is that of"], &["no log", "is added", "no quorum"]);
 }
 
 #[test]
 fn the_commonest_warnings_keep_their_peers_apart() {
     let probe = "health check for peer $a could not connect: EOF";
     let other = probe.replace("$a", "$b");
-    let night = night_with(lines(&[(1, 60.0, probe), (2, 60.0, probe), (0, 61.0, &other)]));
-    assert_says(&night, &["2x birch and cedar: etcdserver: health check for peer a1a1", "1x ash:"], &["3x"]);
+    let logs = logs_with(lines(&[(1, 60.0, probe), (2, 60.0, probe), (0, 61.0, &other)]));
+    assert_says(&logs, &["2x birch and cedar: etcdserver: health check for peer a1a1", "1x ash:"], &["3x"]);
 }
 
 #[test]
@@ -426,8 +427,8 @@ fn days_without_power_do_not_make_an_old_cause_recent() {
     let quota = lines(&[(0, 20.0, "alarm NOSPACE raised by peer $a"), (0, 30.0, "alarm disarmed")]);
     let anew = founding().into_iter().map(|(member, second, text)| (member, second + 9000.0, text)).collect();
     let form = |line: &Line| if line.1 > 8000.0 { text(line).replace("05-06", "05-12") } else { text(line) };
-    let night = explain(&files(&[founding(), quota, anew].concat(), &form));
-    assert_says(&night, &["Likely cause: a missing WAL", "Earlier: an exceeded space quota"], &[]);
+    let logs = explain(&files(&[founding(), quota, anew].concat(), &form));
+    assert_says(&logs, &["Likely cause: a missing WAL", "Earlier: an exceeded space quota"], &[]);
 }
 
 #[test]
@@ -447,9 +448,9 @@ fn a_panic_that_refuses_v2_records_blames_neither_a_bug_nor_damage() {
     let ended = |message: &str| explain(&[json(&(0, 0.0, message.to_owned())).replace("info", "panic")]);
     for refusal in ["found a disallowed v2 WAL entry", "there is custom content in v2store", "illegal v2store content"]
     {
-        let night = ended(refusal);
-        assert_eq!(night.cause().map(|trouble| trouble.cause), Some(Cause::BadConfiguration), "{refusal}");
-        assert_says(&night, &["records of the v2 API", "Start it with 3.5 again"], &["bug", "damaged"]);
+        let logs = ended(refusal);
+        assert_eq!(logs.cause().map(|trouble| trouble.cause), Some(Cause::BadConfiguration), "{refusal}");
+        assert_says(&logs, &["records of the v2 API", "Start it with 3.5 again"], &["bug", "damaged"]);
     }
 }
 
@@ -462,8 +463,8 @@ fn flags_that_differ_because_a_name_did_not_resolve_are_not_blamed() {
     let said = ["Likely cause: a DNS failure", "The name ash.lan does not resolve"];
     assert_says(&refused("could not resolve host ash.lan:7001"), &said, &["Compare the member's flags"]);
     // This lookup is tried again, and may have succeeded.
-    let night = refused("failed resolving host ash.lan:7001 (lookup ash.lan: no such host); retrying in 1s");
-    assert_eq!(night.cause().map(|trouble| trouble.cause), Some(Cause::BadConfiguration));
+    let logs = refused("failed resolving host ash.lan:7001 (lookup ash.lan: no such host); retrying in 1s");
+    assert_eq!(logs.cause().map(|trouble| trouble.cause), Some(Cause::BadConfiguration));
 }
 
 #[test]
@@ -504,8 +505,8 @@ fn starts_and_ends_within_one_second_keep_their_order() {
 
 #[test]
 fn entries_that_are_gone_are_not_blamed_on_the_disk() {
-    let night = night_with(lines(&[(2, 50.0, "tocommit(700) is out of range [lastIndex(640)]")]));
-    assert_says(&night, &["Likely cause: a loss of synced data", "deleted WAL files"], &["a disk has lost"]);
+    let logs = logs_with(lines(&[(2, 50.0, "tocommit(700) is out of range [lastIndex(640)]")]));
+    assert_says(&logs, &["Likely cause: a loss of synced data", "deleted WAL files"], &["a disk has lost"]);
 }
 
 #[test]
@@ -514,7 +515,7 @@ fn one_slow_sync_explains_only_the_slow_requests_of_its_time() {
         let request = |second: f64| (0, second, "apply entries took too long [1.4s for 2 entries]".to_owned());
         let sync = lines(&[(0, 60.0, "sync duration of 4.9s, expected less than 1s")]);
         let requests = (0..5).map(|step| request(last - 1.05 * f64::from(step))).collect();
-        blamed(&night_with([sync, requests].concat()))
+        blamed(&logs_with([sync, requests].concat()))
     };
     assert_eq!(slow_until(60.9), "slow-disk ash");
     assert_eq!(slow_until(80.0), "overload ash");
@@ -541,8 +542,8 @@ fn names_that_do_not_match_are_no_proof_that_a_certificate_lacks_the_address() {
 
 #[test]
 fn a_campaign_without_a_winner_is_an_incident_with_an_open_cause() {
-    let night = explain(&[log(&alone(2, 5.0)[..1], &text)]);
-    assert_says(&night, &["Cause unknown", "began an election"], &["no fault was found"]);
+    let logs = explain(&[log(&alone(2, 5.0)[..1], &text)]);
+    assert_says(&logs, &["Cause unknown", "began an election"], &["no fault was found"]);
 }
 
 #[test]
@@ -554,7 +555,7 @@ fn the_hint_after_a_slow_request_is_no_warning_of_its_own() {
 
 #[test]
 fn a_restore_is_not_blamed_on_a_flag() {
-    let night =
-        night_with([lines(&[(2, 50.0, "received terminated signal, shutting down...")]), start(2, 60.0, 1)].concat());
-    assert_says(&night, &["a restore from a snapshot", "the same file"], &["--force-new-cluster"]);
+    let logs =
+        logs_with([lines(&[(2, 50.0, "received terminated signal, shutting down...")]), start(2, 60.0, 1)].concat());
+    assert_says(&logs, &["a restore from a snapshot", "the same file"], &["--force-new-cluster"]);
 }

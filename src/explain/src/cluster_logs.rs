@@ -10,9 +10,9 @@ use crate::read::{Error, LogFile, Reader};
 use crate::window::Window;
 use crate::{clocks, clones, identity, lives};
 
-/// What happened to one cluster. Members are named by their index in [`Night::members`].
+/// What happened to one cluster. Members are named by their index in [`ClusterLogs::members`].
 #[derive(Clone, Debug)]
-pub struct Night {
+pub struct ClusterLogs {
     /// The files that were read.
     pub files: Vec<LogFile>,
     /// The id of the cluster, if a line has it.
@@ -56,13 +56,13 @@ impl Reader<'_> {
     ///
     /// # Errors
     /// The logs have no line of a member, or none of that cluster or of that time.
-    pub fn explain(self, cluster: Option<Id>) -> Result<Night, Error> {
+    pub fn explain(self, cluster: Option<Id>) -> Result<ClusterLogs, Error> {
         let (heap, files) = self.finish()?;
-        Night::of(heap, files, cluster)
+        ClusterLogs::of(heap, files, cluster)
     }
 }
 
-impl Night {
+impl ClusterLogs {
     fn of(mut heap: Heap, files: Vec<LogFile>, wanted: Option<Id>) -> Result<Self, Error> {
         let (mut remarks, mut doubts) = (Vec::new(), Vec::new());
         let calendar = order::complete_dates(&mut heap.streams);
@@ -83,7 +83,7 @@ impl Night {
         lives::find_downs(&mut members);
         let events =
             || members.iter().filter(|member| member.standing != Standing::Foreign).flat_map(|member| &member.events);
-        let mut night = Self {
+        let mut logs = Self {
             begin: events().map(|event| event.at).min().unwrap_or(0),
             end: events().map(|event| event.until).max().unwrap_or(0),
             unseen: unseen(&members),
@@ -104,12 +104,12 @@ impl Night {
             incidents: Vec::new(),
             verdict: Verdict::default(),
         };
-        if let Some(millis) = night.setting("election-timeout") {
-            night.election_timeout = millis.clamp(1, 50_000) as Micros * 1000;
+        if let Some(millis) = logs.setting("election-timeout") {
+            logs.election_timeout = millis.clamp(1, 50_000) as Micros * 1000;
         }
-        night.elections = leaders::elections(&night);
-        causes::find(&mut night, since);
-        Ok(night)
+        logs.elections = leaders::elections(&logs);
+        causes::find(&mut logs, since);
+        Ok(logs)
     }
 
     /// The value of a flag at the last start that logged it. Times are in milliseconds, and a switch is 0 or 1.
