@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::world::cluster::{Cluster, machine_name};
-use crate::world::dice::Latency;
 use crate::world::disk::{Death, DiskKnobs, SimDisk};
 use crate::world::mishap::Mishap;
 use crate::world::net::{MachineId, NetKnobs};
+use crate::world::rng::Latency;
 use crate::world::tools::Chore;
 use crate::world::units::{Share, Signed, Span};
 use crate::world::{World, clock};

@@ -12,7 +12,7 @@ use std::sync::LazyLock;
 
 use quorate_runtime::tunable::{self, Scope, Threshold};
 
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 use crate::world::whose;
 
 /// Every threshold of the product, in the order of their names.
@@ -57,14 +57,14 @@ impl ThresholdOverride {
 }
 
 /// Draws the thresholds that differ from production in a run.
-pub fn draw(dice: &mut Dice) -> Vec<ThresholdOverride> {
-    let changed_percent = *dice.pick(CHANGED_PERCENT);
+pub fn draw(rng: &mut Rng) -> Vec<ThresholdOverride> {
+    let changed_percent = *rng.pick(CHANGED_PERCENT);
     let mut tuned = Vec::new();
     for threshold in ALL.iter() {
         let count = if threshold.scope == Scope::Member { MEMBERS } else { 1 };
         let mut value = |_| {
-            let drawn = dice.magnitude(threshold.least + 1, threshold.most + 1) - 1;
-            dice.percent(changed_percent).then_some(drawn)
+            let drawn = rng.magnitude(threshold.least + 1, threshold.most + 1) - 1;
+            rng.percent(changed_percent).then_some(drawn)
         };
         let values: Vec<_> = (0..count).map(&mut value).collect();
         if values.iter().any(Option::is_some) {
@@ -102,7 +102,7 @@ mod tests {
     fn half_of_the_values_are_those_of_production_and_the_rest_can_be_written_and_read() {
         let (mut changed, mut runs_as_in_production) = (0, 0);
         for seed in 0..200 {
-            let tuned = draw(&mut Dice::new(seed, "thresholds"));
+            let tuned = draw(&mut Rng::new(seed, "thresholds"));
             changed += tuned.iter().flat_map(|tuned| &tuned.values).flatten().count();
             runs_as_in_production += u64::from(tuned.is_empty());
             for tuned in tuned {

@@ -35,7 +35,7 @@ async fn new_token(rt: &Rt, size: usize) -> String {
 }
 
 async fn found_together(world: Arc<World>) {
-    let mut dice = world.dice("discovery test");
+    let mut rng = world.rng("discovery test");
     let discovery = DiscoveryMachine::new(&world);
     discovery.start();
     let rt = client_runtime(&world, 0);
@@ -48,9 +48,9 @@ async fn found_together(world: Arc<World>) {
     for machine in &cluster.machines {
         cluster.start(machine);
         // Often the server dies between two steps of a registration.
-        clock::sleep(Duration::from_micros(dice.between(0, 100_000))).await;
-        discovery.end(if dice.percent(50) { Death::PowerFailure } else { Death::Kill });
-        clock::sleep(Duration::from_millis(dice.between(0, 5_000))).await;
+        clock::sleep(Duration::from_micros(rng.between(0, 100_000))).await;
+        discovery.end(if rng.percent(50) { Death::PowerFailure } else { Death::Kill });
+        clock::sleep(Duration::from_millis(rng.between(0, 5_000))).await;
         discovery.start();
     }
     // A member waits at most four minutes between two attempts.

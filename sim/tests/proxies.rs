@@ -22,9 +22,9 @@ use quorate_runtime::{BoxFuture, Rt};
 use quorate_serve::server::{ServerOptions, serve_each};
 use quorate_sim::world::clock::{self, SimTime};
 use quorate_sim::world::cluster::{Cluster, Depth, Limits, client_runtime, member_ip};
-use quorate_sim::world::dice::Dice;
 use quorate_sim::world::disk::Death;
 use quorate_sim::world::net::MachineId;
+use quorate_sim::world::rng::Rng;
 use quorate_sim::world::service::ServiceMachine;
 use quorate_sim::world::settings::defaults;
 use quorate_sim::world::{World, in_world};
@@ -104,21 +104,21 @@ async fn call(kv: &mut KvClient<Connection>, key: u64, write: Option<&Bytes>, in
 }
 
 /// Reads and writes through one proxy after the other, until the time `until`.
-async fn use_keys(rt: Rt, client: u64, mut dice: Dice, until: SimTime, history: History) {
+async fn use_keys(rt: Rt, client: u64, mut rng: Rng, until: SimTime, history: History) {
     let mut connection: Option<Connection> = None;
     for number in 0.. {
-        clock::sleep(Duration::from_millis(dice.between(5, 300))).await;
+        clock::sleep(Duration::from_millis(rng.between(5, 300))).await;
         if clock::now() >= until {
             return;
         }
-        if dice.percent(2) || connection.as_ref().is_none_or(Connection::is_closed) {
-            let connecting = Connection::connect(&rt, address(*dice.pick(&PROXIES)));
+        if rng.percent(2) || connection.as_ref().is_none_or(Connection::is_closed) {
+            let connecting = Connection::connect(&rt, address(*rng.pick(&PROXIES)));
             connection = quorate_runtime::clock::timeout(&*rt, CALL_LIMIT, connecting).await.ok().and_then(Result::ok);
         }
         let Some(open) = connection.clone() else { continue };
         let mut kv = KvClient::with_origin(open.clone(), open.origin());
         let value = Bytes::from(format!("{client}.{number}"));
-        let (key, write, in_txn) = (dice.below(KEYS), dice.percent(15).then_some(&value), dice.percent(30));
+        let (key, write, in_txn) = (rng.below(KEYS), rng.percent(15).then_some(&value), rng.percent(30));
         let start = clock::now();
         let called = quorate_runtime::clock::timeout(&*rt, CALL_LIMIT, call(&mut kv, key, write, in_txn)).await;
         match called {
@@ -155,7 +155,7 @@ fn check(history: &[Access]) {
 }
 
 async fn play(world: Arc<World>) {
-    let mut dice = world.dice("faults of the proxy test");
+    let mut rng = world.rng("faults of the proxy test");
     let settings = MemberConfig { heartbeat_ms: 100, election_ms: 1000, ..defaults() };
     let limits = Limits { depth: Depth::Full, reactors: 1, busy_percent: 0, has_tls: false, settings };
     let cluster = Cluster::new(&world, 3, 0, &limits);
@@ -173,24 +173,24 @@ async fn play(world: Arc<World>) {
 
     let (history, calm_at) = (History::default(), clock::now().plus(FAULTS_FOR));
     for client in 0..CLIENTS {
-        let (rt, dice) = (client_runtime(&world, client), world.dice(&format!("client {client}")));
-        let work = use_keys(rt.clone(), client, dice, calm_at.plus(CALM_FOR), Arc::clone(&history));
+        let (rt, rng) = (client_runtime(&world, client), world.rng(&format!("client {client}")));
+        let work = use_keys(rt.clone(), client, rng, calm_at.plus(CALM_FOR), Arc::clone(&history));
         rt.spawn(Box::pin(work));
     }
-    let is_calm = dice.percent(20);
+    let is_calm = rng.percent(20);
     while clock::now() < calm_at {
-        clock::sleep(Duration::from_millis(dice.between(100, 6_000))).await;
-        let (member, proxy) = (dice.pick(&cluster.machines).clone(), dice.pick(&proxies));
-        match dice.below(4) {
+        clock::sleep(Duration::from_millis(rng.between(100, 6_000))).await;
+        let (member, proxy) = (rng.pick(&cluster.machines).clone(), rng.pick(&proxies));
+        match rng.below(4) {
             _ if is_calm => {}
             0 => {
                 cluster.kill(&member, Death::Kill);
-                clock::sleep(Duration::from_millis(dice.between(0, 3_000))).await;
+                clock::sleep(Duration::from_millis(rng.between(0, 3_000))).await;
                 cluster.start(&member);
             }
             1 => {
                 proxy.end(Death::Kill);
-                clock::sleep(Duration::from_millis(dice.between(0, 3_000))).await;
+                clock::sleep(Duration::from_millis(rng.between(0, 3_000))).await;
                 start(proxy);
             }
             2 => world.net.cut(member.machine, proxy.machine()),

@@ -5,9 +5,9 @@ use std::time::Duration;
 use quorate_sim::actions::{Action, DiskErrorRates};
 use quorate_sim::scenario::*;
 use quorate_sim::timeline::{Deed, MachineSelector, TimelineLine};
-use quorate_sim::world::dice::{Dice, Latency};
 use quorate_sim::world::mishap::Mishap;
 use quorate_sim::world::net::NetKnobs;
+use quorate_sim::world::rng::{Latency, Rng};
 
 const HEADER: &str =
     "title:   t\nsource:  s\nthen:    w\ncluster: 3 members and 2 spare machines, with users, with TLS\n";
@@ -265,55 +265,51 @@ fn an_error_is_shown_in_its_line() {
     assert!(shown.contains("did you mean `kill`?"), "{shown}");
 }
 
-fn drawn_action(dice: &mut Dice) -> Action<MachineSelector> {
-    let machine = MachineSelector::Machine(dice.between(1, 7));
-    match dice.below(19) {
+fn drawn_action(rng: &mut Rng) -> Action<MachineSelector> {
+    let machine = MachineSelector::Machine(rng.between(1, 7));
+    match rng.below(19) {
         0 => Action::Start(machine),
         1 => Action::Kill(machine),
         2 => Action::Crash(machine),
         3 => Action::Pause(machine),
         4 => Action::Resume(machine),
-        5 => Action::Cut { from: machine, to: MachineSelector::Machine(dice.between(100, 105)) },
+        5 => Action::Cut { from: machine, to: MachineSelector::Machine(rng.between(100, 105)) },
         6 => Action::MendAll,
         7 => Action::Network(NetKnobs {
             latency: Latency {
-                base_ns: dice.magnitude(1, 1 << 40),
-                spread_ns: dice.magnitude(1, 1 << 40),
-                tail_per_million: dice.below(1_000_001),
-                tail_ns: dice.magnitude(1, 1 << 40),
+                base_ns: rng.magnitude(1, 1 << 40),
+                spread_ns: rng.magnitude(1, 1 << 40),
+                tail_per_million: rng.below(1_000_001),
+                tail_ns: rng.magnitude(1, 1 << 40),
             },
-            loss_per_million: dice.below(1_000_001),
-            reset_per_million: dice.below(1_000_001),
-            partial_percent: dice.below(101),
-            window_bytes: dice.magnitude(1, 1 << 30) as usize,
+            loss_per_million: rng.below(1_000_001),
+            reset_per_million: rng.below(1_000_001),
+            partial_percent: rng.below(101),
+            window_bytes: rng.magnitude(1, 1 << 30) as usize,
         }),
         8 => Action::ResetConnection(machine),
-        9 => Action::DiskSpeed(machine, dice.below(5000)),
+        9 => Action::DiskSpeed(machine, rng.below(5000)),
         10 => Action::DiskErrors(
             machine,
-            DiskErrorRates {
-                reads: dice.below(2),
-                writes: dice.below(2),
-                syncs: dice.below(2) * dice.below(1_000_001),
-            },
+            DiskErrorRates { reads: rng.below(2), writes: rng.below(2), syncs: rng.below(2) * rng.below(1_000_001) },
         ),
-        11 => Action::DiskRoom(machine, dice.percent(50).then(|| dice.magnitude(1, 1 << 40))),
-        12 => Action::ClockRate(machine, dice.below(400_000) as i64 - 200_000),
+        11 => Action::DiskRoom(machine, rng.percent(50).then(|| rng.magnitude(1, 1 << 40))),
+        12 => Action::ClockRate(machine, rng.below(400_000) as i64 - 200_000),
         13 => Action::MendDisk(machine),
-        14 => Action::ClockJump(machine, dice.magnitude(1, 1 << 50) as i64 - (1 << 40)),
-        15 => Action::Mishap(machine, dice.pick(&Mishap::WORDS).0),
-        16 => Action::DiskReads(machine, Duration::from_nanos(dice.magnitude(1, 1 << 40))),
-        17 => Action::DatabaseHangs(machine, Duration::from_nanos(dice.magnitude(1, 1 << 40))),
-        _ => Action::ClockLeap(machine, Duration::from_nanos(dice.magnitude(1, 1 << 40))),
+        14 => Action::ClockJump(machine, rng.magnitude(1, 1 << 50) as i64 - (1 << 40)),
+        15 => Action::Mishap(machine, rng.pick(&Mishap::WORDS).0),
+        16 => Action::DiskReads(machine, Duration::from_nanos(rng.magnitude(1, 1 << 40))),
+        17 => Action::DatabaseHangs(machine, Duration::from_nanos(rng.magnitude(1, 1 << 40))),
+        _ => Action::ClockLeap(machine, Duration::from_nanos(rng.magnitude(1, 1 << 40))),
     }
 }
 
 /// Stories contain these texts, so a story can be played again.
 #[test]
 fn every_action_is_written_as_it_is_read() {
-    let mut dice = Dice::new(1, "actions");
+    let mut rng = Rng::new(1, "actions");
     for _ in 0..2000 {
-        let action = drawn_action(&mut dice);
+        let action = drawn_action(&mut rng);
         let read = line(&format!("then {action}")).unwrap_or_else(|error| panic!("{action}: {error}"));
         assert_eq!(read.lines[0].deed, Deed::Act(action));
     }

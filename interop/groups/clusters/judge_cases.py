@@ -134,7 +134,7 @@ class Case:
         return "\n".join([f"{', '.join(cluster)}: {self.condition}", *(f"client {n}: {client}" for n, client in enumerate(self.clients, 1))])
 
 
-class Dice(random.Random):
+class Rng(random.Random):
     def scale(self, low: float, high: float) -> int:
         return round(math.exp(self.uniform(math.log(low), math.log(high))))
 
@@ -142,87 +142,87 @@ class Dice(random.Random):
         return self.choices(list(weights), list(weights.values()))[0]
 
 
-def sequential(dice: Dice, _: Case) -> Client:
-    verb = dice.weighted({"put": 5, "get": 2, "renew": 2, "lock": 1})
-    return Client("loop", verb, dice.scale(20, 300), size=dice.scale(10, 10_000))
+def sequential(rng: Rng, _: Case) -> Client:
+    verb = rng.weighted({"put": 5, "get": 2, "renew": 2, "lock": 1})
+    return Client("loop", verb, rng.scale(20, 300), size=rng.scale(10, 10_000))
 
 
-def steady(dice: Dice, case: Case) -> Client:
+def steady(rng: Rng, case: Case) -> Client:
     # In an outage the calls pile up, and each of them is repeated.
-    period = dice.scale(50, 200) if case.condition.name in OUTAGES else dice.scale(2, 20) if case.condition.name == "none" else dice.scale(20, 60)
-    return Client("rate", dice.weighted({"put": 4, "get": 1}), period, dice.randint(1, 5), size=dice.scale(10, 2000))
+    period = rng.scale(50, 200) if case.condition.name in OUTAGES else rng.scale(2, 20) if case.condition.name == "none" else rng.scale(20, 60)
+    return Client("rate", rng.weighted({"put": 4, "get": 1}), period, rng.randint(1, 5), size=rng.scale(10, 2000))
 
 
-def bursts(dice: Dice, case: Case) -> Client:
-    verb, count = dice.weighted({"lock": 3, "put": 2, "get": 1}), dice.scale(10, 100) if case.condition.name in OUTAGES else dice.scale(100, 2000)
-    return Client("burst", verb, max(1500, 6 * count), dice.scale(1, 20), count, dice.scale(10, 3000))
+def bursts(rng: Rng, case: Case) -> Client:
+    verb, count = rng.weighted({"lock": 3, "put": 2, "get": 1}), rng.scale(10, 100) if case.condition.name in OUTAGES else rng.scale(100, 2000)
+    return Client("burst", verb, max(1500, 6 * count), rng.scale(1, 20), count, rng.scale(10, 3000))
 
 
-def locks(dice: Dice, _: Case) -> Client:
-    return Client("loop", "mutex", dice.scale(100, 600), dice.randint(2, 6))
+def locks(rng: Rng, _: Case) -> Client:
+    return Client("loop", "mutex", rng.scale(100, 600), rng.randint(2, 6))
 
 
-def stored(dice: Dice, case: Case, low: float, high: float) -> int:
+def stored(rng: Rng, case: Case, low: float, high: float) -> int:
     """Draws the bytes that a client lists. Even a slow disk can read them within a client's timeout."""
     most = 4096 * 1000 / case.condition.delay if case.condition.name == "slow-reads" else high
-    return min(dice.scale(low, high), int(most))
+    return min(rng.scale(low, high), int(most))
 
 
-def lists(dice: Dice, case: Case) -> Client:
-    size, total = dice.scale(300, 10_000), stored(dice, case, 20e3, 1e6)
-    return Client("loop", dice.weighted({"list": 3, "stream": 3, "keys": 1}), dice.scale(200, 800), size=size, rows=1 + total // size)
+def lists(rng: Rng, case: Case) -> Client:
+    size, total = rng.scale(300, 10_000), stored(rng, case, 20e3, 1e6)
+    return Client("loop", rng.weighted({"list": 3, "stream": 3, "keys": 1}), rng.scale(200, 800), size=size, rows=1 + total // size)
 
 
-def large_lists(dice: Dice, case: Case) -> Client:
-    size, total = dice.scale(2000, 30_000), stored(dice, case, 3e6, 25e6)
-    return Client("loop", dice.weighted({"list": 3, "stream": 1}), dice.scale(1500, 3000), size=size, rows=1 + total // size)
+def large_lists(rng: Rng, case: Case) -> Client:
+    size, total = rng.scale(2000, 30_000), stored(rng, case, 3e6, 25e6)
+    return Client("loop", rng.weighted({"list": 3, "stream": 1}), rng.scale(1500, 3000), size=size, rows=1 + total // size)
 
 
-def pages(dice: Dice, case: Case) -> Client:
-    size = dice.scale(30, 200)
-    rows = stored(dice, case, 5000 * size, 20_000 * size) // size
+def pages(rng: Rng, case: Case) -> Client:
+    size = rng.scale(30, 200)
+    rows = stored(rng, case, 5000 * size, 20_000 * size) // size
     # Only a throttled member can be saturated without saturating the machine.
     if case.condition.name == "throttle":
-        return Client("loop", "page", 0, dice.randint(16, 64), dice.scale(500, 2000), size, rows)
-    connections = dice.scale(2, 48)
-    return Client("loop", "page", connections * dice.scale(40, 200), connections, dice.scale(100, 1500), size, rows)
+        return Client("loop", "page", 0, rng.randint(16, 64), rng.scale(500, 2000), size, rows)
+    connections = rng.scale(2, 48)
+    return Client("loop", "page", connections * rng.scale(40, 200), connections, rng.scale(100, 1500), size, rows)
 
 
-def watchers(dice: Dice, _: Case) -> Client:
-    count, size = dice.choice([1, dice.scale(2, 60)]), dice.scale(10, 30_000)
-    period = dice.choice([0, max(dice.scale(80, 600), count * size // 1000)])
-    return Client("watch", dice.weighted({"watch": 5, "watch-leader": 1}), period, dice.scale(1, min(count, 8)), count, size)
+def watchers(rng: Rng, _: Case) -> Client:
+    count, size = rng.choice([1, rng.scale(2, 60)]), rng.scale(10, 30_000)
+    period = rng.choice([0, max(rng.scale(80, 600), count * size // 1000)])
+    return Client("watch", rng.weighted({"watch": 5, "watch-leader": 1}), period, rng.scale(1, min(count, 8)), count, size)
 
 
-def standby(dice: Dice, _: Case) -> Client:
-    return Client("standby", dice.choice(["campaign", "mutex", "lock-service"]))
+def standby(rng: Rng, _: Case) -> Client:
+    return Client("standby", rng.choice(["campaign", "mutex", "lock-service"]))
 
 
-def renewals(dice: Dice, _: Case) -> Client:
-    return Client("loop", "renew", dice.scale(200, 1500))
+def renewals(rng: Rng, _: Case) -> Client:
+    return Client("loop", "renew", rng.scale(200, 1500))
 
 
-def logins(dice: Dice, case: Case) -> Client:
+def logins(rng: Rng, case: Case) -> Client:
     if not case.has_login:
         case.has_login = True
-        case.flags.append(f"--bcrypt-cost={dice.randint(4, 7)}")
-    return Client("burst", "login", 5000, dice.randint(1, 8), dice.scale(5, 150))
+        case.flags.append(f"--bcrypt-cost={rng.randint(4, 7)}")
+    return Client("burst", "login", 5000, rng.randint(1, 8), rng.scale(5, 150))
 
 
-def compactions(dice: Dice, _: Case) -> Client:
-    return Client("loop", "compact", dice.scale(1000, 3000))
+def compactions(rng: Rng, _: Case) -> Client:
+    return Client("loop", "compact", rng.scale(1000, 3000))
 
 
-def batches(dice: Dice, _: Case) -> Client:
-    return Client("rate", "batch", dice.scale(14, 70), 1, dice.randint(40, 128), dice.scale(100, 500))
+def batches(rng: Rng, _: Case) -> Client:
+    return Client("rate", "batch", rng.scale(14, 70), 1, rng.randint(40, 128), rng.scale(100, 500))
 
 
-def comparisons(dice: Dice, case: Case) -> Client:
+def comparisons(rng: Rng, case: Case) -> Client:
     read = case.condition.delay
-    return Client("loop", "compare", 0.7 * read, size=3700, rows=min(3000, int(2 * case.length / read)), behind=round(dice.scale(250, 1200) / read))
+    return Client("loop", "compare", 0.7 * read, size=3700, rows=min(3000, int(2 * case.length / read)), behind=round(rng.scale(250, 1200) / read))
 
 
-Kind = Callable[[Dice, Case], Client]
+Kind = Callable[[Rng, Case], Client]
 ANY: list[Kind] = [sequential, sequential, steady, bursts, locks, lists, pages, watchers, watchers, standby, renewals, logins, compactions]
 WAITING: list[Kind] = [watchers, watchers, watchers, standby, standby, renewals, sequential, lists, locks]
 # The weight of each condition, and the kinds from which its first client is drawn.
@@ -249,24 +249,24 @@ RIVALS: dict[Kind, list[Kind]] = {
 }
 
 
-def draw_condition(dice: Dice) -> Condition:
-    name, member = dice.weighted({name: weight for name, (weight, _) in CONDITIONS.items()}), dice.randrange(3)
+def draw_condition(rng: Rng) -> Condition:
+    name, member = rng.weighted({name: weight for name, (weight, _) in CONDITIONS.items()}), rng.randrange(3)
     if name in OUTAGES:
-        spans = [dice.scale(500, 7000), dice.scale(7000, 12_000), dice.scale(7000, 20_000)]
-        return Condition(name, member, start=dice.scale(1500, 7000), lasts=dice.choice(spans))
+        spans = [rng.scale(500, 7000), rng.scale(7000, 12_000), rng.scale(7000, 20_000)]
+        return Condition(name, member, start=rng.scale(1500, 7000), lasts=rng.choice(spans))
     low, high = {"none": (1, 1), "distance": (15, 150), "slow-syncs": (10, 200), "slow-reads": (12, 40), "throttle": (70, 88)}[name]
-    return Condition(name, member, dice.scale(low, high))
+    return Condition(name, member, rng.scale(low, high))
 
 
-def place(dice: Dice, case: Case, client: Client, member: int) -> Client:
+def place(rng: Rng, case: Case, client: Client, member: int) -> Client:
     """Gives the client a library that can do its work without being the bottleneck, a way to the cluster, and a timeout."""
     is_light = client.rows * client.size < 1e6 and client.count <= 200 and (client.pace != "rate" or client.period >= 20)
     able = {name: weight for name, (weight, verbs) in LIBRARIES.items() if verbs is None or is_light and client.verb in verbs}
-    library = dice.weighted({name: weight for name, weight in able.items() if not case.has_login or name in LOG_IN_WITHOUT_TLS})
+    library = rng.weighted({name: weight for name, weight in able.items() if not case.has_login or name in LOG_IN_WITHOUT_TLS})
     if library != "go":
         client = replace(client, connections=1, count=min(client.count, 20 if client.pace == "burst" else 4), period=client.period and max(client.period, 50))
-    route = dice.weighted({"member": 6, "service": 2, "all": 2 * (library in TAKE_SEVERAL_ENDPOINTS)})
-    timeout = dice.choice([2000, 5000, 10_000, 30_000])
+    route = rng.weighted({"member": 6, "service": 2, "all": 2 * (library in TAKE_SEVERAL_ENDPOINTS)})
+    timeout = rng.choice([2000, 5000, 10_000, 30_000])
     if client.verb == "batch" or case.condition.name == "throttle" and client.rows:
         # With a shorter timeout these calls and their repeats would overwhelm etcd, which then is no measure.
         timeout = max(timeout, 10_000)
@@ -274,27 +274,27 @@ def place(dice: Dice, case: Case, client: Client, member: int) -> Client:
 
 
 def draw(seed: int) -> Case:
-    dice = Dice(seed)
-    condition = draw_condition(dice)
-    kinds = [dice.choice(CONDITIONS[condition.name][1])]
+    rng = Rng(seed)
+    condition = draw_condition(rng)
+    kinds = [rng.choice(CONDITIONS[condition.name][1])]
     others = WAITING + ANY if condition.name in OUTAGES else ANY
-    kinds.append(dice.choice(RIVALS[kinds[0]] if kinds[0] in RIVALS and dice.random() < 0.8 else others))
-    kinds += [dice.choice(others)] * (dice.random() < 0.5)
+    kinds.append(rng.choice(RIVALS[kinds[0]] if kinds[0] in RIVALS and rng.random() < 0.8 else others))
+    kinds += [rng.choice(others)] * (rng.random() < 0.5)
 
-    length = condition.start + condition.lasts + 3000 if condition.name in OUTAGES else dice.randint(4000, 7000)
+    length = condition.start + condition.lasts + 3000 if condition.name in OUTAGES else rng.randint(4000, 7000)
     # A backlog needs time to grow beyond a timeout or a quota.
     if kinds[0] in (comparisons, batches):
-        length = dice.randint(12_000, 18_000) - 3000 * (kinds[0] is comparisons)
-    case = Case(seed, condition, length, sync=dice.choice([0, 0, 0, 2, dice.scale(3, 15)]), is_compacted=dice.random() < 0.5)
+        length = rng.randint(12_000, 18_000) - 3000 * (kinds[0] is comparisons)
+    case = Case(seed, condition, length, sync=rng.choice([0, 0, 0, 2, rng.scale(3, 15)]), is_compacted=rng.random() < 0.5)
     # Three members would need too much CPU time for the heaviest kinds.
-    if batches in kinds or condition.name in ("none", "throttle") and (pages in kinds or dice.random() < 0.2):
+    if batches in kinds or condition.name in ("none", "throttle") and (pages in kinds or rng.random() < 0.2):
         case.members, case.condition = 1, replace(condition, member=0)
 
-    clients = [kind(dice, case) for kind in kinds]
+    clients = [kind(rng, case) for kind in kinds]
     if kinds[:2] == [batches, compactions]:
         written = clients[0].count * (clients[0].size + 100) * clients[1].period / clients[0].period
-        case.flags.append(f"--quota-backend-bytes={int(4e6 + dice.uniform(3, 6) * written)}")
+        case.flags.append(f"--quota-backend-bytes={int(4e6 + rng.uniform(3, 6) * written)}")
     for kind, client in zip(kinds, clients, strict=True):
-        member = case.condition.member if dice.random() < 0.7 else dice.randrange(case.members)
-        case.clients.append(place(dice, case, client, (case.condition.member + 1) % 3 if kind is comparisons else member))
+        member = case.condition.member if rng.random() < 0.7 else rng.randrange(case.members)
+        case.clients.append(place(rng, case, client, (case.condition.member + 1) % 3 if kind is comparisons else member))
     return case

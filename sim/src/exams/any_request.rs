@@ -18,7 +18,7 @@ use super::verdict::{Refusal, Verdict, patiently, wait, within};
 use super::wire::{decoded, described, encoded};
 use crate::history::lease::LeaseRequest;
 use crate::preset::CLIENT;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 const REQUESTS: usize = 300;
 const LEVELS: u32 = 5;
@@ -29,23 +29,23 @@ const STRINGS: [&str; 5] = ["a", "a", "b", "http://", "\0"];
 const NUMBERS: [i64; 9] = [i64::MIN, -1, 1, 1, 2, 3, 60, 1 << 33, i64::MAX];
 
 /// Draws a message that has about `percent` of its fields, and at most `levels` of messages inside.
-fn draw(kind: &MessageDescriptor, dice: &mut Dice, percent: u64, levels: u32) -> DynamicMessage {
+fn draw(kind: &MessageDescriptor, rng: &mut Rng, percent: u64, levels: u32) -> DynamicMessage {
     let (mut message, mut fields) = (DynamicMessage::new(kind.clone()), Vec::from_iter(kind.fields()));
-    fields.retain(|field| field.containing_oneof().is_none() && dice.percent(percent));
+    fields.retain(|field| field.containing_oneof().is_none() && rng.percent(percent));
     for choice in kind.oneofs() {
-        fields.extend(dice.percent(95).then(|| dice.pick(&Vec::from_iter(choice.fields())).clone()));
+        fields.extend(rng.percent(95).then(|| rng.pick(&Vec::from_iter(choice.fields())).clone()));
     }
     for field in fields.into_iter().filter(|field| levels > 0 || field.kind().as_message().is_none()) {
-        let count = if field.is_list() { dice.between(1, 3) } else { 1 };
+        let count = if field.is_list() { rng.between(1, 3) } else { 1 };
         let mut values = Vec::from_iter((0..count).map(|_| match field.kind() {
-            Kind::Message(inner) => Value::Message(draw(&inner, dice, percent, levels - 1)),
+            Kind::Message(inner) => Value::Message(draw(&inner, rng, percent, levels - 1)),
             // The last number has no name.
-            Kind::Enum(names) => Value::EnumNumber(dice.between(0, names.values().len() as u64) as i32),
+            Kind::Enum(names) => Value::EnumNumber(rng.between(0, names.values().len() as u64) as i32),
             Kind::Bool => Value::Bool(true),
-            Kind::Bytes => Value::Bytes((*dice.pick(&BYTES)).into()),
-            Kind::String => Value::String((*dice.pick(&STRINGS)).into()),
-            Kind::Int64 => Value::I64(*dice.pick(&NUMBERS)),
-            Kind::Uint64 => Value::U64(dice.pick(&NUMBERS).cast_unsigned()),
+            Kind::Bytes => Value::Bytes((*rng.pick(&BYTES)).into()),
+            Kind::String => Value::String((*rng.pick(&STRINGS)).into()),
+            Kind::Int64 => Value::I64(*rng.pick(&NUMBERS)),
+            Kind::Uint64 => Value::U64(rng.pick(&NUMBERS).cast_unsigned()),
             other => unreachable!("no request has a field of the type {other:?}"),
         }));
         message.set_field(&field, if field.is_list() { Value::List(values) } else { values.remove(0) });
@@ -54,11 +54,11 @@ fn draw(kind: &MessageDescriptor, dice: &mut Dice, percent: u64, levels: u32) ->
 }
 
 /// A request to any of etcd's methods. Those with many fields come more often.
-fn draw_request(dice: &mut Dice) -> (Method, DynamicMessage) {
+fn draw_request(rng: &mut Rng) -> (Method, DynamicMessage) {
     let mut methods = Vec::from_iter(Method::ALL.iter().filter(|method| !method.service().starts_with("grpc.")));
     methods.extend([&Method::Range, &Method::Put, &Method::Txn, &Method::Txn, &Method::Watch].repeat(6));
-    let (method, percent) = (**dice.pick(&methods), *dice.pick(&[30, 60, 90]));
-    (method, draw(&described(method).input(), dice, percent, LEVELS))
+    let (method, percent) = (**rng.pick(&methods), *rng.pick(&[30, 60, 90]));
+    (method, draw(&described(method).input(), rng, percent, LEVELS))
 }
 
 /// Sends requests to the members of a healthy cluster without authentication.
@@ -67,9 +67,9 @@ pub async fn sit(bench: Bench) -> Verdict {
     // For five seconds a new cluster is unavailable for changes of its members.
     wait(6000).await;
     let examiners = Vec::from_iter(bench.founders().map(|host| bench.examiner(host)));
-    let mut dice = bench.world.dice("any request");
+    let mut rng = bench.world.rng("any request");
     for _ in 0..REQUESTS {
-        let ((method, request), examiner) = (draw_request(&mut dice), dice.pick(&examiners));
+        let ((method, request), examiner) = (draw_request(&mut rng), rng.pick(&examiners));
         let mut call = examiner.begin_with(method, request.encode_to_vec().into()).await?;
         let response = match method {
             Method::Lock | Method::Campaign | Method::Observe | Method::Watch
@@ -116,8 +116,8 @@ mod tests {
     #[test]
     fn the_requests_of_ten_exams_set_every_field() {
         let unset = in_world(0, |world| async move {
-            let mut dice = world.dice("any request");
-            for (method, request) in (0..10 * REQUESTS).map(|_| draw_request(&mut dice)) {
+            let mut rng = world.rng("any request");
+            for (method, request) in (0..10 * REQUESTS).map(|_| draw_request(&mut rng)) {
                 fields::note(Some(described(method).input()), &request.encode_to_vec()[..]);
             }
             Vec::from_iter(fields::ALL.iter().filter(|field| mark::count(field) == 0).cloned())

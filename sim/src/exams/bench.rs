@@ -22,9 +22,9 @@ pub(super) use crate::world::cluster::PEER_PORT;
 use crate::world::cluster::{
     CLIENT_PORT, Cluster, Depth, Limits, MemberMachine, StopOutcome, client_runtime, member_ip,
 };
-use crate::world::dice::Dice;
 use crate::world::disk::{Death, SimDisk, VolumeImage};
 use crate::world::mishap::Mishap;
+use crate::world::rng::Rng;
 
 /// The port of the listener for metrics and probes.
 pub const METRICS_PORT: u16 = 2381;
@@ -33,7 +33,7 @@ pub const METRICS_PORT: u16 = 2381;
 pub struct Bench {
     pub world: Arc<World>,
     pub cluster: Arc<Cluster>,
-    pub dice: Dice,
+    pub rng: Rng,
     /// The checkers take an exam's writes from the log. They must be told of leases whose ids are used again.
     pub recorder: Recorder,
     /// The machine of the examiner.
@@ -88,7 +88,7 @@ impl Bench {
         };
         let (hosts, rt) =
             (cluster.machines.iter().enumerate().map(host).collect(), client_runtime(world, preset::CLIENT));
-        Self { world: Arc::clone(world), cluster, dice: world.dice("exam"), recorder, rt, hosts }
+        Self { world: Arc::clone(world), cluster, rng: world.rng("exam"), recorder, rt, hosts }
     }
 
     /// Which of `count` parts the exam plays. Its seeds take the parts in turn.

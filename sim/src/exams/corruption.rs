@@ -172,7 +172,7 @@ fn with_shell(bench: &Bench, work: impl FnOnce(&Rt) -> Result<(), Box<dyn std::e
 async fn scrub_stops_the_odd_one(bench: &mut Bench) -> Verdict {
     const DIFFERS: &str = "differs from a majority";
     // Only a peer's comparison can tell it then.
-    let is_told = bench.dice.percent(50);
+    let is_told = bench.rng.percent(50);
     bench.hosts[ODD].settings.member.scrub_interval.take_if(|_| is_told);
     bench.launch(0);
     bench.start(1).await?;

@@ -17,7 +17,7 @@ use super::wire::{Ask, Call, Door, Examiner, base64, decoded, encoded};
 use crate::thresholds::{self, ThresholdOverride};
 use crate::world::clock;
 use crate::world::clock::by;
-use crate::world::dice::Latency;
+use crate::world::rng::Latency;
 
 pub async fn sit(mut bench: Bench) -> Verdict {
     // A response of 256 KiB takes turns as one of 32 MiB does in production.
@@ -51,7 +51,7 @@ async fn fill(bench: &mut Bench, keys: usize, value_bytes: usize) -> Verdict<Vec
     let examiner = bench.examiner(0);
     for number in 0..keys {
         let mut value = vec![0; value_bytes];
-        bench.dice.fill(&mut value);
+        bench.rng.fill(&mut value);
         let put = pb::PutRequest { key: format!("k{number:03}").into(), value: value.into(), ..Default::default() };
         examiner.response(Method::Put, encoded(&put)).await?;
     }
@@ -76,14 +76,14 @@ async fn read_slowly(bench: &mut Bench) -> Verdict {
     let (rows, examiner) = (fill(bench, 36, 100 << 10).await?, bench.examiner(0));
     let mut stalled = stalled_lists(bench, 4).await?;
     wait(50).await;
-    let (began, door) = (clock::now(), Door::draw(&mut bench.dice));
+    let (began, door) = (clock::now(), Door::draw(&mut bench.rng));
     let list: pb::RangeResponse = examiner.through(door).call(Method::Range, &all_keys()).await?;
     took("a list beside lists that are not read", began, 0..=800)?;
     demand(list.kvs == rows, "a list has other rows")?;
 
     let mut delete = all_keys();
     delete["prev_kv"] = json!(true);
-    let door = Door::draw(&mut bench.dice);
+    let door = Door::draw(&mut bench.rng);
     let deleted: pb::DeleteRangeResponse = examiner.through(door).call(Method::DeleteRange, &delete).await?;
     demand(deleted.prev_kvs == rows, "a deletion has other previous values")?;
     let revision = deleted.header.unwrap_or_default().revision;
@@ -99,7 +99,7 @@ async fn churn(bench: &mut Bench, volume_bytes: u64) -> Verdict {
     for _ in 0..2 * volume_bytes / (5 * value.len() as u64) {
         let mut revision = 0;
         for _ in 0..5 {
-            bench.dice.fill(&mut value);
+            bench.rng.fill(&mut value);
             let put = pb::PutRequest { key: "z".into(), value: value.clone().into(), ..Default::default() };
             let response: pb::PutResponse = decoded(examiner.response(Method::Put, encoded(&put)).await?)?;
             revision = response.header.unwrap_or_default().revision;
@@ -260,7 +260,7 @@ async fn list_together(bench: &mut Bench) -> Verdict {
     // Clients give up after four rounds, and try again at once. Together they want three times the capacity.
     const ROUNDS: u32 = 20;
     let (served, from) = (Cell::new(0), clock::now().plus(8 * round));
-    let (until, states_deadlines) = (from.plus(ROUNDS * round), bench.dice.percent(50));
+    let (until, states_deadlines) = (from.plus(ROUNDS * round), bench.rng.percent(50));
     let retry = async |number: u32| {
         clock::sleep(round * number / (3 * AT_ONCE) + Duration::from_millis(1)).await;
         let mut impatient = bench.examiner(0);

@@ -79,9 +79,9 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     let whole = read_all(&bench)?;
     let segments: Vec<_> = whole.keys().filter(|path| path.extension().is_some_and(|end| end == "wal")).collect();
     demand(segments.len() >= 4, "the log has too few segments")?;
-    let middle = segments[bench.dice.between(1, segments.len() as u64 - 3) as usize];
+    let middle = segments[bench.rng.between(1, segments.len() as u64 - 3) as usize];
     let in_a_value = memchr::memmem::find(&whole[middle], &VALUE).ok_or("a segment has no value")?;
-    let in_a_value = in_a_value + bench.dice.below(VALUE.len() as u64) as usize;
+    let in_a_value = in_a_value + bench.rng.below(VALUE.len() as u64) as usize;
     let first_value = |segment: &&PathBuf| Some(((*segment).clone(), memchr::memmem::find(&whole[*segment], &VALUE)?));
     let (last, in_the_last) = segments.iter().rev().find_map(first_value).ok_or("the log has no value")?;
     let change =

@@ -26,7 +26,7 @@ use crate::faults::Stage;
 use crate::log::LogCollector;
 use crate::preset::{self, Script, Setup};
 use crate::world::cluster::{Depth, Limits, client_runtime};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 use crate::world::{World, clock, settings};
 
 /// The name of the check of the time without service.
@@ -55,8 +55,8 @@ pub struct Outcome {
 /// The trouble of the world's seed as a preset, which passes its outcome to `take`. The bounds are those of the
 /// fast failover, even if it is off.
 pub(crate) fn preset(world: &Arc<World>, fast_failover: bool, take: impl Fn(&Outcome) + 'static) -> (Setup, Script) {
-    let (setup, trouble, dice) = draw(world, fast_failover);
-    let script = async move |stage: Arc<Stage>, log: LogCollector| match play(&stage, &|| log.lines(), trouble, dice)
+    let (setup, trouble, rng) = draw(world, fast_failover);
+    let script = async move |stage: Arc<Stage>, log: LogCollector| match play(&stage, &|| log.lines(), trouble, rng)
         .await
         .inspect(take)
     {
@@ -66,22 +66,22 @@ pub(crate) fn preset(world: &Arc<World>, fast_failover: bool, take: impl Fn(&Out
     (setup, Box::new(|stage, log| Box::pin(script(stage, log))))
 }
 
-fn draw(world: &Arc<World>, fast_failover: bool) -> (Setup, &'static Trouble, Dice) {
-    let mut dice = world.dice("failover");
-    let trouble: &Trouble = dice.pick(troubles::ALL);
+fn draw(world: &Arc<World>, fast_failover: bool) -> (Setup, &'static Trouble, Rng) {
+    let mut rng = world.rng("failover");
+    let trouble: &Trouble = rng.pick(troubles::ALL);
     let mut settings = MemberConfig { fast_failover, wal_segment_bytes: 1 << 20, ..settings::defaults() };
     (trouble.prepare)(world, &mut settings);
     let limits = Limits { depth: Depth::Full, reactors: 2, busy_percent: 0, has_tls: false, settings };
-    (Setup { has_other_writers: true, ..Setup::new(*dice.pick(&[3, 3, 5]), limits) }, trouble, dice)
+    (Setup { has_other_writers: true, ..Setup::new(*rng.pick(&[3, 3, 5]), limits) }, trouble, rng)
 }
 
-async fn play(stage: &Stage, log: Log<'_>, trouble: &Trouble, mut dice: Dice) -> Result<Outcome, String> {
+async fn play(stage: &Stage, log: Log<'_>, trouble: &Trouble, mut rng: Rng) -> Result<Outcome, String> {
     let (world, cluster) = (&stage.world, Arc::clone(&stage.cluster));
     let election_ms = cluster.settings(&cluster.machines[0], &[]).election_ms;
-    wait(STEADY_MS + dice.below(100)).await;
+    wait(STEADY_MS + rng.below(100)).await;
     let leader = cluster.leader().ok_or("the cluster has no leader")?;
     let mut followers: Vec<_> = cluster.machines.iter().map(|of| of.machine).filter(|of| *of != leader).collect();
-    let follower = followers.swap_remove(dice.below(followers.len() as u64) as usize);
+    let follower = followers.swap_remove(rng.below(followers.len() as u64) as usize);
     let rt = client_runtime(world, preset::CLIENT);
     let scene = Scene { world: Arc::clone(world), cluster, rt, leader, follower, counts_from: Cell::default() };
     scene.examiner(leader).ask(Method::LeaseGrant, &json!({"ID": 1, "TTL": 600})).await?;
@@ -94,7 +94,7 @@ async fn play(stage: &Stage, log: Log<'_>, trouble: &Trouble, mut dice: Dice) ->
     let strike = async {
         wait(200).await;
         world.tell(format!("the trouble: {}", trouble.name));
-        let struck = (trouble.strike)(&scene, &mut dice).await;
+        let struck = (trouble.strike)(&scene, &mut rng).await;
         wait(500).await;
         is_over.set(true);
         struck

@@ -210,7 +210,7 @@ impl Session {
     async fn fill(&self, client: usize) -> Verdict {
         let (mut waits, mut refusals, mut value) = (0, 0, vec![0; 500_000]);
         // Bytes that can be compressed would reach the quota before they fill the disk.
-        self.bench.world.dice(&format!("filler {client}")).fill(&mut value);
+        self.bench.world.rng(&format!("filler {client}")).fill(&mut value);
         let mut put = pb::PutRequest { value: value.into(), ..Default::default() };
         for number in 0.. {
             put.key = format!("filler/{client}/{number}").into();

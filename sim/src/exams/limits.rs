@@ -27,7 +27,7 @@ fn put(key: &str, bytes: usize) -> Bytes {
 pub async fn sit(mut bench: Bench) -> Verdict {
     if bench.founders().len() > 1 {
         return take_all_descriptors(bench).await;
-    } else if bench.world.dice("limit").below(3) == 0 {
+    } else if bench.world.rng("limit").below(3) == 0 {
         return fall_behind(bench).await;
     }
     bench.configure(|settings| settings.member.inflight_bytes_max = BUDGET_BYTES);
@@ -37,7 +37,7 @@ pub async fn sit(mut bench: Bench) -> Verdict {
 
 /// Idle connections wait at the client port of a member. It must still open files, and serve peers and metrics.
 async fn take_all_descriptors(mut bench: Bench) -> Verdict {
-    let limit = bench.dice.between(151, 300) as usize;
+    let limit = bench.rng.between(151, 300) as usize;
     bench.configure(|settings| settings.member.wal_segment_bytes = 32 << 10);
     bench.hosts.iter().for_each(|host| bench.world.net.limit_descriptors(host.machine.machine, limit));
     bench.found().await?;
@@ -115,11 +115,11 @@ async fn outlast_anonymous_access(examiner: &Examiner) -> Verdict {
 /// Streams whose clients have stopped may hold the budget for ever, and nothing beyond it.
 async fn stop_in_streams(bench: &mut Bench) -> Verdict {
     const EVENTS: usize = 16;
-    let (examiner, dice) = (bench.examiner(0), &mut bench.dice);
+    let (examiner, rng) = (bench.examiner(0), &mut bench.rng);
     for number in 0..EVENTS {
         // Compression must not make the values small.
         let mut value = vec![0; LARGE_BYTES];
-        dice.fill(&mut value);
+        rng.fill(&mut value);
         let put = pb::PutRequest { key: format!("t{number}").into(), value: value.into(), ..Default::default() };
         examiner.response(Method::Put, encoded(&put)).await?;
     }
@@ -132,7 +132,7 @@ async fn stop_in_streams(bench: &mut Bench) -> Verdict {
     same("the range that was not read", range.next().await.err().map(|end| end.0), Some(Code::ResourceExhausted))?;
 
     keys["start_revision"] = json!(1);
-    let door = *dice.pick(&[Door::Grpc, Door::Grpc, Door::Gzip, Door::Json, Door::WebSocket]);
+    let door = *rng.pick(&[Door::Grpc, Door::Grpc, Door::Gzip, Door::Json, Door::WebSocket]);
     let stopped_watch = async || -> Verdict<Call> {
         let slow = examiner.with_window(1000).through(door);
         let mut watch = slow.begin(Method::Watch, &json!({"create_request": keys})).await?;

@@ -62,7 +62,7 @@ async fn members(bench: &Bench) -> Verdict<Vec<pb::Member>> {
 
 async fn two_volumes_are_lost(bench: &mut Bench, log: Log<'_>) -> Verdict {
     // The survivor may be unreachable, too.
-    if bench.dice.percent(50) {
+    if bench.rng.percent(50) {
         bench.end(0, Death::Kill);
     }
     let volumes = [1, 2].map(|host| (host, bench.image(host)));
@@ -154,7 +154,7 @@ async fn a_stranger_gets_nothing(bench: &mut Bench, log: Log<'_>) -> Verdict {
     let members =
         async || Verdict::Ok(root.call::<pb::MemberListResponse>(Method::MemberList, &json!({})).await?.members);
     let (before, secret) = (members().await?, bench.hosts[SPARE].settings.member.peer_secret.clone());
-    let wrong = bench.dice.percent(50).then(|| PeerSecret("another secret".to_owned()));
+    let wrong = bench.rng.percent(50).then(|| PeerSecret("another secret".to_owned()));
 
     bench.hosts[SPARE].settings.member.peer_secret.clone_from(&wrong);
     bench.launch(SPARE);

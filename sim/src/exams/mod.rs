@@ -78,7 +78,7 @@ pub(crate) fn preset(world: &Arc<World>) -> (Setup, Script) {
         stage.cluster.supervise_all();
         judge(name, verdict, &log)
     };
-    let founders = if world.dice("founders").percent(*percent) { 3 } else { 1 };
+    let founders = if world.rng("founders").percent(*percent) { 3 } else { 1 };
     (bench::setup(founders), Box::new(move |stage, log| Box::pin(async move { script(stage, log).await })))
 }
 

@@ -19,16 +19,16 @@ use crate::world::disk::Death;
 pub async fn sit(mut bench: Bench) -> Verdict {
     bench.found().await?;
     let ranked = bench.by_rank().await?;
-    if bench.world.dice("void token").percent(50) {
+    if bench.world.rng("void token").percent(50) {
         Box::pin(use_a_void_token(&bench, ranked[0], ranked[2])).await?;
     }
-    if bench.world.dice("out of touch").percent(40) {
+    if bench.world.rng("out of touch").percent(40) {
         Box::pin(fall_out_of_touch(&mut bench, ranked[0], ranked[2])).await?;
         bench.serves(ranked[2]).await?;
         wait(6000).await;
     }
     Box::pin(stop_the_leader(&mut bench, ranked[0], ranked[1])).await?;
-    let last = ranked[1 + bench.dice.below(2) as usize];
+    let last = ranked[1 + bench.rng.below(2) as usize];
     let other = ranked[1] + ranked[2] - last;
     Box::pin(lose_the_quorum(&mut bench, last, other)).await?;
     // The first leader is still down. The prober must warn of that, but may have found it healthy and reports only 30 s later.
@@ -112,9 +112,9 @@ async fn to_wait(examiner: &Examiner) -> Verdict<Value> {
 
 /// A leader that gets SIGTERM hands over at once, and ends the calls that would wait for ever.
 async fn stop_the_leader(bench: &mut Bench, leader: usize, follower: usize) -> Verdict {
-    let (examiner, id) = (bench.examiner(leader).through(Door::draw(&mut bench.dice)), bench.id(leader).await?);
+    let (examiner, id) = (bench.examiner(leader).through(Door::draw(&mut bench.rng)), bench.id(leader).await?);
     examiner.ask(Method::Lock, &to_wait(&examiner).await?).await?;
-    let method = *bench.dice.pick(&[Method::Lock, Method::Campaign]);
+    let method = *bench.rng.pick(&[Method::Lock, Method::Campaign]);
     let mut calls = vec![examiner.begin(method, &to_wait(&examiner).await?).await?];
     for (method, request) in [
         (Method::Watch, json!({"create_request": {"key": base64("a")}})),
@@ -150,7 +150,7 @@ async fn stop_the_leader(bench: &mut Bench, leader: usize, follower: usize) -> V
 
 async fn lose_the_quorum(bench: &mut Bench, last: usize, other: usize) -> Verdict {
     let examiner = bench.examiner(last);
-    let needs_leader = examiner.through(*bench.dice.pick(&[Door::Grpc, Door::Json])).with("hasleader", "true");
+    let needs_leader = examiner.through(*bench.rng.pick(&[Door::Grpc, Door::Json])).with("hasleader", "true");
     let (key, watch) = (json!({"key": base64("a")}), json!({"create_request": {"key": base64("a")}}));
     let mut patient = examiner.begin(Method::Watch, &watch).await?;
     let mut streams = [

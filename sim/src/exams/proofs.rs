@@ -53,15 +53,15 @@ async fn refuses_a_streamed_list(bench: &Bench, host: usize) -> Verdict {
 /// The other members pause, or this one does, or nothing passes between them. Every call that waits must outlast that.
 async fn keep_streams_without_a_proof(bench: &mut Bench) -> Verdict {
     let ranked = bench.by_rank().await?;
-    let own = *bench.dice.pick(&ranked);
-    let (plain, examiner) = (bench.examiner(own), bench.examiner(own).through(Door::draw(&mut bench.dice)));
+    let own = *bench.rng.pick(&ranked);
+    let (plain, examiner) = (bench.examiner(own), bench.examiner(own).through(Door::draw(&mut bench.rng)));
     let in_queue = async || -> Verdict<Value> {
         let lease: pb::LeaseGrantResponse = plain.call(Method::LeaseGrant, &json!({"TTL": 600})).await?;
         Ok(json!({"name": base64("p"), "lease": lease.id}))
     };
     let (first, second) = (in_queue().await?, in_queue().await?);
     let owner: LockResponse = plain.call(Method::Lock, &first).await?;
-    let mut waiter = examiner.begin(*bench.dice.pick(&[Method::Lock, Method::Campaign]), &second).await?;
+    let mut waiter = examiner.begin(*bench.rng.pick(&[Method::Lock, Method::Campaign]), &second).await?;
     let mut observer = examiner.begin(Method::Observe, &json!({"name": base64("p")})).await?;
     observer.more().await?;
     let renewal = pb::LeaseKeepAliveRequest { id: first["lease"].as_i64().unwrap_or_default() };
@@ -72,7 +72,7 @@ async fn keep_streams_without_a_proof(bench: &mut Bench) -> Verdict {
     v2_watch.head().await?;
     wait(500).await;
 
-    let (paused, ms): (Vec<_>, _) = match bench.dice.below(3) {
+    let (paused, ms): (Vec<_>, _) = match bench.rng.below(3) {
         0 => (bench.founders().filter(|host| *host != own).collect(), 20_000),
         1 => (vec![own], 8000),
         _ => (Vec::new(), 20_000),
@@ -136,7 +136,7 @@ async fn move_go_clients_with_a_proof(bench: &mut Bench) -> Verdict {
 /// etcdctl cannot say whether it wants a backup, or to rescue the data of a survivor.
 async fn give_an_old_snapshot_only_without_a_proof(bench: &mut Bench) -> Verdict {
     let ranked = bench.by_rank().await?;
-    let own = *bench.dice.pick(&ranked);
+    let own = *bench.rng.pick(&ranked);
     let save = async |bench: &Bench| -> Verdict {
         Ok(bench.examiner(own).begin(Method::Snapshot, &json!({})).await?.more().await.map(drop)?)
     };

@@ -12,7 +12,7 @@ use quorate_runtime::BoxFuture;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// Changes the clocks of members. At the end their rates are right again.
 pub struct Clocks {
@@ -21,8 +21,8 @@ pub struct Clocks {
 }
 
 impl Clocks {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { every: draw_mean_secs(dice, 5, 25), rate_ppm_max: *dice.pick(&[100, 20_000, 200_000]) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { every: draw_mean_secs(rng, 5, 25), rate_ppm_max: *rng.pick(&[100, 20_000, 200_000]) }
     }
 }
 
@@ -31,16 +31,16 @@ impl Fault for Clocks {
         "clocks"
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.next_strike(&mut dice, self.every).await {
-                let machine = dice.pick(&stage.cluster.members()).machine;
+            while stage.next_strike(&mut rng, self.every).await {
+                let machine = rng.pick(&stage.cluster.members()).machine;
                 stage.strike("clocks");
-                let sign = if dice.percent(50) { 1 } else { -1 };
-                stage.act(&match dice.below(3) {
-                    0 => Action::ClockRate(machine, sign * dice.between(0, self.rate_ppm_max) as i64),
-                    1 => Action::ClockJump(machine, sign * dice.magnitude(1_000_000, 100_000_000_000_000) as i64),
-                    _ => Action::ClockLeap(machine, Duration::from_millis(dice.magnitude(1, 60_000))),
+                let sign = if rng.percent(50) { 1 } else { -1 };
+                stage.act(&match rng.below(3) {
+                    0 => Action::ClockRate(machine, sign * rng.between(0, self.rate_ppm_max) as i64),
+                    1 => Action::ClockJump(machine, sign * rng.magnitude(1_000_000, 100_000_000_000_000) as i64),
+                    _ => Action::ClockLeap(machine, Duration::from_millis(rng.magnitude(1, 60_000))),
                 });
             }
             for machine in &stage.cluster.machines {

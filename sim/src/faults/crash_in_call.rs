@@ -18,7 +18,7 @@ use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
 use crate::world::clock;
 use crate::world::cluster::MemberMachine;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// How long to wait for a fuse before it is removed.
 const FUSE_WAIT: Duration = Duration::from_secs(5);
@@ -34,12 +34,12 @@ pub struct CrashInCall {
 }
 
 impl CrashInCall {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            every: draw_mean_secs(dice, 4, 12),
-            calls_max: *dice.pick(&[3, 20, 200]),
-            again: *dice.pick(&[0, 50, 75]),
-            down_ms_max: *dice.pick(&[5, 200, 2000]),
+            every: draw_mean_secs(rng, 4, 12),
+            calls_max: *rng.pick(&[3, 20, 200]),
+            again: *rng.pick(&[0, 50, 75]),
+            down_ms_max: *rng.pick(&[5, 200, 2000]),
         }
     }
 
@@ -100,19 +100,19 @@ impl Fault for CrashInCall {
         "crash_in_call"
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.next_crash(&mut dice, self.every).await {
-                let machine = &dice.pick(&stage.cluster.members()).clone();
-                let calls = dice.below(self.calls_max / u64::from(stage.pace().crashes) + 2);
+            while stage.next_crash(&mut rng, self.every).await {
+                let machine = &rng.pick(&stage.cluster.members()).clone();
+                let calls = rng.below(self.calls_max / u64::from(stage.pace().crashes) + 2);
                 if !machine.is_running() || !self.crash(stage, machine, calls).await {
                     continue;
                 }
                 loop {
-                    stage.pause(Duration::from_millis(dice.between(1, self.down_ms_max)) / stage.pace().crashes).await;
+                    stage.pause(Duration::from_millis(rng.between(1, self.down_ms_max)) / stage.pace().crashes).await;
                     stage.act(&Action::Start(machine.machine));
-                    let again = dice.percent(self.again) && !stage.is_over();
-                    let calls = dice.magnitude(1, 64) - 1;
+                    let again = rng.percent(self.again) && !stage.is_over();
+                    let calls = rng.magnitude(1, 64) - 1;
                     if !again || !self.crash(stage, machine, calls).await {
                         break;
                     }

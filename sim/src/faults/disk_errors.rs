@@ -13,7 +13,7 @@ use quorate_runtime::BoxFuture;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::{Action, DiskErrorRates};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// Makes disk calls of members fail at random.
 pub struct DiskErrors {
@@ -22,10 +22,10 @@ pub struct DiskErrors {
 }
 
 impl DiskErrors {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        let every = draw_mean_secs(dice, 10, 40);
-        let per_million = *dice.pick(&[5_000, 100_000, 1_000_000]);
-        let mut rate = |percent| if dice.percent(percent) { per_million } else { 0 };
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        let every = draw_mean_secs(rng, 10, 40);
+        let per_million = *rng.pick(&[5_000, 100_000, 1_000_000]);
+        let mut rate = |percent| if rng.percent(percent) { per_million } else { 0 };
         Self { every, rates: DiskErrorRates { reads: rate(40), writes: rate(40), syncs: rate(70) } }
     }
 }
@@ -35,13 +35,13 @@ impl Fault for DiskErrors {
         "disk_errors"
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.next_strike(&mut dice, self.every).await {
-                let machine = dice.pick(&stage.cluster.members()).machine;
+            while stage.next_strike(&mut rng, self.every).await {
+                let machine = rng.pick(&stage.cluster.members()).machine;
                 stage.strike("disk_errors");
                 stage.act(&Action::DiskErrors(machine, self.rates));
-                stage.pause(Duration::from_millis(dice.magnitude(1, 4000))).await;
+                stage.pause(Duration::from_millis(rng.magnitude(1, 4000))).await;
                 stage.act(&Action::DiskErrors(machine, DiskErrorRates::default()));
             }
         })

@@ -13,7 +13,7 @@ use quorate_runtime::BoxFuture;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// The name of this fault in [`ALL`](super::ALL).
 pub const NAME: &str = "full_disk";
@@ -27,11 +27,11 @@ pub struct FullDisk {
 }
 
 impl FullDisk {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            every: draw_mean_secs(dice, 10, 40),
-            room_bytes_max: *dice.pick(&[1, 64 << 10, 1 << 20]),
-            lasts_ms_max: *dice.pick(&[2_000, 20_000]),
+            every: draw_mean_secs(rng, 10, 40),
+            room_bytes_max: *rng.pick(&[1, 64 << 10, 1 << 20]),
+            lasts_ms_max: *rng.pick(&[2_000, 20_000]),
         }
     }
 }
@@ -41,14 +41,14 @@ impl Fault for FullDisk {
         NAME
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.next_strike(&mut dice, self.every).await {
-                let machine = dice.pick(&stage.cluster.members()).machine;
-                let room_bytes = dice.magnitude(1, self.room_bytes_max);
+            while stage.next_strike(&mut rng, self.every).await {
+                let machine = rng.pick(&stage.cluster.members()).machine;
+                let room_bytes = rng.magnitude(1, self.room_bytes_max);
                 stage.strike(NAME);
                 stage.act(&Action::DiskRoom(machine, Some(room_bytes)));
-                stage.pause(Duration::from_millis(dice.magnitude(1, self.lasts_ms_max))).await;
+                stage.pause(Duration::from_millis(rng.magnitude(1, self.lasts_ms_max))).await;
                 stage.act(&Action::DiskRoom(machine, None));
             }
         })

@@ -13,7 +13,7 @@ use quorate_runtime::BoxFuture;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// Kills members, and starts them again.
 pub struct Kill {
@@ -26,12 +26,12 @@ pub struct Kill {
 }
 
 impl Kill {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            every: draw_mean_secs(dice, 8, 40),
-            power: *dice.pick(&[60, 80, 100]),
-            together: *dice.pick(&[0, 10, 30]),
-            down_ms_max: *dice.pick(&[5, 500, 3000, 20_000]),
+            every: draw_mean_secs(rng, 8, 40),
+            power: *rng.pick(&[60, 80, 100]),
+            together: *rng.pick(&[0, 10, 30]),
+            down_ms_max: *rng.pick(&[5, 500, 3000, 20_000]),
         }
     }
 }
@@ -41,12 +41,12 @@ impl Fault for Kill {
         "kill"
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.next_crash(&mut dice, self.every).await {
+            while stage.next_crash(&mut rng, self.every).await {
                 let members = Vec::from_iter(stage.cluster.members().iter().map(|member| member.machine));
-                let mut struck = if dice.percent(self.together) { members } else { vec![*dice.pick(&members)] };
-                let death = if dice.percent(self.power) { Action::Crash } else { Action::Kill };
+                let mut struck = if rng.percent(self.together) { members } else { vec![*rng.pick(&members)] };
+                let death = if rng.percent(self.power) { Action::Crash } else { Action::Kill };
                 struck.retain(|machine| stage.act(&death(*machine)));
                 if !struck.is_empty() {
                     stage.strike("kill");
@@ -55,8 +55,8 @@ impl Fault for Kill {
                 let down_ms_max =
                     (self.down_ms_max / u64::from(stage.pace().others) / struck.len().max(1) as u64).max(1);
                 while !struck.is_empty() {
-                    stage.pause(Duration::from_millis(dice.between(1, down_ms_max))).await;
-                    stage.act(&Action::Start(struck.swap_remove(dice.below(struck.len() as u64) as usize)));
+                    stage.pause(Duration::from_millis(rng.between(1, down_ms_max))).await;
+                    stage.act(&Action::Start(struck.swap_remove(rng.below(struck.len() as u64) as usize)));
                 }
             }
         })

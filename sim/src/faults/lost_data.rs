@@ -16,8 +16,8 @@ use crate::actions::Action;
 use crate::checkers::judges;
 use crate::world::clock;
 use crate::world::cluster::{Cluster, MemberMachine};
-use crate::world::dice::Dice;
 use crate::world::mishap::Mishap;
+use crate::world::rng::Rng;
 
 /// The fault's name.
 pub const NAME: &str = "lost_data";
@@ -43,19 +43,19 @@ pub struct LostData {
 }
 
 impl LostData {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { every: draw_mean_secs(dice, 2, 8), again: *dice.pick(&[0, 30, 60]), apart: *dice.pick(&[0, 30]) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { every: draw_mean_secs(rng, 2, 8), again: *rng.pick(&[0, 30, 60]), apart: *rng.pick(&[0, 30]) }
     }
 
     /// False if nothing has happened.
-    async fn strike(&self, stage: &Arc<Stage>, machine: &Arc<MemberMachine>, mishap: Mishap, dice: &mut Dice) -> bool {
+    async fn strike(&self, stage: &Arc<Stage>, machine: &Arc<MemberMachine>, mishap: Mishap, rng: &mut Rng) -> bool {
         let may = mishap != Mishap::ImageIsPutBack || guard_promises(stage, machine);
         let has_struck = may && stage.act(&Action::Mishap(machine.machine, mishap));
         let mut cuts = Vec::new();
         if has_struck && mishap != Mishap::ImageIsTaken {
             stage.strike(NAME);
             let others = stage.cluster.members().into_iter().map(|other| other.machine);
-            let is_apart = dice.percent(self.apart);
+            let is_apart = rng.percent(self.apart);
             cuts.extend(others.filter(|other| is_apart && *other != machine.machine));
         }
         for &other in &cuts {
@@ -64,7 +64,7 @@ impl LostData {
         }
         stage.act(&Action::Start(machine.machine));
         if !cuts.is_empty() {
-            stage.pause(Duration::from_millis(dice.between(1, 10_000))).await;
+            stage.pause(Duration::from_millis(rng.between(1, 10_000))).await;
             stage.act(&Action::MendAll);
         }
         has_struck
@@ -120,16 +120,16 @@ impl Fault for LostData {
         NAME
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let (cluster, mut images, mut last) = (&stage.cluster, BTreeMap::<_, (_, Vec<_>)>::new(), None);
             loop {
-                let again = last.take().filter(|_| dice.percent(self.again));
-                let pause = again.as_ref().map_or(self.every, |_| Duration::from_millis(dice.magnitude(10, 3000)));
-                if !stage.next_strike(&mut dice, pause).await {
+                let again = last.take().filter(|_| rng.percent(self.again));
+                let pause = again.as_ref().map_or(self.every, |_| Duration::from_millis(rng.magnitude(10, 3000)));
+                if !stage.next_strike(&mut rng, pause).await {
                     return;
                 }
-                let machine = again.unwrap_or_else(|| Arc::clone(dice.pick(&cluster.members())));
+                let machine = again.unwrap_or_else(|| Arc::clone(rng.pick(&cluster.members())));
                 let is_free = machine.has_run() && !machine.is_spare() && !machine.has_chores();
                 let may = is_free && !stage.budget.is_leaving(machine.machine) && machine.mishaps().len() < MISHAPS_MAX;
                 if !may || !stage.budget.can_spare(cluster, machine.machine) {
@@ -152,10 +152,10 @@ impl Fault for LostData {
                     true => 5,
                     false => 3,
                 };
-                let mishap = *dice.pick(&kinds[..count]);
+                let mishap = *rng.pick(&kinds[..count]);
                 // A converted directory learns its lineage from the peers. An image from before that proves nothing.
                 let may_lack_a_lineage = machine.lacks_its_lineage();
-                if !self.strike(stage, &machine, mishap, &mut dice).await {
+                if !self.strike(stage, &machine, mishap, &mut rng).await {
                     continue;
                 }
                 if mishap == ImageIsTaken {

@@ -17,7 +17,7 @@ use super::{Fault, Stage};
 use crate::actions::{Action, DiskErrorRates};
 use crate::world::clock::{self, by};
 use crate::world::cluster::MemberMachine;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 use crate::world::settings;
 use crate::world::{wakes, whose};
 
@@ -47,8 +47,8 @@ pub struct Marks {
 }
 
 impl Marks {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { chosen: *dice.pick(&[10, 25, 50]) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { chosen: *rng.pick(&[10, 25, 50]) }
     }
 }
 
@@ -57,16 +57,16 @@ impl Fault for Marks {
         NAME
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
         use Harm::{CacheMisses, Delay, DiskErrors, Kill, PowerFailure};
         Box::pin(async move {
             let ((begun, mut harms), is_resting) = (mpsc::unbounded_channel(), Arc::new(AtomicBool::new(false)));
             let (weak, rests, chosen) = (Arc::downgrade(stage), Arc::clone(&is_resting), self.chosen);
-            let (choice, mut odds) = (dice.bits(), dice.fork("odds"));
+            let (choice, mut odds) = (rng.bits(), rng.fork("odds"));
             mark::listen(Some(Box::new(move |name, count| {
                 if name.starts_with(settings::VARIED)
                     || odds.below(count + ODDS) >= ODDS
-                    || !Dice::new(choice, name).percent(chosen)
+                    || !Rng::new(choice, name).percent(chosen)
                 {
                     return;
                 }
@@ -113,7 +113,7 @@ impl Fault for Marks {
                     }
                 };
                 if is_down {
-                    stage.pause(Duration::from_millis(dice.magnitude(1, 1000))).await;
+                    stage.pause(Duration::from_millis(rng.magnitude(1, 1000))).await;
                     stage.act(&Action::Start(machine.machine));
                 }
                 stage.pause(REST).await;

@@ -29,8 +29,8 @@ use crate::workloads::users::{self, UserLogin};
 use crate::workloads::{alarms, operate};
 use crate::world::clock;
 use crate::world::cluster::{Cluster, MemberMachine, client_runtime};
-use crate::world::dice::Dice;
 use crate::world::disk::Death;
+use crate::world::rng::Rng;
 
 /// The name of this fault in [`ALL`](super::ALL).
 pub const NAME: &str = "membership";
@@ -66,14 +66,14 @@ pub struct Membership {
 }
 
 impl Membership {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            every: draw_mean_secs(dice, 2, 8),
-            learners: *dice.pick(&[0, 50, 100]),
-            replaces: *dice.pick(&[0, 50, 100]),
-            updates: *dice.pick(&[0, 20, 50]),
-            lingers_ms_max: *dice.pick(&[1, 2000, 20_000]),
-            crashes: *dice.pick(&[0, 20, 60]),
+            every: draw_mean_secs(rng, 2, 8),
+            learners: *rng.pick(&[0, 50, 100]),
+            replaces: *rng.pick(&[0, 50, 100]),
+            updates: *rng.pick(&[0, 20, 50]),
+            lingers_ms_max: *rng.pick(&[1, 2000, 20_000]),
+            crashes: *rng.pick(&[0, 20, 60]),
         }
     }
 }
@@ -83,28 +83,28 @@ impl Fault for Membership {
         NAME
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let mut operator = Operator { crashes: self.crashes, ..Operator::new(stage, OPERATOR, dice) };
-            while stage.next_strike(&mut operator.dice, self.every).await {
+            let mut operator = Operator { crashes: self.crashes, ..Operator::new(stage, OPERATOR, rng) };
+            while stage.next_strike(&mut operator.rng, self.every).await {
                 let Some(_turn) = stage.budget.take_turn() else { continue };
                 if !operator.look().await {
                     continue;
                 }
-                if operator.dice.percent(self.updates) {
+                if operator.rng.percent(self.updates) {
                     operator.update().await;
                     continue;
                 }
                 let spare = stage.cluster.machines.iter().filter(|machine| machine.is_spare()).count();
                 let members = stage.cluster.members().len();
-                if spare > 0 && (members < 2 || operator.dice.percent(50)) {
+                if spare > 0 && (members < 2 || operator.rng.percent(50)) {
                     let machine = operator.pick(true);
                     operator.add(&machine, self.learners).await;
                 } else if members > 1 {
                     let machine = operator.pick(false);
-                    let lingers_ms = operator.dice.magnitude(1, self.lingers_ms_max);
+                    let lingers_ms = operator.rng.magnitude(1, self.lingers_ms_max);
                     let removed = operator.remove(&machine, Duration::from_millis(lingers_ms)).await;
-                    if removed && operator.dice.percent(self.replaces) {
+                    if removed && operator.rng.percent(self.replaces) {
                         operator.add(&machine, self.learners).await;
                     }
                 }
@@ -116,7 +116,7 @@ impl Fault for Membership {
 /// An operator of the cluster, who sends administrative requests to its members.
 pub struct Operator {
     stage: Arc<Stage>,
-    pub(super) dice: Dice,
+    pub(super) rng: Rng,
     number: u64,
     rt: Rt,
     login: UserLogin,
@@ -132,12 +132,12 @@ pub struct Operator {
 
 impl Operator {
     /// Makes an operator who works on client machine number `machine`, which no other operator or client may use.
-    pub fn new(stage: &Arc<Stage>, machine: u64, dice: Dice) -> Self {
+    pub fn new(stage: &Arc<Stage>, machine: u64, rng: Rng) -> Self {
         let (stage, rt) = (Arc::clone(stage), client_runtime(&stage.world, machine));
         let (login, last_refusal) = (UserLogin::shared(ROOT), String::new());
         Self {
             stage,
-            dice,
+            rng,
             number: machine,
             rt,
             login,
@@ -279,7 +279,7 @@ impl Operator {
         let gone = self.retire_all_but(&list).into_iter().filter(|_| self.stage.cluster.joins_by_itself());
         gone.for_each(|machine| _ = self.stage.act(&Action::Kill(machine.machine)));
         if let Some(learner) = list.iter().find(|member| member.is_learner)
-            && self.dice.percent(40)
+            && self.rng.percent(40)
         {
             self.promote(learner.id).await;
         }
@@ -313,19 +313,19 @@ impl Operator {
     fn pick(&mut self, spare: bool) -> Arc<MemberMachine> {
         let all = self.stage.cluster.machines.iter().filter(|machine| machine.is_spare() == spare);
         let all: Vec<_> = all.cloned().collect();
-        Arc::clone(self.dice.pick(&all))
+        Arc::clone(self.rng.pick(&all))
     }
 
     /// After the faults, the operator has a deadline. It then asks only members that serve, as etcd's clients do.
     fn pick_endpoint(&mut self) -> Arc<MemberMachine> {
         let members = self.stage.cluster.members();
         let serving = Vec::from_iter(members.iter().filter(|machine| machine.server().is_some()).cloned());
-        Arc::clone(self.dice.pick(if self.stage.is_over() && !serving.is_empty() { &serving } else { &members }))
+        Arc::clone(self.rng.pick(if self.stage.is_over() && !serving.is_empty() { &serving } else { &members }))
     }
 
     async fn add(&mut self, machine: &Arc<MemberMachine>, learners: u64) {
         let cluster = &self.stage.cluster;
-        if cluster.joins_by_itself() && self.dice.percent(50) {
+        if cluster.joins_by_itself() && self.rng.percent(50) {
             let members = cluster.members().into_iter().chain([Arc::clone(machine)]);
             self.joining.push(machine.peer_url.clone());
             return cluster.enlist(machine, members.map(|of| vec![of.peer_url.clone()]).collect());
@@ -333,7 +333,7 @@ impl Operator {
         // As in etcd, a downgrade may keep the member from starting. A voter could then cost the quorum that a cancellation needs.
         let may_be_refused = cluster.members().len() == 1 && is_downgrading(cluster);
         let is_learner =
-            self.dice.percent(learners) || may_be_refused || !self.stage.budget.affords_voter(cluster, machine);
+            self.rng.percent(learners) || may_be_refused || !self.stage.budget.affords_voter(cluster, machine);
         self.note(TimelineCall::Add(MachineSelector::Machine(machine.machine), is_learner));
         let request = pb::MemberAddRequest { peer_ur_ls: vec![machine.peer_url.clone()], is_learner };
         // If the response is lost, the next look at the list shows if the member was added.
@@ -374,7 +374,7 @@ impl Operator {
             self.stage.pause(lingers).await;
             self.stage.act(&Action::Kill(machine.machine));
             // A machine without data would start as a founder, which is another member than the removed one.
-            if self.dice.percent(30) && machine.has_run() {
+            if self.rng.percent(30) && machine.has_run() {
                 // The removed member is started again by mistake, with all its data. It must not influence the cluster.
                 self.stage.deeds.note(Deed::Act(Action::Start(MachineSelector::Machine(machine.machine))));
                 self.stage.cluster.start_with(machine, Vec::new(), false);
@@ -413,8 +413,8 @@ impl Operator {
     /// only reach each other if they also try the second one.
     async fn update(&mut self) {
         let mut machines = self.stage.cluster.members();
-        if self.dice.percent(50) {
-            machines = vec![Arc::clone(self.dice.pick(&machines))];
+        if self.rng.percent(50) {
+            machines = vec![Arc::clone(self.rng.pick(&machines))];
         }
         for machine in machines {
             self.update_urls(&machine).await;
@@ -427,7 +427,7 @@ impl Operator {
         let Some(member) = list.iter().find(|member| member.peer_ur_ls.contains(&machine.peer_url)) else { return };
         let mut peer_ur_ls = vec![machine.peer_url.clone()];
         if member.peer_ur_ls.len() == 1 {
-            peer_ur_ls.insert(self.dice.below(2) as usize, machine.other_peer_url());
+            peer_ur_ls.insert(self.rng.below(2) as usize, machine.other_peer_url());
         }
         let request = pb::MemberUpdateRequest { id: member.id, peer_ur_ls };
         if self.ask(OperatorRequest::Update(request)).await.is_some() {
@@ -441,10 +441,10 @@ impl Operator {
         let (members, machine) = (self.stage.cluster.members(), self.pick_endpoint());
         let is_change = !matches!(request, OperatorRequest::List(_));
         let response = self.ask_at(&machine, request).await?;
-        if is_change && self.dice.percent(self.crashes) {
+        if is_change && self.rng.percent(self.crashes) {
             let mut struck = Vec::from_iter(members.iter().map(|of| of.machine));
-            struck.retain(|machine| self.dice.percent(60) && self.stage.act(&Action::Crash(*machine)));
-            self.stage.pause(Duration::from_millis(self.dice.magnitude(1, 3000))).await;
+            struck.retain(|machine| self.rng.percent(60) && self.stage.act(&Action::Crash(*machine)));
+            self.stage.pause(Duration::from_millis(self.rng.magnitude(1, 3000))).await;
             struck.iter().for_each(|machine| _ = self.stage.act(&Action::Start(*machine)));
         }
         Some(response)

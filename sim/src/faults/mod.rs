@@ -37,8 +37,8 @@ use crate::history::Recorder;
 use crate::timeline::{Deed, DeedLog, MachineSelector};
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::Cluster;
-use crate::world::dice::Dice;
 use crate::world::net::MachineId;
+use crate::world::rng::Rng;
 use crate::world::trace::TraceEvent;
 use crate::world::{World, lock};
 
@@ -143,8 +143,8 @@ impl Stage {
     pub(crate) fn let_strike(self: &Arc<Self>, faults: Vec<Box<dyn Fault>>, pace: Pace) -> Vec<JoinHandle<()>> {
         *lock(&self.pace) = pace;
         let start = |fault: Box<dyn Fault>| {
-            let (stage, dice) = (Arc::clone(self), self.world.dice(&format!("fault {}", fault.name())));
-            self.world.new_node(fault.name()).spawn(async move { fault.run(&stage, dice).await })
+            let (stage, rng) = (Arc::clone(self), self.world.rng(&format!("fault {}", fault.name())));
+            self.world.new_node(fault.name()).spawn(async move { fault.run(&stage, rng).await })
         };
         faults.into_iter().map(start).collect()
     }
@@ -159,13 +159,13 @@ impl Stage {
     }
 
     /// Waits for the next strike of a fault that comes about once in `mean` in a long run. True if the stage goes on.
-    async fn next_strike(&self, dice: &mut Dice, mean: Duration) -> bool {
-        self.pause(interval(dice, mean / self.pace().others)).await
+    async fn next_strike(&self, rng: &mut Rng, mean: Duration) -> bool {
+        self.pause(interval(rng, mean / self.pace().others)).await
     }
 
     /// [`Stage::next_strike`] for crashes.
-    async fn next_crash(&self, dice: &mut Dice, mean: Duration) -> bool {
-        self.pause(interval(dice, mean / self.pace().crashes)).await
+    async fn next_crash(&self, rng: &mut Rng, mean: Duration) -> bool {
+        self.pause(interval(rng, mean / self.pace().crashes)).await
     }
 
     /// Ends the stage now. A [`pause`](Self::pause) under way notices it within half a second.
@@ -240,29 +240,29 @@ pub trait Fault: Send + Sync {
     fn name(&self) -> &'static str;
 
     /// Strikes until the stage is over, then repairs what the fault broke.
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, dice: Dice) -> BoxFuture<'a, ()>;
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, rng: Rng) -> BoxFuture<'a, ()>;
 }
 
 /// A function that makes a fault and draws its strength.
-pub type Make = fn(&mut Dice) -> Box<dyn Fault>;
+pub type Make = fn(&mut Rng) -> Box<dyn Fault>;
 
 /// Every fault, with its name.
 pub const ALL: &[(&str, Make)] = &[
-    ("kill", |dice| Box::new(kill::Kill::draw(dice))),
-    ("crash_in_call", |dice| Box::new(crash_in_call::CrashInCall::draw(dice))),
-    ("pause", |dice| Box::new(pause::Pause::draw(dice))),
-    ("slow_disk", |dice| Box::new(slow_disk::SlowDisk::draw(dice))),
-    ("disk_errors", |dice| Box::new(disk_errors::DiskErrors::draw(dice))),
-    (full_disk::NAME, |dice| Box::new(full_disk::FullDisk::draw(dice))),
-    ("clocks", |dice| Box::new(clocks::Clocks::draw(dice))),
-    ("network", |dice| Box::new(network::Network::draw(dice))),
-    ("partition", |dice| Box::new(partition::Partition::draw(dice))),
-    (quorum_lost::NAME, |dice| Box::new(quorum_lost::QuorumLost::draw(dice))),
-    (membership::NAME, |dice| Box::new(membership::Membership::draw(dice))),
-    (versions::NAME, |dice| Box::new(versions::Versions::draw(dice))),
-    (tools::NAME, |dice| Box::new(tools::Tools::draw(dice))),
-    (lost_data::NAME, |dice| Box::new(lost_data::LostData::draw(dice))),
-    (marks::NAME, |dice| Box::new(marks::Marks::draw(dice))),
+    ("kill", |rng| Box::new(kill::Kill::draw(rng))),
+    ("crash_in_call", |rng| Box::new(crash_in_call::CrashInCall::draw(rng))),
+    ("pause", |rng| Box::new(pause::Pause::draw(rng))),
+    ("slow_disk", |rng| Box::new(slow_disk::SlowDisk::draw(rng))),
+    ("disk_errors", |rng| Box::new(disk_errors::DiskErrors::draw(rng))),
+    (full_disk::NAME, |rng| Box::new(full_disk::FullDisk::draw(rng))),
+    ("clocks", |rng| Box::new(clocks::Clocks::draw(rng))),
+    ("network", |rng| Box::new(network::Network::draw(rng))),
+    ("partition", |rng| Box::new(partition::Partition::draw(rng))),
+    (quorum_lost::NAME, |rng| Box::new(quorum_lost::QuorumLost::draw(rng))),
+    (membership::NAME, |rng| Box::new(membership::Membership::draw(rng))),
+    (versions::NAME, |rng| Box::new(versions::Versions::draw(rng))),
+    (tools::NAME, |rng| Box::new(tools::Tools::draw(rng))),
+    (lost_data::NAME, |rng| Box::new(lost_data::LostData::draw(rng))),
+    (marks::NAME, |rng| Box::new(marks::Marks::draw(rng))),
 ];
 
 /// The faults that expect the log in the data directory.
@@ -285,11 +285,11 @@ pub(crate) fn strikes() -> impl Iterator<Item = &'static str> {
 }
 
 /// Draws the time until the next strike: around `mean`, from a quarter of it to nearly twice.
-fn interval(dice: &mut Dice, mean: Duration) -> Duration {
+fn interval(rng: &mut Rng, mean: Duration) -> Duration {
     let mean_ns = mean.as_nanos() as u64;
-    Duration::from_nanos(dice.between(mean_ns / 4, mean_ns * 7 / 4))
+    Duration::from_nanos(rng.between(mean_ns / 4, mean_ns * 7 / 4))
 }
 
-fn draw_mean_secs(dice: &mut Dice, low: u64, high: u64) -> Duration {
-    Duration::from_millis(dice.between(low * 1000, high * 1000))
+fn draw_mean_secs(rng: &mut Rng, low: u64, high: u64) -> Duration {
+    Duration::from_millis(rng.between(low * 1000, high * 1000))
 }

@@ -12,8 +12,8 @@ use quorate_runtime::BoxFuture;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::dice::{Dice, Latency};
 use crate::world::net::NetKnobs;
+use crate::world::rng::{Latency, Rng};
 
 /// Makes the network bad, and good again.
 pub struct Network {
@@ -22,19 +22,19 @@ pub struct Network {
 }
 
 impl Network {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        let every = draw_mean_secs(dice, 2, 15);
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        let every = draw_mean_secs(rng, 2, 15);
         let latency = Latency {
-            base_ns: dice.magnitude(10, 200_000) * 1000,
-            spread_ns: dice.magnitude(10, 50_000) * 1000,
+            base_ns: rng.magnitude(10, 200_000) * 1000,
+            spread_ns: rng.magnitude(10, 50_000) * 1000,
             tail_per_million: 10_000,
             tail_ns: 300_000_000,
         };
         let knobs = NetKnobs {
             latency,
-            loss_per_million: *dice.pick(&[0, 1000, 20_000]),
-            reset_per_million: *dice.pick(&[0, 200, 2000]),
-            partial_percent: *dice.pick(&[0, 5, 50]),
+            loss_per_million: *rng.pick(&[0, 1000, 20_000]),
+            reset_per_million: *rng.pick(&[0, 200, 2000]),
+            partial_percent: *rng.pick(&[0, 5, 50]),
             ..NetKnobs::default()
         };
         Self { every, knobs }
@@ -46,15 +46,15 @@ impl Fault for Network {
         "network"
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.next_strike(&mut dice, self.every).await {
+            while stage.next_strike(&mut rng, self.every).await {
                 stage.strike("network");
                 stage.act(&Action::Network(self.knobs));
-                if dice.percent(50) {
-                    stage.act(&Action::ResetConnection(dice.pick(&stage.cluster.members()).machine));
+                if rng.percent(50) {
+                    stage.act(&Action::ResetConnection(rng.pick(&stage.cluster.members()).machine));
                 }
-                stage.pause(Duration::from_millis(dice.magnitude(100, 8000))).await;
+                stage.pause(Duration::from_millis(rng.magnitude(100, 8000))).await;
                 stage.act(&Action::Network(NetKnobs::default()));
             }
         })

@@ -11,7 +11,7 @@ use quorate_runtime::BoxFuture;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// Cuts links of a member, and mends them.
 pub struct Partition {
@@ -25,12 +25,12 @@ pub struct Partition {
 }
 
 impl Partition {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            every: draw_mean_secs(dice, 4, 20),
-            lasts_ms_max: *dice.pick(&[300, 3000, 10_000]),
-            one_way: *dice.pick(&[0, 40, 100]),
-            leader: *dice.pick(&[0, 30, 80]),
+            every: draw_mean_secs(rng, 4, 20),
+            lasts_ms_max: *rng.pick(&[300, 3000, 10_000]),
+            one_way: *rng.pick(&[0, 40, 100]),
+            leader: *rng.pick(&[0, 30, 80]),
         }
     }
 }
@@ -40,23 +40,23 @@ impl Fault for Partition {
         "partition"
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.next_strike(&mut dice, self.every).await {
+            while stage.next_strike(&mut rng, self.every).await {
                 stage.strike("partition");
                 let members = stage.cluster.members();
-                let drawn = dice.pick(&members).machine;
-                let leader = stage.cluster.leader().filter(|_| dice.percent(self.leader));
+                let drawn = rng.pick(&members).machine;
+                let leader = stage.cluster.leader().filter(|_| rng.percent(self.leader));
                 // A follower that keeps its clients has their calls and watches while it falls behind and catches up.
-                let (member, clients_too) = (leader.unwrap_or(drawn), leader.is_none() && dice.percent(50));
-                let cut_share = if clients_too { *dice.pick(&[30, 100]) } else { 100 };
+                let (member, clients_too) = (leader.unwrap_or(drawn), leader.is_none() && rng.percent(50));
+                let cut_share = if clients_too { *rng.pick(&[30, 100]) } else { 100 };
                 let others = members.iter().map(|other| other.machine).filter(|&other| other != member);
                 for other in others.chain(stage.client_machines.iter().copied().filter(|_| clients_too)) {
-                    if !dice.percent(cut_share) {
+                    if !rng.percent(cut_share) {
                         continue;
                     }
-                    let one_way = dice.percent(self.one_way);
-                    let inwards = dice.percent(50);
+                    let one_way = rng.percent(self.one_way);
+                    let inwards = rng.percent(50);
                     if !one_way || inwards {
                         stage.act(&Action::Cut { from: other, to: member });
                     }
@@ -64,7 +64,7 @@ impl Fault for Partition {
                         stage.act(&Action::Cut { from: member, to: other });
                     }
                 }
-                stage.pause(Duration::from_millis(dice.magnitude(self.lasts_ms_max / 15, self.lasts_ms_max))).await;
+                stage.pause(Duration::from_millis(rng.magnitude(self.lasts_ms_max / 15, self.lasts_ms_max))).await;
                 stage.act(&Action::MendAll);
             }
         })

@@ -11,7 +11,7 @@ use quorate_runtime::BoxFuture;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// Pauses members, and lets them go on.
 pub struct Pause {
@@ -20,8 +20,8 @@ pub struct Pause {
 }
 
 impl Pause {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { every: draw_mean_secs(dice, 8, 30), pause_ms_max: *dice.pick(&[50, 1000, 5000]) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { every: draw_mean_secs(rng, 8, 30), pause_ms_max: *rng.pick(&[50, 1000, 5000]) }
     }
 }
 
@@ -30,13 +30,13 @@ impl Fault for Pause {
         "pause"
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.next_strike(&mut dice, self.every).await {
-                let machine = dice.pick(&stage.cluster.members()).machine;
+            while stage.next_strike(&mut rng, self.every).await {
+                let machine = rng.pick(&stage.cluster.members()).machine;
                 stage.act(&Action::Pause(machine));
                 stage.strike("pause");
-                stage.pause(Duration::from_millis(dice.magnitude(1, self.pause_ms_max))).await;
+                stage.pause(Duration::from_millis(rng.magnitude(1, self.pause_ms_max))).await;
                 // Another fault may have replaced the paused process by now. Old or new, the process must run from here
                 // on.
                 stage.act(&Action::Resume(machine));

@@ -19,10 +19,10 @@ use crate::checkers::judges;
 use crate::timeline::{Deed, MachineSelector, TimelineCall, WantedResult};
 use crate::world::clock;
 use crate::world::cluster::{FORCE_NEW_CLUSTER, MemberMachine};
-use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::loss::DeclaredLoss;
 use crate::world::mishap::Mishap;
+use crate::world::rng::Rng;
 use crate::world::settings::Setting;
 
 /// The fault's name.
@@ -50,12 +50,12 @@ pub struct QuorumLost {
 }
 
 impl QuorumLost {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        let (happens, after_ms) = (dice.percent(HAPPENS_PERCENT), dice.between(5000, 50_000));
-        Self { after: happens.then_some(Duration::from_millis(after_ms)), waits_ms_max: *dice.pick(&[10, 1000, 5000]) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        let (happens, after_ms) = (rng.percent(HAPPENS_PERCENT), rng.between(5000, 50_000));
+        Self { after: happens.then_some(Duration::from_millis(after_ms)), waits_ms_max: *rng.pick(&[10, 1000, 5000]) }
     }
 
-    async fn strike(&self, stage: &Arc<Stage>, dice: &mut Dice) {
+    async fn strike(&self, stage: &Arc<Stage>, rng: &mut Rng) {
         let cluster = &stage.cluster;
         let (_turn, sound) = loop {
             let (turn, (sound, others)) = (stage.budget.take_turn(), stage.budget.divide(cluster));
@@ -65,7 +65,7 @@ impl QuorumLost {
                 return;
             }
         };
-        let (survivor, others_return) = (cluster.machine(*dice.pick(&sound)), cluster.joins_by_itself());
+        let (survivor, others_return) = (cluster.machine(*rng.pick(&sound)), cluster.joins_by_itself());
         let old_ids = member_ids(survivor);
         for lost in cluster.machines.iter().filter(|other| other.machine != survivor.machine) {
             if lost.is_spare() {
@@ -73,7 +73,7 @@ impl QuorumLost {
             } else if others_return {
                 stage.budget.set_leaving(lost.machine, false);
                 stage.act(&Action::Mishap(lost.machine, Mishap::VolumeIsLost));
-                if dice.percent(50) {
+                if rng.percent(50) {
                     stage.act(&Action::Start(lost.machine));
                 }
             } else {
@@ -82,8 +82,8 @@ impl QuorumLost {
                 stage.deeds.note(Deed::Lose(MachineSelector::Machine(lost.machine)));
             }
         }
-        stage.pause(Duration::from_millis(dice.between(1, self.waits_ms_max))).await;
-        if dice.percent(50) {
+        stage.pause(Duration::from_millis(rng.between(1, self.waits_ms_max))).await;
+        if rng.percent(50) {
             stage.act(&Action::Crash(survivor.machine));
         }
         // A sole voter keeps its quorum, so the others may have joined it again. The forced start removes them, and a
@@ -172,12 +172,12 @@ impl Fault for QuorumLost {
         NAME
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             if let Some(after) = self.after
                 && stage.pause(after / stage.pace().others).await
             {
-                self.strike(stage, &mut dice).await;
+                self.strike(stage, &mut rng).await;
             }
         })
     }

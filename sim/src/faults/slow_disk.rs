@@ -11,7 +11,7 @@ use quorate_runtime::BoxFuture;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// Makes disks of members slow, and fast again.
 pub struct SlowDisk {
@@ -20,8 +20,8 @@ pub struct SlowDisk {
 }
 
 impl SlowDisk {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { every: draw_mean_secs(dice, 4, 20), slowness_percent: *dice.pick(&[300, 1000, 5000]) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { every: draw_mean_secs(rng, 4, 20), slowness_percent: *rng.pick(&[300, 1000, 5000]) }
     }
 }
 
@@ -30,14 +30,14 @@ impl Fault for SlowDisk {
         "slow_disk"
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.next_strike(&mut dice, self.every).await {
-                let machine = dice.pick(&stage.cluster.members()).machine;
-                let lasts = Duration::from_millis(dice.magnitude(50, 4000));
-                let (begin, end) = match dice.below(4) {
+            while stage.next_strike(&mut rng, self.every).await {
+                let machine = rng.pick(&stage.cluster.members()).machine;
+                let lasts = Duration::from_millis(rng.magnitude(50, 4000));
+                let (begin, end) = match rng.below(4) {
                     0 => {
-                        let read = Duration::from_micros(dice.magnitude(100, 5000));
+                        let read = Duration::from_micros(rng.magnitude(100, 5000));
                         (Action::DiskReads(machine, read), Some(Action::DiskReads(machine, Duration::ZERO)))
                     }
                     1 => (Action::DatabaseHangs(machine, lasts), None),

@@ -12,7 +12,7 @@ use quorate_runtime::BoxFuture;
 use super::crash_in_call::{FuseOutcome, burn_down};
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 use crate::world::tools::{Chore, Layout, Vintage};
 
 /// The name of this fault.
@@ -29,8 +29,8 @@ pub struct Tools {
 }
 
 impl Tools {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { every: draw_mean_secs(dice, 10, 40), interrupted: *dice.pick(&[30, 70]) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { every: draw_mean_secs(rng, 10, 40), interrupted: *rng.pick(&[30, 70]) }
     }
 }
 
@@ -39,22 +39,22 @@ impl Fault for Tools {
         NAME
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            while stage.next_strike(&mut dice, self.every).await {
-                let machine = dice.pick(&stage.cluster.members()).clone();
+            while stage.next_strike(&mut rng, self.every).await {
+                let machine = rng.pick(&stage.cluster.members()).clone();
                 let number = machine.machine;
                 // The tools refuse damaged files, and rot may stay in bytes that no member reads.
                 let is_damaged = stage.budget.is_damaged(&stage.cluster, &machine) || machine.has_a_rotten_file();
-                if is_damaged || !stage.act(dice.pick(&[Action::Kill(number), Action::Crash(number)])) {
+                if is_damaged || !stage.act(rng.pick(&[Action::Kill(number), Action::Crash(number)])) {
                     continue;
                 }
-                let convert = Chore::Convert(dice.pick(&Vintage::WORDS).0, dice.pick(&Layout::WORDS).0);
+                let convert = Chore::Convert(rng.pick(&Vintage::WORDS).0, rng.pick(&Layout::WORDS).0);
                 let chores = [convert, convert, Chore::ReplaceByCopy, Chore::RehearseRestore, Chore::RehearseBackup];
-                stage.act(&Action::Chore(number, *dice.pick(&chores)));
+                stage.act(&Action::Chore(number, *rng.pick(&chores)));
                 stage.strike(NAME);
-                while stage.act(&Action::Start(number)) && dice.percent(self.interrupted) && !stage.is_over() {
-                    stage.act(&Action::CrashAfter(number, dice.below(CALLS_MAX)));
+                while stage.act(&Action::Start(number)) && rng.percent(self.interrupted) && !stage.is_over() {
+                    stage.act(&Action::CrashAfter(number, rng.below(CALLS_MAX)));
                     if burn_down(stage, &machine).await == FuseOutcome::Never {
                         break;
                     }

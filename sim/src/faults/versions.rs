@@ -33,8 +33,8 @@ use crate::timeline::{Deed, MachineSelector, TimelineCall, WantedResult};
 use crate::workloads::operate::downgrade;
 use crate::world::clock;
 use crate::world::cluster::{Cluster, MemberMachine, StopOutcome};
-use crate::world::dice::Dice;
 use crate::world::release::Minor;
+use crate::world::rng::Rng;
 use crate::world::settings::{SERVER_VERSION, Setting};
 
 /// The name of this fault in [`ALL`](super::ALL).
@@ -71,12 +71,8 @@ pub struct Versions {
 }
 
 impl Versions {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self {
-            every: draw_mean_secs(dice, 2, 8),
-            downgrades: *dice.pick(&[0, 50, 100]),
-            cancels: *dice.pick(&[0, 0, 20]),
-        }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { every: draw_mean_secs(rng, 2, 8), downgrades: *rng.pick(&[0, 50, 100]), cancels: *rng.pick(&[0, 0, 20]) }
     }
 }
 
@@ -85,9 +81,9 @@ impl Fault for Versions {
         NAME
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, dice: Dice) -> BoxFuture<'a, ()> {
+    fn run<'a>(&'a self, stage: &'a Arc<Stage>, rng: Rng) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let mut upkeep = ReleaseOperator { stage, operator: Operator::new(stage, OPERATOR, dice), downgrade: None };
+            let mut upkeep = ReleaseOperator { stage, operator: Operator::new(stage, OPERATOR, rng), downgrade: None };
             while stage.pause(upkeep.pause(self.every)).await {
                 // At its first start, a member gets a release that the cluster accepts. The operator waits until every
                 // member has had that start.
@@ -127,11 +123,11 @@ impl ReleaseOperator<'_> {
     /// cluster half downgraded for long.
     fn pause(&mut self, every: Duration) -> Duration {
         let mean = if self.downgrade.is_some() { every / 3 } else { every };
-        interval(&mut self.operator.dice, mean / self.stage.pace().others)
+        interval(&mut self.operator.rng, mean / self.stage.pace().others)
     }
 
     async fn look(&mut self, odds: &Versions) {
-        let machine = Arc::clone(self.operator.dice.pick(&self.stage.cluster.members()));
+        let machine = Arc::clone(self.operator.rng.pick(&self.stage.cluster.members()));
         let Some(spoken) = self.ask(&machine).await else { return };
         let Some(target) = spoken.down_to else {
             if self.downgrade.take().is_some_and(|ended| all_are(&self.stage.cluster, ended.target)) {
@@ -142,7 +138,7 @@ impl ReleaseOperator<'_> {
         // The downgrade is new to the operator if the response to the request that enabled it was lost.
         let mut downgrade = self.downgrade.take().unwrap_or(Downgrade { target, is_ready: false, idle_looks: 0 });
         downgrade.is_ready = downgrade.is_ready || self.all_hold(target).await;
-        if self.operator.dice.percent(odds.cancels) || downgrade.idle_looks > IDLE_LOOKS_MAX {
+        if self.operator.rng.percent(odds.cancels) || downgrade.idle_looks > IDLE_LOOKS_MAX {
             self.cancel().await;
         } else if downgrade.is_ready && self.step_down(target).await {
             downgrade.idle_looks = 0;
@@ -169,7 +165,7 @@ impl ReleaseOperator<'_> {
         let target = spoken.before();
         if all_are(&self.stage.cluster, spoken)
             && target.release().is_some()
-            && self.operator.dice.percent(odds.downgrades)
+            && self.operator.rng.percent(odds.downgrades)
         {
             let asked = |action| downgrade(action, &target.to_string());
             if self.operator.ask(asked(DowngradeAction::Validate)).await.is_some()
@@ -184,7 +180,7 @@ impl ReleaseOperator<'_> {
         let Some(lowest) = lowest(&self.stage.cluster) else { return };
         let behind: Vec<_> = members.into_iter().filter(|machine| speaks(machine) == Some(lowest)).collect();
         if let Some(release) = lowest.after().release() {
-            let machine = self.operator.dice.pick(&behind);
+            let machine = self.operator.rng.pick(&behind);
             // From now on each start of this member uses the new release, also a start by the supervisor or by another
             // fault.
             machine.install(release);
@@ -209,7 +205,7 @@ impl ReleaseOperator<'_> {
         let mut above = self.stage.cluster.members();
         above.retain(|machine| machine.has_run() && speaks(machine) > Some(target));
         let Some(release) = target.release().filter(|_| !above.is_empty()) else { return false };
-        let machine = self.operator.dice.pick(&above);
+        let machine = self.operator.rng.pick(&above);
         // If the member has crashed since its last report, its storage may have the newer version again.
         if self.ask(machine).await.is_none_or(|spoken| spoken.version != target) {
             return false;

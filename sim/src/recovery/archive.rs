@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::scene::{RETENTION, SNAPSHOT_INTERVAL, Scene, app, text};
 use super::tools::{self, ARCHIVE};
 use crate::exams::verdict::{Verdict, demand, same, wait};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// The retention works after each snapshot, and keeps the last one before its limit.
 const KEPT_MS_MAX: u64 = (RETENTION.as_millis() + 2 * SNAPSHOT_INTERVAL.as_millis()) as u64 + 4000;
@@ -27,15 +27,15 @@ pub struct State {
     pub keys: BTreeMap<Bytes, (Bytes, i64)>,
 }
 
-pub async fn question(scene: &Scene, rt: &Rt, states: &[State], dice: &mut Dice) -> Verdict {
+pub async fn question(scene: &Scene, rt: &Rt, states: &[State], rng: &mut Rng) -> Verdict {
     wait(2000).await;
     let (objects, now_ms) = (scene.cluster.bucket.as_ref().expect("it has an archive").objects(), tools::now_ms());
     tools::copy(rt, &objects).await;
     // The last state has no later change that shows how long it has lasted. The first ones may precede the first snapshot.
     let promised = &states[2..states.len() - 1];
     let promised = &promised[promised.partition_point(|state| now_ms - state.time_ms > RETENTION.as_millis() as u64)..];
-    for state in [&promised[0], dice.pick(promised)] {
-        Box::pin(restores(rt, state, dice)).await?;
+    for state in [&promised[0], rng.pick(promised)] {
+        Box::pin(restores(rt, state, rng)).await?;
     }
     let too_old = |time_ms: u64| time_ms + KEPT_MS_MAX < now_ms;
     if let Some(state) = states.iter().rfind(|state| too_old(state.time_ms)) {
@@ -61,11 +61,11 @@ pub async fn question(scene: &Scene, rt: &Rt, states: &[State], dice: &mut Dice)
     let origins = past.origins(&BTreeSet::from([last.revision])).await?;
     let ages_ms = Vec::from_iter(origins.values().map(|origin| last.time_ms.saturating_sub(origin.time_ms)));
     demand(matches!(ages_ms[..], [500..1300]), &format!("the last write was {ages_ms:?} ms before its state"))?;
-    Box::pin(finds_damage(rt, objects, dice)).await
+    Box::pin(finds_damage(rt, objects, rng)).await
 }
 
 /// A restore to the time of `state`, in one of the manual's spellings, must give that state.
-async fn restores(rt: &Rt, state: &State, dice: &mut Dice) -> Verdict {
+async fn restores(rt: &Rt, state: &State, rng: &mut Rng) -> Verdict {
     let time = jiff::Timestamp::from_millisecond(state.time_ms as i64 + 500).map_err(text)?;
     let at = |hours| time.to_zoned(jiff::tz::offset(hours).to_time_zone());
     // All but the last two leave out the fraction of the second.
@@ -79,8 +79,8 @@ async fn restores(rt: &Rt, state: &State, dice: &mut Dice) -> Verdict {
         format!("@{}.{:03}", state.time_ms / 1000, state.time_ms % 1000),
         format!("{}ms ago", tools::now_ms() - state.time_ms),
     ];
-    let flag = format!("--to-time={}", dice.pick(&spellings));
-    let (bump, flags) = *dice.pick(&[(0, &[][..]), (1000, &["--bump-revision=1000", "--mark-compacted"])]);
+    let flag = format!("--to-time={}", rng.pick(&spellings));
+    let (bump, flags) = *rng.pick(&[(0, &[][..]), (1000, &["--bump-revision=1000", "--mark-compacted"])]);
     let restored = tools::restore(rt, &[&[&*flag], flags].concat())
         .await
         .map_err(|error| format!("a restore {flag} fails: {error}"))?;
@@ -106,14 +106,14 @@ async fn json(rt: &Rt, words: &[&str]) -> Verdict<Value> {
 }
 
 /// `verify` must fail if an object that the last states need is changed, cut or missing.
-async fn finds_damage(rt: &Rt, mut objects: BTreeMap<String, Bytes>, dice: &mut Dice) -> Verdict {
-    let folder = *dice.pick(&["/parts/", "/changes/"]);
+async fn finds_damage(rt: &Rt, mut objects: BTreeMap<String, Bytes>, rng: &mut Rng) -> Verdict {
+    let folder = *rng.pick(&["/parts/", "/changes/"]);
     let path =
         objects.keys().rev().filter(|path| path.contains(folder)).nth(1).ok_or("the archive is too short")?.clone();
     let mut bytes = objects.remove(&path).unwrap_or_default().to_vec();
-    let (at, harm) = (dice.below(bytes.len() as u64) as usize, *dice.pick(&["changed", "cut", "missing"]));
+    let (at, harm) = (rng.below(bytes.len() as u64) as usize, *rng.pick(&["changed", "cut", "missing"]));
     match harm {
-        "changed" => bytes[at] ^= 1 << dice.below(8),
+        "changed" => bytes[at] ^= 1 << rng.below(8),
         _ => bytes.truncate(at),
     }
     objects.extend((harm != "missing").then(|| (path.clone(), bytes.into())));

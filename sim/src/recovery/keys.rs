@@ -16,7 +16,7 @@ use super::archive::{self, State};
 use super::scene::{Members, Scene, app, key};
 use super::tools::{self, ARCHIVE};
 use crate::exams::verdict::{Verdict, demand, same, wait};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 const KEYS: u64 = 40;
 const LIVING_LEASE: i64 = 1;
@@ -36,23 +36,23 @@ enum Form {
 }
 
 pub async fn play(scene: &Scene) -> Verdict {
-    let (mut dice, rt) = (scene.world.dice("keys"), tools::runtime(&scene.world));
-    let states = Box::pin(live(scene, &mut dice)).await?;
-    Box::pin(archive::question(scene, &rt, &states, &mut dice)).await?;
+    let (mut rng, rt) = (scene.world.rng("keys"), tools::runtime(&scene.world));
+    let states = Box::pin(live(scene, &mut rng)).await?;
+    Box::pin(archive::question(scene, &rt, &states, &mut rng)).await?;
     let last = states.last().expect("the life has steps");
-    let newer = Box::pin(delete(scene, last, &mut dice)).await?;
+    let newer = Box::pin(delete(scene, last, &mut rng)).await?;
     wait(2000).await;
     tools::copy(&rt, &scene.cluster.bucket.as_ref().expect("it has an archive").objects()).await;
 
-    let earlier = &states[states.len() - 1 - dice.below(4) as usize];
-    let (form, wanted) = *dice.pick(&[
+    let earlier = &states[states.len() - 1 - rng.below(4) as usize];
+    let (form, wanted) = *rng.pick(&[
         (Form::LastDeletion, last),
         (Form::DeletedSince(last.revision + 1), last),
         (Form::At(earlier.revision), earlier),
     ]);
-    let rules = Rules { overwrites: dice.percent(30), drops_leases: dice.percent(30), ..Rules::default() };
+    let rules = Rules { overwrites: rng.percent(30), drops_leases: rng.percent(30), ..Rules::default() };
     let point = if matches!(form, Form::At(_)) { Point::Time(earlier.time_ms) } else { Point::Latest };
-    let copy = match dice.percent(50) {
+    let copy = match rng.percent(50) {
         true => {
             let past = Box::pin(ArchiveHistory::open(&rt, ARCHIVE, "", point, "", None)).await?;
             let oldest = past.windows().pop().ok_or("the archive has no window")?;
@@ -119,7 +119,7 @@ pub async fn play(scene: &Scene) -> Verdict {
 }
 
 /// Writes and deletes keys for longer than the retention. Returns the states between the steps.
-async fn live(scene: &Scene, dice: &mut Dice) -> Verdict<Vec<State>> {
+async fn live(scene: &Scene, rng: &mut Rng) -> Verdict<Vec<State>> {
     let (none, mut keys, mut states) = (InternalRaftRequest::default, BTreeMap::new(), Vec::new());
     for id in [LIVING_LEASE, ENDED_LEASE] {
         scene
@@ -127,39 +127,39 @@ async fn live(scene: &Scene, dice: &mut Dice) -> Verdict<Vec<State>> {
             .await?;
     }
     let mut revision = 1;
-    for step in 0..dice.between(12, 50) {
-        let gone = key(dice.below(KEYS));
+    for step in 0..rng.between(12, 50) {
+        let gone = key(rng.below(KEYS));
         if keys.remove(&gone).is_some() {
             scene.set(gone, None).await?;
             revision += 1;
         }
         // A creation ends each step, so that no deletion above belongs to the last one.
-        let (fresh, other) = (key(dice.below(KEYS)), key(dice.below(KEYS)));
+        let (fresh, other) = (key(rng.below(KEYS)), key(rng.below(KEYS)));
         if keys.remove(&fresh).is_some() {
             scene.set(fresh.clone(), None).await?;
             revision += 1;
         }
         for key in [fresh, other] {
             let value =
-                Bytes::from(format!("{revision} of step {step}{}", "-".repeat(dice.magnitude(1, 20_000) as usize)));
-            let lease = *dice.pick(&[0, 0, 0, LIVING_LEASE, ENDED_LEASE]);
+                Bytes::from(format!("{revision} of step {step}{}", "-".repeat(rng.magnitude(1, 20_000) as usize)));
+            let lease = *rng.pick(&[0, 0, 0, LIVING_LEASE, ENDED_LEASE]);
             let put = PutRequest { key: key.clone(), value: value.clone(), lease, ..Default::default() };
             scene.propose(InternalRaftRequest { put: Some(put), ..none() }).await?;
             keys.insert(key, (value, lease));
             revision += 1;
         }
         // Members apply an entry at slightly different times.
-        wait(dice.between(600, 1200)).await;
+        wait(rng.between(600, 1200)).await;
         states.push(State { revision, time_ms: tools::now_ms(), keys: keys.clone() });
-        wait(dice.between(600, 1200)).await;
+        wait(rng.between(600, 1200)).await;
     }
     Ok(states)
 }
 
 /// Deletes all keys, with one request or one by one. Then a client writes some anew, which are returned.
-async fn delete(scene: &Scene, last: &State, dice: &mut Dice) -> Verdict<Vec<Bytes>> {
+async fn delete(scene: &Scene, last: &State, rng: &mut Rng) -> Verdict<Vec<Bytes>> {
     let none = InternalRaftRequest::default;
-    if dice.percent(50) {
+    if rng.percent(50) {
         let all = DeleteRangeRequest { key: app().key, range_end: app().end, prev_kv: false };
         scene.propose(InternalRaftRequest { delete_range: Some(all), ..none() }).await?;
     } else {
@@ -168,7 +168,7 @@ async fn delete(scene: &Scene, last: &State, dice: &mut Dice) -> Verdict<Vec<Byt
         }
     }
     scene.propose(InternalRaftRequest { lease_revoke: Some(LeaseRevokeRequest { id: ENDED_LEASE }), ..none() }).await?;
-    let newer = Vec::from_iter((1..KEYS).step_by(2).filter(|_| dice.percent(20)).map(key));
+    let newer = Vec::from_iter((1..KEYS).step_by(2).filter(|_| rng.percent(20)).map(key));
     for key in &newer {
         scene.set(key.clone(), Some(NEWER)).await?;
     }
@@ -195,10 +195,10 @@ async fn undelete(scene: &Scene, past: &impl Past, form: Form, rules: Rules) -> 
 
 /// Writes keys with even numbers, and notes for each whether one of its puts was acknowledged.
 async fn compete(scene: &Scene, taken: &mut BTreeMap<Bytes, bool>) {
-    let (rival, mut dice) = (Members::new(&scene.world, &scene.cluster, 1), scene.world.dice("rival"));
+    let (rival, mut rng) = (Members::new(&scene.world, &scene.cluster, 1), scene.world.rng("rival"));
     loop {
-        wait(dice.between(100, 1500)).await;
-        let put = PutRequest { key: key(dice.below(KEYS / 2) * 2), value: RIVAL.into(), ..Default::default() };
+        wait(rng.between(100, 1500)).await;
+        let put = PutRequest { key: key(rng.below(KEYS / 2) * 2), value: RIVAL.into(), ..Default::default() };
         let is_acknowledged = taken.entry(put.key.clone()).or_insert(false);
         let putting = rival.once(async |link| KvClient::with_origin(link.clone(), link.origin()).put(put).await);
         *is_acknowledged |= putting.await.is_ok();

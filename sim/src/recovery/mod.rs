@@ -36,7 +36,7 @@ async fn script(stage: Arc<Stage>) -> Vec<Violation> {
     let (world, scene) = (&stage.world, Scene::new(&stage));
     let playing = Box::pin(async {
         scene.start().await;
-        match world.dice("kind of recovery").below(13) {
+        match world.rng("kind of recovery").below(13) {
             0 => parts::play(&scene).await,
             1 | 2 => namespace::play(&scene).await,
             3..=6 => Box::pin(tenant::play(&scene)).await,

@@ -21,7 +21,7 @@ const OBJECTS: [&str; 5] = [
 const STRANGERS: [&str; 4] = ["pods/shop2/a", "pods/other/shop", "example.com/shop/a", "clusterroles/shop"];
 
 pub async fn play(scene: &Scene) -> Verdict {
-    let is_encrypted = scene.world.dice("namespace").percent(50);
+    let is_encrypted = scene.world.rng("namespace").percent(50);
     // Encryption hides all but the length.
     let value = |uid: &str, more: &str| {
         let plain = format!(r#"{{"metadata":{{"uid":"{uid}"{more}}}}}"#);

@@ -67,8 +67,8 @@ impl PrefixRulesSource for Paced {
 
 pub fn setup(world: &World) -> Setup {
     let settings = MemberConfig {
-        max_txn_ops: *world.dice("settings").pick(&[2, 5, 128]),
-        prefix_rules: world.dice("rate limits").percent(50).then(|| Arc::new(Paced) as _),
+        max_txn_ops: *world.rng("settings").pick(&[2, 5, 128]),
+        prefix_rules: world.rng("rate limits").percent(50).then(|| Arc::new(Paced) as _),
         wal_segment_bytes: 64 << 10,
         archive: Some(settings::archive(SNAPSHOT_INTERVAL, RETENTION, 1 << 20)),
         ..settings::defaults()
@@ -126,13 +126,13 @@ impl Scene {
 
     /// Interrupts `attempt` and begins it again, under faults, until it succeeds.
     pub async fn repeat<T>(&self, attempt: impl AsyncFn() -> Result<T, UndeleteError>) -> Verdict<T> {
-        let (stage, mut dice, mut interruptions) = (&self.stage, self.world.dice("interruptions"), 0);
+        let (stage, mut rng, mut interruptions) = (&self.stage, self.world.rng("interruptions"), 0);
         let faults = faults::ALL.iter().filter(|(name, _)| FAULTS.contains(name));
-        let striking = stage.let_strike(faults.map(|(_, make)| make(&mut dice)).collect(), Default::default());
+        let striking = stage.let_strike(faults.map(|(_, make)| make(&mut rng)).collect(), Default::default());
         self.cluster.bucket.iter().for_each(|bucket| bucket.relapse());
         stage.let_clients_in();
         let outcome = loop {
-            let patience = Duration::from_millis(dice.between(500, 6000 + 3000 * interruptions));
+            let patience = Duration::from_millis(rng.between(500, 6000 + 3000 * interruptions));
             match by(clock::now().plus(patience), Box::pin(attempt())).await {
                 Some(Err(UndeleteError::Call(status))) if status.code() == Code::Unavailable => {}
                 // A member whose disk fails says so before it stops.

@@ -23,7 +23,7 @@ use quorate_utl::ArchiveHistory;
 use super::scene::{Scene, app, text};
 use super::tools::{self, ARCHIVE};
 use crate::exams::verdict::{Verdict, demand, same, wait};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// The leases with their TTLs, which tell them apart. The second one ends after the exported moment.
 const LEASES: [(i64, i64); 2] = [(1, 100_000), (ENDED_LEASE, 200_000)];
@@ -38,39 +38,39 @@ fn range(name: &str) -> KeyRange {
 }
 
 pub async fn play(scene: &Scene) -> Verdict {
-    let (mut dice, rt, none) = (scene.world.dice("tenant"), tools::runtime(&scene.world), InternalRaftRequest::default);
+    let (mut rng, rt, none) = (scene.world.rng("tenant"), tools::runtime(&scene.world), InternalRaftRequest::default);
     for (id, ttl) in LEASES {
         scene.propose(InternalRaftRequest { lease_grant: Some(LeaseGrantRequest { id, ttl }), ..none() }).await?;
     }
     // More than 128 keys make a second page.
-    let count = dice.between(1, 300);
-    let mut model = drawn(&mut dice, count, &[0, 0, 0, 1, ENDED_LEASE]);
+    let count = rng.between(1, 300);
+    let mut model = drawn(&mut rng, count, &[0, 0, 0, 1, ENDED_LEASE]);
     fill(scene, "app", &model).await?;
     // The archive needs its first snapshot, and the moment needs a quiet second.
     wait(4000).await;
     let (header, time_ms) = (scene.live.header(&app()).await.map_err(text)?, tools::now_ms());
     let head = ExportHead { prefix: app().key, revision: header.revision, cluster_id: header.cluster_id };
     wait(1500).await;
-    let (name, later) = (*dice.pick(&["app", "copy"]), dice.between(0, 200));
+    let (name, later) = (*rng.pick(&["app", "copy"]), rng.between(0, 200));
     for name in ["app", "copy"] {
-        fill(scene, name, &drawn(&mut dice, later, &[0])).await?;
+        fill(scene, name, &drawn(&mut rng, later, &[0])).await?;
     }
     scene.propose(InternalRaftRequest { lease_revoke: Some(LeaseRevokeRequest { id: ENDED_LEASE }), ..none() }).await?;
     let neighbours = ["app", "app0", "copy", "copy0"];
     for key in neighbours {
         scene.set(key, Some("neighbour")).await?;
     }
-    Box::pin(race(scene, &mut dice)).await?;
+    Box::pin(race(scene, &mut rng)).await?;
     wait(2000).await;
     tools::copy(&rt, &scene.cluster.bucket.as_ref().expect("it has an archive").objects()).await;
-    let copy = match dice.percent(50) {
+    let copy = match rng.percent(50) {
         true => {
             let point = Point::Time(time_ms);
             Some(Box::pin(ArchiveHistory::open(&rt, ARCHIVE, "", point, "", None)).await?.at(point).await?)
         }
         false => None,
     };
-    let rules = Rules { drops_leases: dice.percent(30), ..REPLACE };
+    let rules = Rules { drops_leases: rng.percent(30), ..REPLACE };
     // Only the archive still knows the lease that has ended.
     match (&copy, rules.drops_leases) {
         (Some(_), _) => scene.expect_grant(LeaseGrantRequest { id: ENDED_LEASE, ttl: LEASES[1].1 }),
@@ -115,8 +115,8 @@ pub async fn play(scene: &Scene) -> Verdict {
 
 /// A file of a cluster with a higher revision replaces a prefix in which a client holds a lock.
 pub async fn play_move(scene: &Scene) -> Verdict {
-    let (mut dice, none) = (scene.world.dice("move"), InternalRaftRequest::default);
-    let (from, to, model) = (range("old"), range("copy"), drawn(&mut dice, 20, &[0]));
+    let (mut rng, none) = (scene.world.rng("move"), InternalRaftRequest::default);
+    let (from, to, model) = (range("old"), range("copy"), drawn(&mut rng, 20, &[0]));
     fill(scene, "old", &model).await?;
     let (id, ttl) = LEASES[0];
     scene.propose(InternalRaftRequest { lease_grant: Some(LeaseGrantRequest { id, ttl }), ..none() }).await?;
@@ -133,7 +133,7 @@ pub async fn play_move(scene: &Scene) -> Verdict {
         same("what stands against the import", plan.obstacle(rules), Some(obstacle))?;
     }
 
-    file.head.revision = revision + dice.between(1, 300).cast_signed();
+    file.head.revision = revision + rng.between(1, 300).cast_signed();
     let left = Box::pin(scene.repeat(async || {
         let import = Import::new(&file, &scene.live, &to, rules, &()).await?;
         import.carry_out(&import.plan(&|_, _| {}).await?, &Imported::default()).await
@@ -167,16 +167,16 @@ fn judge_keys(
 }
 
 /// A client writes while an import works. None of its writes may be lost, and the import must report them.
-async fn race(scene: &Scene, dice: &mut Dice) -> Verdict {
-    let (from, to, mut old) = (range("old"), range("raced"), drawn(dice, 20, &[0]));
+async fn race(scene: &Scene, rng: &mut Rng) -> Verdict {
+    let (from, to, mut old) = (range("old"), range("raced"), drawn(rng, 20, &[0]));
     fill(scene, "old", &old).await?;
     let header = scene.live.header(&from).await.map_err(text)?;
     let head = ExportHead { prefix: from.key.clone(), revision: header.revision, cluster_id: 0 };
     let bytes = saved(scene, &scene.live, &from, &head).await.map_err(text)?;
     let file = ExportFile::open(Cursor::new(bytes), "the export").map_err(text)?;
     // An empty prefix is guarded in another way.
-    let present = *dice.pick(&[0, 20]);
-    let present = drawn(dice, present, &[0]);
+    let present = *rng.pick(&[0, 20]);
+    let present = drawn(rng, present, &[0]);
     fill(scene, "raced", &present).await?;
 
     let import = Import::new(&file, &scene.live, &to, REPLACE, &()).await.map_err(text)?;
@@ -194,12 +194,12 @@ async fn race(scene: &Scene, dice: &mut Dice) -> Verdict {
     };
     let competing = async {
         // Each call takes 100 ms, so the first put comes before the import's read, its write or its check.
-        wait(dice.between(50, 250)).await;
+        wait(rng.between(50, 250)).await;
         while !is_done.get() {
-            let key = dice.pick(&names).clone();
+            let key = rng.pick(&names).clone();
             scene.set(format!("raced/{key}"), Some("rival")).await?;
             old.insert(key, ("rival".into(), 0));
-            wait(dice.between(20, 300)).await;
+            wait(rng.between(20, 300)).await;
         }
         Verdict::Ok(())
     };
@@ -212,10 +212,10 @@ async fn race(scene: &Scene, dice: &mut Dice) -> Verdict {
 }
 
 /// Up to `count` keys. Two draws share some of their names, and none of their values.
-fn drawn(dice: &mut Dice, count: u64, leases: &[i64]) -> Keys {
+fn drawn(rng: &mut Rng, count: u64, leases: &[i64]) -> Keys {
     let mut draw = |_| {
-        let value = format!("{}{}", dice.below(1 << 60), "-".repeat(dice.magnitude(1, 3000) as usize));
-        (format!("{:03}", dice.below(2 * count)), (value.into(), *dice.pick(leases)))
+        let value = format!("{}{}", rng.below(1 << 60), "-".repeat(rng.magnitude(1, 3000) as usize));
+        (format!("{:03}", rng.below(2 * count)), (value.into(), *rng.pick(leases)))
     };
     (0..count).map(&mut draw).collect()
 }

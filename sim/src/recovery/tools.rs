@@ -34,7 +34,7 @@ pub fn runtime(world: &Arc<World>) -> Rt {
     if !world.net.has_machine(machine) {
         world.net.add_machine(machine, &machine_name(machine), [10, 0, 1, TOOL_MACHINE as u8].into());
     }
-    let disk = SimDisk::new(machine, world.dice("disk of the tools"), trace.clone());
+    let disk = SimDisk::new(machine, world.rng("disk of the tools"), trace.clone());
     let process = SimRuntime::new(world, machine, "tools for the archive", &disk);
     Arc::new(SimRuntime { disk: process.disk.for_tools(Layout::Usual), trace, ..process })
 }

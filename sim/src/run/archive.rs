@@ -82,12 +82,12 @@ impl ArchiveAuditor {
             midway: Mutex::default(),
             lacking: OnceLock::new(),
         });
-        let (noting, mut dice) = (Arc::clone(&auditor), world.dice("noted states"));
+        let (noting, mut rng) = (Arc::clone(&auditor), world.rng("noted states"));
         world.new_node("auditor of the archive").spawn(async move {
             for looks in 1.. {
-                clock::sleep(Duration::from_millis(dice.between(100, NOTE_EVERY_MS))).await;
+                clock::sleep(Duration::from_millis(rng.between(100, NOTE_EVERY_MS))).await;
                 // So each moment is as likely as any other.
-                if dice.below(looks) == 0 {
+                if rng.below(looks) == 0 {
                     *lock(&noting.midway) = Some(noting.bucket.copy());
                 }
                 if let Some((process, view)) = noting.writers().max_by_key(|(_, view)| view.applied()) {
@@ -232,7 +232,7 @@ impl ArchiveAuditor {
     /// Verifies the newest series, and restores noted states. `is_last` is false for a copy that members were still writing.
     async fn examine_copy(&self, rt: &Rt, copy: &StoreCopy, is_last: bool, evidence: &mut ArchiveEvidence) -> Catalog {
         let catalog = Catalog::read(&tools::copy(rt, &copy.objects).await).await.expect("a healthy disk");
-        let mut dice = self.world.dice(&format!("restores at {}", copy.at));
+        let mut rng = self.world.rng(&format!("restores at {}", copy.at));
         let named = catalog.series.iter().rev().filter(|series| series.span().is_some() && series.is_named());
         for id in named.map(|series| series.id.to_string()).take(RESTORES) {
             let output =
@@ -257,7 +257,7 @@ impl ArchiveAuditor {
         }
         let restores = &mut evidence.restores;
         for _ in 0..restorable.len().min(if is_last { RESTORES - 1 } else { 1 }) {
-            let (series, index, expected) = restorable.swap_remove(dice.below(restorable.len() as u64) as usize);
+            let (series, index, expected) = restorable.swap_remove(rng.below(restorable.len() as u64) as usize);
             let is_exact = restores.len() % 2 == 1;
             let (point, flag) = match is_exact {
                 true => (Point::Index(index), format!("--to-index={index}")),

@@ -108,7 +108,7 @@ async fn tokens(cluster: &Cluster, ttl: Duration) -> Option<String> {
 pub fn files(world: &World, cluster: &Cluster) -> Option<Violation> {
     let mut stopped = cluster.members();
     stopped.retain(|machine| !machine.is_running());
-    let inspected = world.dice("inspected member").below(stopped.len().max(1) as u64);
+    let inspected = world.rng("inspected member").below(stopped.len().max(1) as u64);
     let faults = stopped.into_iter().zip(0..).flat_map(|(machine, number)| {
         let mut faults = faults_of(world, &machine, number == inspected).unwrap_or_else(|error| vec![error]);
         // A running member verifies records, and not the bytes of redb's pages that no read uses.
@@ -128,7 +128,7 @@ fn faults_of(world: &World, machine: &MemberMachine, is_inspected: bool) -> Resu
     let mut faults =
         quorate_utl::check_on(&rt, machine.data_dir()).now_or_never().expect("only a lock could make it wait");
     if let Some(faults) = faults.as_mut().ok().filter(|faults| is_inspected && faults.is_empty()) {
-        faults.extend(inspection::inspect(&rt, machine.data_dir(), &mut world.dice("inspection")).err());
+        faults.extend(inspection::inspect(&rt, machine.data_dir(), &mut world.rng("inspection")).err());
     }
     machine.disk.end_process(Death::Exit, clock::now());
     faults

@@ -8,8 +8,8 @@ use quorate_store::watch::WatchLimits;
 
 use super::Options;
 use crate::world::cluster::Depth;
-use crate::world::dice::Dice;
 use crate::world::edits::EditedState;
+use crate::world::rng::Rng;
 use crate::world::settings;
 
 /// Draws small limits for the members, so that events that are rare in production happen all the time. Each limit is
@@ -17,18 +17,18 @@ use crate::world::settings;
 ///
 /// Limits that make a member commit to its database with every write, or write to its log when there is nothing to keep,
 /// slow a run down most. So half of the short runs lack them, and so do long runs in core depth.
-pub(super) fn draw(options: &Options, depth: Depth, is_long: bool, dice: &mut Dice) -> MemberConfig {
+pub(super) fn draw(options: &Options, depth: Depth, is_long: bool, rng: &mut Rng) -> MemberConfig {
     let defaults = settings::defaults();
-    let often = if is_long { depth == Depth::Full } else { dice.percent(50) };
-    let heartbeat_ms = *dice.pick(if often && is_long { &[10, 50, 100, 100] } else { &[100] });
+    let often = if is_long { depth == Depth::Full } else { rng.percent(50) };
+    let heartbeat_ms = *rng.pick(if often && is_long { &[10, 50, 100, 100] } else { &[100] });
     MemberConfig {
         heartbeat_ms,
-        election_ms: heartbeat_ms * *dice.pick(&[5, 10]),
-        pre_vote: dice.percent(80),
-        announces_commits: dice.percent(if often { 80 } else { 0 }),
-        snapshot_count: *dice.pick(if options.membership { &[3, 3, 50] } else { &[3, 50, 1000, 10_000] }),
-        snapshot_catchup_entries: *dice.pick(if options.membership { &[0, 10] } else { &[0, 10, 5000] }),
-        flush_interval: Duration::from_millis(*dice.pick(if often {
+        election_ms: heartbeat_ms * *rng.pick(&[5, 10]),
+        pre_vote: rng.percent(80),
+        announces_commits: rng.percent(if often { 80 } else { 0 }),
+        snapshot_count: *rng.pick(if options.membership { &[3, 3, 50] } else { &[3, 50, 1000, 10_000] }),
+        snapshot_catchup_entries: *rng.pick(if options.membership { &[0, 10] } else { &[0, 10, 5000] }),
+        flush_interval: Duration::from_millis(*rng.pick(if often {
             &[1, 100, 100, 1000, 1000, 1000, 20_000, 20_000]
         } else if options.membership {
             // A member that joins needs a snapshot only if the others have shortened their logs, which a flush allows.
@@ -36,24 +36,24 @@ pub(super) fn draw(options: &Options, depth: Depth, is_long: bool, dice: &mut Di
         } else {
             &[20_000]
         })),
-        quiet_flush_interval: Duration::from_millis(*dice.pick(&[0, 0, 500, 5000])),
-        pending_bytes_max: *dice.pick(if often { &[8 << 10, 256 << 10, 64 << 20] } else { &[256 << 10, 64 << 20] }),
-        cache_bytes: *dice.pick(if often { &[64 << 10, 1 << 20, 64 << 20] } else { &[1 << 20, 64 << 20] }),
-        wal_segment_bytes: *dice.pick(if often {
+        quiet_flush_interval: Duration::from_millis(*rng.pick(&[0, 0, 500, 5000])),
+        pending_bytes_max: *rng.pick(if often { &[8 << 10, 256 << 10, 64 << 20] } else { &[256 << 10, 64 << 20] }),
+        cache_bytes: *rng.pick(if often { &[64 << 10, 1 << 20, 64 << 20] } else { &[1 << 20, 64 << 20] }),
+        wal_segment_bytes: *rng.pick(if often {
             &[4 << 10, 32 << 10, 1 << 20, 4_000_000]
         } else {
             &[32 << 10, 256 << 10]
         }),
-        log_memory_bytes: *dice.pick(if often { &[256, 4 << 10, 64 << 20] } else { &[4 << 10, 64 << 20] }),
-        commit_written_after: Duration::from_millis(*dice.pick(if often { &[1, 5, 100] } else { &[100, 500] })),
-        compaction_batch_rows: *dice.pick(if often { &[1, 30, 100, 300, 1000, 1000] } else { &[300, 1000] }),
-        compaction_interval: Duration::from_millis(*dice.pick(if often { &[1, 10, 200, 200] } else { &[10, 200] })),
-        defragment_slice_bytes: *dice.pick(if often { &[300, 8 << 10, 8 << 20] } else { &[64 << 10, 8 << 20] }),
-        watch_limits: if often && dice.percent(35) { draw_watch_limits(dice) } else { WatchLimits::default() },
-        auto_compaction: draw_auto_compaction(dice),
-        lease_checkpoint_interval: dice.percent(50).then(|| Duration::from_millis(dice.between(500, 5000))),
-        inflight_bytes_max: *dice.pick(&[10 << 10, 1 << 20, defaults.inflight_bytes_max]),
-        batch_delay_max: Duration::from_millis(*dice.pick(&[0, 0, 8])),
+        log_memory_bytes: *rng.pick(if often { &[256, 4 << 10, 64 << 20] } else { &[4 << 10, 64 << 20] }),
+        commit_written_after: Duration::from_millis(*rng.pick(if often { &[1, 5, 100] } else { &[100, 500] })),
+        compaction_batch_rows: *rng.pick(if often { &[1, 30, 100, 300, 1000, 1000] } else { &[300, 1000] }),
+        compaction_interval: Duration::from_millis(*rng.pick(if often { &[1, 10, 200, 200] } else { &[10, 200] })),
+        defragment_slice_bytes: *rng.pick(if often { &[300, 8 << 10, 8 << 20] } else { &[64 << 10, 8 << 20] }),
+        watch_limits: if often && rng.percent(35) { draw_watch_limits(rng) } else { WatchLimits::default() },
+        auto_compaction: draw_auto_compaction(rng),
+        lease_checkpoint_interval: rng.percent(50).then(|| Duration::from_millis(rng.between(500, 5000))),
+        inflight_bytes_max: *rng.pick(&[10 << 10, 1 << 20, defaults.inflight_bytes_max]),
+        batch_delay_max: Duration::from_millis(*rng.pick(&[0, 0, 8])),
         unsafe_no_fsync: options.unsafe_no_fsync,
         ..defaults
     }
@@ -63,9 +63,9 @@ pub(super) fn draw(options: &Options, depth: Depth, is_long: bool, dice: &mut Di
 /// reads the history.
 pub(super) const SMALL_STEP_ROWS: u64 = 5;
 
-fn draw_watch_limits(dice: &mut Dice) -> WatchLimits {
-    let step_rows_most = *dice.pick(&[SMALL_STEP_ROWS, SMALL_STEP_ROWS, SMALL_STEP_ROWS, 2000]);
-    let mut up_to = |max: u64| dice.magnitude(1, max) as usize;
+fn draw_watch_limits(rng: &mut Rng) -> WatchLimits {
+    let step_rows_most = *rng.pick(&[SMALL_STEP_ROWS, SMALL_STEP_ROWS, SMALL_STEP_ROWS, 2000]);
+    let mut up_to = |max: u64| rng.magnitude(1, max) as usize;
     let step_rows_max = up_to(step_rows_most);
     WatchLimits {
         stream_responses_max: up_to(1000),
@@ -80,14 +80,14 @@ fn draw_watch_limits(dice: &mut Dice) -> WatchLimits {
     }
 }
 
-fn draw_auto_compaction(dice: &mut Dice) -> Option<AutoCompaction> {
-    let interval = Duration::from_millis(dice.between(200, 5000));
-    match dice.below(10) {
-        0 => Some(AutoCompaction::Periodic(Duration::from_millis(dice.between(1000, 15_000)))),
+fn draw_auto_compaction(rng: &mut Rng) -> Option<AutoCompaction> {
+    let interval = Duration::from_millis(rng.between(200, 5000));
+    match rng.below(10) {
+        0 => Some(AutoCompaction::Periodic(Duration::from_millis(rng.between(1000, 15_000)))),
         // The number of kept revisions is often so small that a client or watcher that is a moment late finds its
         // revision compacted.
         1 | 2 => {
-            let kept = if dice.percent(50) { 1 } else { dice.magnitude(1, 500) as i64 };
+            let kept = if rng.percent(50) { 1 } else { rng.magnitude(1, 500) as i64 };
             Some(AutoCompaction::Revision { kept, interval })
         }
         _ => None,
@@ -95,48 +95,48 @@ fn draw_auto_compaction(dice: &mut Dice) -> Option<AutoCompaction> {
 }
 
 /// Draws how members find damage, and how they mend it.
-pub(super) fn draw_mending(settings: &mut MemberConfig, loses_data: bool, dice: &mut Dice) {
-    settings.auto_join = dice.percent(if loses_data { 60 } else { 15 });
+pub(super) fn draw_mending(settings: &mut MemberConfig, loses_data: bool, rng: &mut Rng) {
+    settings.auto_join = rng.percent(if loses_data { 60 } else { 15 });
     settings.auto_promote = settings.auto_join;
     if loses_data || settings.auto_join {
-        settings.scrub_interval = Some(Duration::from_secs(*dice.pick(&[2, 5])));
+        settings.scrub_interval = Some(Duration::from_secs(*rng.pick(&[2, 5])));
     }
-    if dice.percent(25) {
-        settings.initial_corrupt_check = dice.percent(50);
-        settings.corrupt_check_time = Some(Duration::from_secs(dice.between(2, 15)));
-        settings.compact_hash_check_time = dice.percent(50).then(|| Duration::from_secs(dice.between(2, 15)));
-        settings.auto_repair = *dice.pick(&[settings.auto_repair, AutoRepair::Diverged]);
+    if rng.percent(25) {
+        settings.initial_corrupt_check = rng.percent(50);
+        settings.corrupt_check_time = Some(Duration::from_secs(rng.between(2, 15)));
+        settings.compact_hash_check_time = rng.percent(50).then(|| Duration::from_secs(rng.between(2, 15)));
+        settings.auto_repair = *rng.pick(&[settings.auto_repair, AutoRepair::Diverged]);
     }
 }
 
 /// Draws the settings that few operators change. It comes last, because a memory limit lowers the other limits.
-pub(super) fn draw_rare(settings: &mut MemberConfig, has_users: bool, may_move_log: bool, dice: &mut Dice) {
-    settings.max_request_bytes *= *dice.pick(&[1, 1, 1, 4]);
-    settings.max_learners = *dice.pick(&[1, 1, 2, 3]);
-    settings.strict_reconfig_check = dice.percent(90);
-    settings.revocations_go_first = dice.percent(25);
-    settings.renewals_count_at_once = dice.percent(75);
-    settings.warning_apply_duration = Duration::from_millis(*dice.pick(&[1, 100, 100]));
-    settings.bootstrap_defrag_threshold_bytes = dice.percent(10).then(|| dice.magnitude(1, 1 << 20));
-    settings.bcrypt_cost += u32::from(dice.percent(5));
-    settings.has_free_peer_port = dice.percent(5);
-    settings.initial_cluster_token.push_str(if dice.percent(50) { "-2" } else { "" });
+pub(super) fn draw_rare(settings: &mut MemberConfig, has_users: bool, may_move_log: bool, rng: &mut Rng) {
+    settings.max_request_bytes *= *rng.pick(&[1, 1, 1, 4]);
+    settings.max_learners = *rng.pick(&[1, 1, 2, 3]);
+    settings.strict_reconfig_check = rng.percent(90);
+    settings.revocations_go_first = rng.percent(25);
+    settings.renewals_count_at_once = rng.percent(75);
+    settings.warning_apply_duration = Duration::from_millis(*rng.pick(&[1, 100, 100]));
+    settings.bootstrap_defrag_threshold_bytes = rng.percent(10).then(|| rng.magnitude(1, 1 << 20));
+    settings.bcrypt_cost += u32::from(rng.percent(5));
+    settings.has_free_peer_port = rng.percent(5);
+    settings.initial_cluster_token.push_str(if rng.percent(50) { "-2" } else { "" });
     for limit in [&mut settings.peer_limits.read, &mut settings.peer_limits.write] {
-        *limit *= *dice.pick(&[1, 1, 1, 2]);
+        *limit *= *rng.pick(&[1, 1, 1, 2]);
     }
-    if !has_users && dice.percent(50) {
+    if !has_users && rng.percent(50) {
         settings.peer_secret = None;
     }
-    if may_move_log && dice.percent(40) {
+    if may_move_log && rng.percent(40) {
         settings.wal_dir = Some("/var/log/quorate/wal".into());
     }
-    if settings.auto_join && dice.percent(30) {
+    if settings.auto_join && rng.percent(30) {
         settings.desired = Some(Arc::new(EditedState));
     }
-    if settings.auto_join && dice.percent(30) {
+    if settings.auto_join && rng.percent(30) {
         settings.auto_join_instance = "first".to_owned();
     }
-    if dice.percent(30) {
-        settings.fit_into_memory(*dice.pick(&[4 << 20, 16 << 20, 64 << 20]));
+    if rng.percent(30) {
+        settings.fit_into_memory(*rng.pick(&[4 << 20, 16 << 20, 64 << 20]));
     }
 }

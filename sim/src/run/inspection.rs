@@ -19,21 +19,21 @@ use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::exams::verdict::{Verdict, demand, same};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 const SNAPSHOT: &str = "/inspected.db";
 
 /// Inspects the stopped member in `data_dir`, and changes none of its files.
-pub fn inspect(rt: &Rt, data_dir: &Path, dice: &mut Dice) -> Verdict {
+pub fn inspect(rt: &Rt, data_dir: &Path, rng: &mut Rng) -> Verdict {
     let (rt, config) = (quorate_utl::read_only(rt), MemberConfig::single("", data_dir, "", ""));
     // The rest is dropped here, and with it the lock of the log.
     let StoppedMember { store, entries, id, cluster_id, .. } =
         StoppedMember::open(&quorate_utl::read_only(&rt), &config).map_err(text)?;
     let (view, dir) = (store.reader().view(), data_dir.to_string_lossy());
     let head = json!({"type": "log", "member": id.to_string(), "cluster": cluster_id.to_string()});
-    database(&rt, &dir, &view, dice)?;
-    log(&rt, &dir, head, &entries, dice)?;
-    hashes(&rt, &dir, &view, dice)
+    database(&rt, &dir, &view, rng)?;
+    log(&rt, &dir, head, &entries, rng)?;
+    hashes(&rt, &dir, &view, rng)
 }
 
 fn text(error: impl ToString) -> String {
@@ -54,7 +54,7 @@ fn shown(bytes: &[u8]) -> Value {
     parts.collect::<String>().into()
 }
 
-fn database(rt: &Rt, dir: &str, view: &View, dice: &mut Dice) -> Verdict {
+fn database(rt: &Rt, dir: &str, view: &View, rng: &mut Rng) -> Verdict {
     let all = ask(rt, &["dump", "db", "--data-dir", dir])?;
     let count = |kind: &str| all.iter().filter(|line| line["type"] == kind).count();
     let (auth, kinds) = (view.auth(), ["state", "member", "removed", "alarm", "lease", "user", "role"]);
@@ -81,12 +81,12 @@ fn database(rt: &Rt, dir: &str, view: &View, dice: &mut Dice) -> Verdict {
     demand(replayed.is_empty(), &format!("`dump db` lacks the deletions of {:?}", replayed.keys()))?;
 
     // The filters are those of one line, so that they meet their edges.
-    let line = dice.pick(&all);
+    let line = rng.pick(&all);
     let (kind, key) = (line["type"].as_str().unwrap_or_default(), line["key"].as_str().unwrap_or_default());
     let prefix: String = key.chars().take_while(char::is_ascii_graphic).take_while(|letter| *letter != '\\').collect();
     let at = line["revision"].as_i64().unwrap_or(1);
     let revision = |line: &Value| line["revision"].as_i64().filter(|_| line["key"].is_string());
-    let (filter, selects): (_, &dyn Fn(&Value) -> bool) = match dice.below(4) {
+    let (filter, selects): (_, &dyn Fn(&Value) -> bool) = match rng.below(4) {
         0 => (format!("--from-rev={at}"), &|line| revision(line).is_some_and(|revision| revision >= at)),
         1 => (format!("--to-rev={at}"), &|line| revision(line).is_some_and(|revision| revision <= at)),
         2 if !prefix.is_empty() => {
@@ -98,7 +98,7 @@ fn database(rt: &Rt, dir: &str, view: &View, dice: &mut Dice) -> Verdict {
     same(&format!("`dump db {filter}`"), ask(rt, &["dump", "db", "--data-dir", dir, &filter])?, wanted)
 }
 
-fn log(rt: &Rt, dir: &str, head: Value, entries: &[Entry], dice: &mut Dice) -> Verdict {
+fn log(rt: &Rt, dir: &str, head: Value, entries: &[Entry], rng: &mut Rng) -> Verdict {
     let all = ask(rt, &["dump", "wal", "--data-dir", dir])?;
     let (heads, lines): (Vec<_>, Vec<_>) = all.into_iter().partition(|line| line["type"] == "log");
     same("the head of `dump wal`", heads, [head])?;
@@ -127,9 +127,9 @@ fn log(rt: &Rt, dir: &str, head: Value, entries: &[Entry], dice: &mut Dice) -> V
     if lines.is_empty() {
         return Ok(());
     }
-    let line = dice.pick(&lines);
+    let line = rng.pick(&lines);
     let (at, kind) = (line["index"].as_u64(), line["request"].as_str().unwrap_or_default());
-    let (filter, selects): (_, &dyn Fn(&Value) -> bool) = match dice.below(3) {
+    let (filter, selects): (_, &dyn Fn(&Value) -> bool) = match rng.below(3) {
         0 => (format!("--from-index={}", line["index"]), &|line| line["index"].as_u64() >= at),
         1 => (format!("--to-index={}", line["index"]), &|line| line["index"].as_u64() <= at),
         _ => (format!("--type={kind}"), &|line| line["request"] == kind),
@@ -138,7 +138,7 @@ fn log(rt: &Rt, dir: &str, head: Value, entries: &[Entry], dice: &mut Dice) -> V
     same(&format!("`dump wal {filter}`"), ask(rt, &["dump", "wal", "--data-dir", dir, &filter])?, wanted)
 }
 
-fn hashes(rt: &Rt, dir: &str, view: &View, dice: &mut Dice) -> Verdict {
+fn hashes(rt: &Rt, dir: &str, view: &View, rng: &mut Rng) -> Verdict {
     let (mut export, mut content) = (view.snapshot().map_err(text)?, Vec::new());
     while let Some(chunk) = export.next_chunk().map_err(text)? {
         content.extend_from_slice(&chunk);
@@ -149,8 +149,8 @@ fn hashes(rt: &Rt, dir: &str, view: &View, dice: &mut Dice) -> Verdict {
     same("the number of keys in `snapshot status`", status["totalKey"].as_u64(), Some(view.key_count()))?;
 
     let known = (view.compact_revision().0 + 1).clamp(1, view.revision().0)..=view.revision().0;
-    let earlier = dice.between(known.start().cast_unsigned(), known.end().cast_unsigned()).cast_signed();
-    let at = if dice.percent(50) { earlier } else { 0 };
+    let earlier = rng.between(known.start().cast_unsigned(), known.end().cast_unsigned()).cast_signed();
+    let at = if rng.percent(50) { earlier } else { 0 };
     let wanted = view.hash_kv(Revision(at)).ok().map(|hash| json!(hash.hash));
     for path in [dir, SNAPSHOT] {
         let output = ask(rt, &["hashkv", path, &format!("--rev={at}")]);

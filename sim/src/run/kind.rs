@@ -1,6 +1,6 @@
 //! Each seed plays one run, and chooses its kind.
 
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// What a seed plays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,7 +37,7 @@ impl Kind {
     pub(super) fn draw(seed: u64, is_free: bool) -> Self {
         let shares = SHARES.iter().filter(|(kind, _)| is_free || kind.is_random());
         let lots = Vec::from_iter(shares.flat_map(|(kind, share)| std::iter::repeat_n(*kind, *share as usize)));
-        *Dice::new(seed, "kind").pick(&lots)
+        *Rng::new(seed, "kind").pick(&lots)
     }
 
     /// True if [`Plan::draw`](super::Plan::draw) makes the plan of such a run.

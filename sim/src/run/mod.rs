@@ -138,7 +138,7 @@ async fn play(
         cluster.start(machine);
     }
     let archive_auditor = ArchiveAuditor::start(&world, &cluster);
-    if is_random && world.dice("cuts spare client ports").percent(50) {
+    if is_random && world.rng("cuts spare client ports").percent(50) {
         world.net.spare_port(cluster.machines.iter().map(|of| of.machine).collect(), CLIENT_PORT);
     }
     let (is_watching, end) = quorate_runtime::sync::oneshot::channel();
@@ -172,7 +172,7 @@ async fn play(
     let there = |(number, client): (usize, Option<_>)| Some((number, client?));
     for (number, workload) in plan.clients.into_iter().enumerate().filter_map(there) {
         let mut client = new_client(number as u64);
-        if !workload.needs_root() && world.dice(&format!("user of client {number}")).percent(EVERYONE_PERCENT) {
+        if !workload.needs_root() && world.rng(&format!("user of client {number}")).percent(EVERYONE_PERCENT) {
             client.act_as(UserLogin::shared(users::EVERYONE));
         }
         let (node, stage) = (world.new_node(&format!("workload {number}")), Arc::clone(&stage));
@@ -198,7 +198,7 @@ async fn play(
             let unrecorded = Recorder::new(world.trace.clone());
             let (client, outsider) = (new_client(client_count + 1), client_of(client_count + 2, &unrecorded));
             let caller = TimelineCaller::new(&stage, client_runtime(&world, SCENARIO_OPERATOR), client, outsider);
-            let player = Player::new(&stage, log.clone(), world.dice("scenario"), caller);
+            let player = Player::new(&stage, log.clone(), world.rng("scenario"), caller);
             quorate_runtime::select! {
                 biased;
                 played = Box::pin(player.play_and_measure(scenario)) => (unmet_line, impact) = played,
@@ -227,7 +227,7 @@ async fn play(
         by(healed_at.plus(RECOVERY_LIMIT), founding).await;
     }
     world.tell("all faults are over");
-    let mut operator = Operator::new(&stage, AUDITING_OPERATOR, world.dice("operator at the end"));
+    let mut operator = Operator::new(&stage, AUDITING_OPERATOR, world.rng("operator at the end"));
 
     // If a member has failed for good, there is no need to wait for it.
     let patience = if cluster.complaints().is_empty() { RECOVERY_LIMIT } else { Duration::from_secs(1) };
@@ -320,7 +320,7 @@ async fn play(
     let mut tellings = Vec::new();
     if let Some((applied, told)) = told {
         tellings = told;
-        if world.dice("start of all").percent(STARTS_OF_ALL_PERCENT) && cluster.complaints().is_empty() {
+        if world.rng("start of all").percent(STARTS_OF_ALL_PERCENT) && cluster.complaints().is_empty() {
             world.tell("all members start anew");
             let again = by(clock::now().plus(RECOVERY_LIMIT), tellings::again(&cluster, applied));
             let again = again.await;

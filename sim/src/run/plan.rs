@@ -14,7 +14,7 @@ use crate::thresholds::{self, ThresholdOverride};
 use crate::workloads::{self, ClientOptions, Workload};
 use crate::world::audit_log;
 use crate::world::cluster::{Depth, Limits};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 use crate::world::settings::{self, Setting};
 
 /// Clients and faults work until both numbers are reached.
@@ -127,91 +127,90 @@ const SPARE_MACHINES: u64 = 2;
 impl Plan {
     /// Draws the plan of a run from its seed, or takes it from its scenario.
     pub fn draw(options: &Options) -> Self {
-        let mut dice = Dice::new(options.seed, "plan");
+        let mut rng = Rng::new(options.seed, "plan");
         if let Some(scenario) = &options.scenario {
             return Self::of_scenario(scenario, options.seed);
         }
         let is_long = options.kind() == Kind::Long;
-        let is_production = is_long && Dice::new(options.seed, "production").percent(PRODUCTION_PERCENT);
+        let is_production = is_long && Rng::new(options.seed, "production").percent(PRODUCTION_PERCENT);
         let usual = if is_long { LONG } else { SHORT };
         let length = Length {
             seconds: options.seconds.unwrap_or(usual.seconds),
             operations: options.operations.unwrap_or(usual.operations),
             may_fall_short: usual.may_fall_short && options.operations.is_none(),
         };
-        let mut haste = Dice::new(options.seed, "pace");
+        let mut haste = Rng::new(options.seed, "pace");
         let pace = match is_long {
             true => Pace::default(),
             false => Pace { crashes: *haste.pick(&[4, 16, 32]), others: *haste.pick(&[2, 3, 4]) },
         };
         // The first client always plays `register`, so that every run has writes.
         let mut names = vec![workloads::ALL[0].0];
-        let drawn = dice.between(2, 6);
+        let drawn = rng.between(2, 6);
         // The workloads `auth`, `v2` and `tenants` are drawn from separate streams of random numbers.
         let apart = [workloads::auth::NAME, workloads::v2::NAME, workloads::tenants::NAME];
         let drawn_workloads: Vec<_> = workloads::ALL.iter().filter(|(name, _)| !apart.contains(name)).collect();
         for _ in 0..options.clients.map_or(drawn, |clients| clients.max(1) - 1) {
-            names.push(dice.pick(&drawn_workloads).0);
+            names.push(rng.pick(&drawn_workloads).0);
         }
         let has_quota = names.contains(&workloads::quota::NAME);
         let drawn_clients = names.len() as u64;
         // Users have a stream of random numbers of their own, so that the rest of the plan is the same without them.
-        let mut users = Dice::new(options.seed, "users");
+        let mut users = Rng::new(options.seed, "users");
         let has_users = users.percent(USERS_PERCENT) || is_production;
         if has_users && users.percent(USERS_CHANGE_PERCENT) && options.clients.is_none() {
             names.extend(std::iter::repeat_n(workloads::auth::NAME, users.between(1, 2) as usize));
         }
-        let mut v2 = Dice::new(options.seed, "v2");
+        let mut v2 = Rng::new(options.seed, "v2");
         if v2.percent(V2_PERCENT) && options.clients.is_none() {
             names.extend(std::iter::repeat_n(workloads::v2::NAME, v2.between(1, 3) as usize));
         }
-        let mut tenants = Dice::new(options.seed, "tenants");
+        let mut tenants = Rng::new(options.seed, "tenants");
         if tenants.percent(TENANTS_PERCENT) && options.clients.is_none() {
             names.extend(std::iter::repeat_n(workloads::tenants::NAME, tenants.between(1, 3) as usize));
         }
         let prefix_rules = workloads::tenants::Rules::of(names.iter().copied());
         let has_lasting_keys = prefix_rules.is_some() || names.contains(&workloads::v2::NAME);
         let clients = named_clients(options.seed, names.into_iter().map(Some));
-        let drawn = if is_long { dice.between(25, 60) } else { dice.between(12, 30) };
+        let drawn = if is_long { rng.between(25, 60) } else { rng.between(12, 30) };
         let calls_per_second = options.calls_per_second.unwrap_or(drawn).max(1);
         let mut client_options = ClientOptions {
             think: Duration::from_micros(drawn_clients * 1_000_000 / calls_per_second),
-            timeout: Duration::from_millis(dice.between(800, 8000)),
-            keys: dice.magnitude(3, 100),
-            padding_bytes_max: *dice.pick(&[100, 2000, 40_000]),
-            writes_pods: Dice::new(options.seed, "pods").percent(PODS_PERCENT),
-            is_rude: Dice::new(options.seed, "rude").percent(RUDE_PERCENT),
+            timeout: Duration::from_millis(rng.between(800, 8000)),
+            keys: rng.magnitude(3, 100),
+            padding_bytes_max: *rng.pick(&[100, 2000, 40_000]),
+            writes_pods: Rng::new(options.seed, "pods").percent(PODS_PERCENT),
+            is_rude: Rng::new(options.seed, "rude").percent(RUDE_PERCENT),
         };
-        let has_short_logs = Dice::new(options.seed, "short logs").percent(SHORT_LOGS_PERCENT);
+        let has_short_logs = Rng::new(options.seed, "short logs").percent(SHORT_LOGS_PERCENT);
         let mut faults: Vec<Box<dyn Fault>> = Vec::new();
         for (name, make) in faults::ALL {
             let wanted = match *name {
-                lost_data::NAME => options.loses_data || (dice.percent(LOST_DATA_PERCENT) && !options.unsafe_no_fsync),
-                "crash_in_call" => dice.percent(90) || !is_long,
-                "partition" => dice.percent(50) || has_short_logs,
-                _ => dice.percent(50),
+                lost_data::NAME => options.loses_data || (rng.percent(LOST_DATA_PERCENT) && !options.unsafe_no_fsync),
+                "crash_in_call" => rng.percent(90) || !is_long,
+                "partition" => rng.percent(50) || has_short_logs,
+                _ => rng.percent(50),
             };
-            let drawn = make(&mut dice);
+            let drawn = make(&mut rng);
             if wanted || (options.membership && *name == membership::NAME) {
                 faults.push(drawn);
             }
         }
         if let Some(only) = options.fault {
-            faults = faults::ALL.iter().filter(|(name, _)| *name == only).map(|(_, make)| make(&mut dice)).collect();
+            faults = faults::ALL.iter().filter(|(name, _)| *name == only).map(|(_, make)| make(&mut rng)).collect();
         } else if !faults.iter().any(|fault| ["kill", "crash_in_call"].contains(&fault.name())) {
             let (_, make) = faults::ALL.iter().find(|(name, _)| *name == "crash_in_call").expect("it is in the list");
-            faults.push(make(&mut dice));
+            faults.push(make(&mut rng));
         }
         // The depth has its own stream of random numbers, so that the rest of the plan is the same in both depths.
-        let is_full = is_production || Dice::new(options.seed, "depth").percent(if is_long { 50 } else { 5 });
+        let is_full = is_production || Rng::new(options.seed, "depth").percent(if is_long { 50 } else { 5 });
         let depth = options.depth.unwrap_or(if is_full { Depth::Full } else { Depth::Core });
         let mut limits = Limits {
             depth,
-            reactors: dice.between(1, 3) as usize,
-            busy_percent: *dice.pick(&[0, 0, 0, 0, 1, 10, 10, 30]),
-            has_tls: depth == Depth::Full
-                && (is_production || Dice::new(options.seed, "tls plan").percent(TLS_PERCENT)),
-            settings: drawn_settings::draw(options, depth, is_long, &mut dice),
+            reactors: rng.between(1, 3) as usize,
+            busy_percent: *rng.pick(&[0, 0, 0, 0, 1, 10, 10, 30]),
+            has_tls: depth == Depth::Full && (is_production || Rng::new(options.seed, "tls plan").percent(TLS_PERCENT)),
+            settings: drawn_settings::draw(options, depth, is_long, &mut rng),
         };
         if limits.settings.watch_limits.step_rows_max as u64 <= drawn_settings::SMALL_STEP_ROWS {
             limits.busy_percent = limits.busy_percent.max(10);
@@ -219,27 +218,27 @@ impl Plan {
         // The next choices have separate streams of random numbers, too, so that they do not change the rest of the
         // plan.
         limits.settings.prefix_rules = prefix_rules;
-        limits.settings.snapshots_are_ahead = Dice::new(options.seed, "snapshots").percent(50);
+        limits.settings.snapshots_are_ahead = Rng::new(options.seed, "snapshots").percent(50);
         if has_short_logs {
             // Only a flush lets a member shorten its log.
             limits.settings.flush_interval = limits.settings.flush_interval.min(Duration::from_millis(500));
             (limits.settings.snapshot_count, limits.settings.snapshot_catchup_entries) = (3, 0);
         }
-        let mut failover = Dice::new(options.seed, "failover");
+        let mut failover = Rng::new(options.seed, "failover");
         limits.settings.fast_failover = failover.percent(FAST_FAILOVER_PERCENT);
         if failover.percent(UNSET_TIMEOUT_PERCENT) && limits.settings.heartbeat_ms == 100 {
             limits.settings.election_ms = 1000;
         } else {
             limits.settings.election_ms_is_set = true;
         }
-        let has_large_values = Dice::new(options.seed, "large values").percent(LARGE_VALUES_PERCENT);
+        let has_large_values = Rng::new(options.seed, "large values").percent(LARGE_VALUES_PERCENT);
         if has_large_values {
             client_options.padding_bytes_max = LARGE_VALUE_BYTES_MAX;
         }
         if has_quota {
             // It must hold a few values, and the keys that the operator does not delete.
             let is_large = has_large_values || client_options.writes_pods || has_lasting_keys;
-            limits.settings.quota_bytes = Some(workloads::quota::draw_bytes(&mut dice) * if is_large { 8 } else { 1 });
+            limits.settings.quota_bytes = Some(workloads::quota::draw_bytes(&mut rng) * if is_large { 8 } else { 1 });
             // Otherwise a compaction may remove only five rows a second. Clients write more than that, so there would
             // not be room again in time.
             limits.settings.compaction_interval =
@@ -250,7 +249,7 @@ impl Plan {
             limits.settings.tokens =
                 if users.percent(35) { settings::signed_tokens() } else { TokenKind::Simple { ttl } };
         }
-        let mut archive = Dice::new(options.seed, "archive");
+        let mut archive = Rng::new(options.seed, "archive");
         if archive.percent(ARCHIVE_PERCENT) || is_production {
             let [every, retention] =
                 [[8, 20, 3600], [10, 30, 86_400]].map(|secs| Duration::from_secs(*archive.pick(&secs)));
@@ -259,24 +258,24 @@ impl Plan {
         }
         let sizes: &[u64] =
             if options.loses_data || is_production || has_short_logs { &[3, 3, 5] } else { &[1, 1, 3, 3, 3, 5] };
-        let members = options.members.unwrap_or(*dice.pick(sizes));
+        let members = options.members.unwrap_or(*rng.pick(sizes));
         let loses_data = faults.iter().any(|fault| fault.name() == lost_data::NAME);
         // A sole founder's flags name no peer. Without its database, it finds them only by the streams that they open.
         if members == 1 && loses_data && options.depth.is_none() {
             limits.depth = Depth::Full;
         }
-        drawn_settings::draw_mending(&mut limits.settings, loses_data, &mut Dice::new(options.seed, "mending"));
-        let is_restored = Dice::new(options.seed, "restored").percent(20);
+        drawn_settings::draw_mending(&mut limits.settings, loses_data, &mut Rng::new(options.seed, "mending"));
+        let is_restored = Rng::new(options.seed, "restored").percent(20);
         let moves_files = faults.iter().any(|fault| faults::MOVE_FILES.contains(&fault.name()));
-        let mut rare = Dice::new(options.seed, "rare settings");
+        let mut rare = Rng::new(options.seed, "rare settings");
         drawn_settings::draw_rare(&mut limits.settings, has_users, !moves_files && !is_restored, &mut rare);
-        let mut hosting = Dice::new(options.seed, "hosting");
+        let mut hosting = Rng::new(options.seed, "hosting");
         let of = &mut limits.settings;
         of.compacts_when_full = (has_quota || of.prefix_rules.is_some()) && hosting.percent(50);
         of.leader_priority = i32::from(members > 1 && hosting.percent(PRIORITY_PERCENT));
         of.is_standby = hosting.percent(STANDBY_PERCENT);
         of.audit = (limits.depth == Depth::Full && hosting.percent(AUDIT_PERCENT)).then(|| audit_log::of("k"));
-        let mut links = Dice::new(options.seed, "distances");
+        let mut links = Rng::new(options.seed, "distances");
         // etcd's rule: a heartbeat interval is at least a round trip.
         let distance_max = Duration::from_micros(links.magnitude(200, limits.settings.heartbeat_ms * 500));
         Self {
@@ -292,7 +291,7 @@ impl Plan {
             starts: true,
             has_users,
             is_restored,
-            thresholds: thresholds::draw(&mut Dice::new(options.seed, "thresholds")),
+            thresholds: thresholds::draw(&mut Rng::new(options.seed, "thresholds")),
             has_client_certificates: has_users && users.percent(40),
         }
     }
@@ -440,7 +439,7 @@ impl Plan {
 fn named_clients(seed: u64, names: impl Iterator<Item = Option<&'static str>>) -> Vec<Option<Box<dyn Workload>>> {
     let make = |(number, name): (usize, Option<&str>)| {
         let (_, make) = workloads::ALL.iter().find(|(known, _)| Some(*known) == name)?;
-        Some(make(&mut Dice::new(seed, &format!("workload {number}"))))
+        Some(make(&mut Rng::new(seed, &format!("workload {number}"))))
     };
     names.enumerate().map(make).collect()
 }

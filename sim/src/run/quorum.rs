@@ -21,8 +21,8 @@ use crate::history::{KvRequest, Outcome};
 use crate::workloads::SimClient;
 use crate::world::clock::{self, by};
 use crate::world::cluster::MemberMachine;
-use crate::world::dice::Dice;
 use crate::world::net::MachineId;
+use crate::world::rng::Rng;
 
 /// The core must serve within this time.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -33,11 +33,11 @@ const KEY: Bytes = Bytes::from_static(b"quorum");
 
 /// Draws a minority, which includes all members that are not sound. It is empty if the sound members can spare none.
 pub(super) fn draw_minority(stage: &Stage) -> Vec<MachineId> {
-    let ((mut core, mut minority), mut dice) = (stage.budget.divide(&stage.cluster), stage.world.dice("minority"));
+    let ((mut core, mut minority), mut rng) = (stage.budget.divide(&stage.cluster), stage.world.rng("minority"));
     while core.len() > minority.len() + 2 {
         let leader = core.iter().position(|machine| Some(*machine) == stage.cluster.leader());
-        let drawn = dice.below(core.len() as u64) as usize;
-        minority.push(core.swap_remove(leader.filter(|_| dice.percent(50)).unwrap_or(drawn)));
+        let drawn = rng.below(core.len() as u64) as usize;
+        minority.push(core.swap_remove(leader.filter(|_| rng.percent(50)).unwrap_or(drawn)));
     }
     if core.len() > minority.len() { minority } else { Vec::new() }
 }
@@ -70,8 +70,8 @@ pub(super) async fn judge(
     }));
     let striking = async {
         clock::sleep(WATCHES_OPEN).await;
-        let (mut dice, mut hangs) = (stage.world.dice("lasting faults"), false);
-        for action in minority.iter().flat_map(|machine| lasting_fault(*machine, &core, &mut dice)) {
+        let (mut rng, mut hangs) = (stage.world.rng("lasting faults"), false);
+        for action in minority.iter().flat_map(|machine| lasting_fault(*machine, &core, &mut rng)) {
             if action.perform(&stage.world, cluster) && matches!(action, Action::DiskRoom(..)) {
                 stage.strike(full_disk::NAME);
             }
@@ -94,9 +94,9 @@ fn is_quorum(stage: &Stage, core: &[Arc<MemberMachine>]) -> bool {
     core.iter().all(is_listed) && 2 * core.len() > listed.map_or(0, |all| all.len()).max(stage.cluster.members().len())
 }
 
-fn lasting_fault(machine: MachineId, core: &[Arc<MemberMachine>], dice: &mut Dice) -> Vec<Action> {
+fn lasting_fault(machine: MachineId, core: &[Arc<MemberMachine>], rng: &mut Rng) -> Vec<Action> {
     let links = core.iter().flat_map(|other| [(machine, other.machine), (other.machine, machine)]);
-    match dice.below(12) {
+    match rng.below(12) {
         0 => vec![Action::Kill(machine)],
         1 => vec![Action::Crash(machine)],
         2 => vec![Action::Pause(machine)],
@@ -104,7 +104,7 @@ fn lasting_fault(machine: MachineId, core: &[Arc<MemberMachine>], dice: &mut Dic
         4 => vec![Action::DiskSpeed(machine, 5000)],
         5 => vec![Action::DiskRoom(machine, Some(0))],
         6 => vec![Action::DiskErrors(machine, DiskErrorRates { reads: 0, writes: 100_000, syncs: 100_000 })],
-        _ => links.filter(|_| dice.percent(50)).map(|(from, to)| Action::Cut { from, to }).collect(),
+        _ => links.filter(|_| rng.percent(50)).map(|(from, to)| Action::Cut { from, to }).collect(),
     }
 }
 

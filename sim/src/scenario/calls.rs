@@ -362,7 +362,7 @@ impl TimelineCaller {
     async fn connect(&mut self, at: Option<MachineId>) -> Result<Connection, String> {
         let machine = match at {
             Some(machine) => Arc::clone(self.stage.cluster.machine(machine)),
-            None => Arc::clone(self.client.dice.pick(&self.stage.cluster.members())),
+            None => Arc::clone(self.client.rng.pick(&self.stage.cluster.members())),
         };
         if !self.client.has_logged_in().await {
             return Err(self.client.last_error.clone());

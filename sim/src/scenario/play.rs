@@ -25,9 +25,9 @@ use crate::timeline::{Condition, Deed, MachineSelector, Patience, TimelineCall, 
 use crate::world::backup::SnapshotRestore;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{MemberMachine, machine_name};
-use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::net::MachineId;
+use crate::world::rng::Rng;
 
 /// How long `declare lost` waits until the survivor serves.
 const FORCED_WITHIN: Duration = Duration::from_secs(60);
@@ -39,7 +39,7 @@ const END_WAIT: Duration = Duration::from_secs(30);
 pub struct Player {
     stage: Arc<Stage>,
     processes: Arc<dyn Processes>,
-    dice: Dice,
+    rng: Rng,
     caller: TimelineCaller,
     machines: BTreeMap<String, Vec<MachineId>>,
     numbers: BTreeMap<String, u64>,
@@ -56,11 +56,11 @@ type LineResult = Result<(), String>;
 
 impl Player {
     /// A player that makes its calls through `caller`.
-    pub fn new(stage: &Arc<Stage>, log: LogCollector, dice: Dice, caller: TimelineCaller) -> Self {
+    pub fn new(stage: &Arc<Stage>, log: LogCollector, rng: Rng, caller: TimelineCaller) -> Self {
         Self {
             stage: Arc::clone(stage),
             processes: Arc::new(Simulated { stage: Arc::clone(stage), log }),
-            dice,
+            rng,
             caller,
             machines: BTreeMap::new(),
             numbers: BTreeMap::new(),
@@ -109,7 +109,7 @@ impl Player {
             self.wait(line.when).await;
             // A mishap excuses nothing once its member was seen sound.
             self.stage.budget.divide(&self.stage.cluster);
-            if line.maybe && self.dice.percent(50) {
+            if line.maybe && self.rng.percent(50) {
                 continue;
             }
             match &line.deed {
@@ -119,7 +119,7 @@ impl Player {
                     }
                 }
                 Deed::OneOf(lists) => {
-                    let chosen = self.dice.pick(lists);
+                    let chosen = self.rng.pick(lists);
                     Box::pin(self.play_all(chosen)).await?;
                 }
                 deed => {
@@ -145,7 +145,7 @@ impl Player {
             When::At(from, to) => (SimTime::default(), from, to),
             When::After(from, to) => (clock::now(), from, to),
         };
-        let drawn_ns = self.dice.between(from.as_nanos() as u64, to.as_nanos() as u64);
+        let drawn_ns = self.rng.between(from.as_nanos() as u64, to.as_nanos() as u64);
         let until = start.plus_nanos(drawn_ns);
         if until > clock::now() {
             clock::sleep_until(until).await;
@@ -287,7 +287,7 @@ impl Player {
             }
             Deed::FlipBit(who) => {
                 for machine in self.machines_of(who).await? {
-                    let flipped = self.processes.flip_a_bit(machine.machine, &mut self.dice);
+                    let flipped = self.processes.flip_a_bit(machine.machine, &mut self.rng);
                     self.stage.world.tell(flipped.map_err(|error| error.to_string())?);
                 }
             }
@@ -358,7 +358,7 @@ impl Player {
 
     /// Cuts the power inside a disk call. If no such call comes for a while, it cuts the power anyway.
     async fn crash_in_call(&mut self, number: MachineId, calls: u64) -> LineResult {
-        let fuse = Action::CrashAfter(number, self.dice.below(calls.max(1)));
+        let fuse = Action::CrashAfter(number, self.rng.below(calls.max(1)));
         if self.processes.act(&fuse).await? && !self.processes.burn_down(number).await {
             self.processes.act(&Action::Crash(number)).await?;
         }

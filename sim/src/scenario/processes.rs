@@ -8,10 +8,10 @@ use quorate_runtime::{BoxFuture, Rt};
 use crate::actions::Action;
 use crate::timeline::{ProgramDeed, Quantity};
 use crate::world::backup::KeptBackup;
-use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::loss::DeclaredLoss;
 use crate::world::net::MachineId;
+use crate::world::rng::Rng;
 use crate::world::settings::Setting;
 
 /// What a running member knows about leadership.
@@ -89,7 +89,7 @@ pub trait Processes: Send + Sync {
     fn burn_down(&self, machine: MachineId) -> BoxFuture<'_, bool>;
 
     /// Flips a bit in the log of a stopped member. Returns a sentence for the story.
-    fn flip_a_bit(&self, machine: MachineId, dice: &mut Dice) -> std::io::Result<String>;
+    fn flip_a_bit(&self, machine: MachineId, rng: &mut Rng) -> std::io::Result<String>;
 
     /// What the member knows about leadership. `None` if it does not run.
     fn raft(&self, machine: MachineId) -> BoxFuture<'_, Option<RaftView>>;

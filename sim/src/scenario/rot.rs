@@ -9,8 +9,8 @@ use quorate_runtime::disk::{Disk, OpenMode};
 
 use crate::world::clock;
 use crate::world::cluster::MemberMachine;
-use crate::world::dice::Dice;
 use crate::world::disk::Death;
+use crate::world::rng::Rng;
 
 /// This many bytes at the end are left alone. They may be the last record, and a crash could have torn that.
 const END_BYTES: usize = 1024;
@@ -19,8 +19,8 @@ const END_BYTES: usize = 1024;
 const HEAD_BYTES: usize = 128;
 
 /// Flips a bit in the log of `machine`. No process may run on the machine. Returns a sentence for the story.
-pub(crate) fn flip_a_bit(machine: &Arc<MemberMachine>, dice: &mut Dice) -> io::Result<String> {
-    let chosen = choose_a_bit(&machine.disk.begin_process(), &machine.wal_path(), dice);
+pub(crate) fn flip_a_bit(machine: &Arc<MemberMachine>, rng: &mut Rng) -> io::Result<String> {
+    let chosen = choose_a_bit(&machine.disk.begin_process(), &machine.wal_path(), rng);
     machine.disk.end_process(Death::Exit, clock::now());
     let (path, offset, bit) = chosen?;
     machine.disk.rot(&path, offset, bit)?;
@@ -29,7 +29,7 @@ pub(crate) fn flip_a_bit(machine: &Arc<MemberMachine>, dice: &mut Dice) -> io::R
 
 /// Chooses a file, a byte and a bit of the log in the directory `wal`. The file is the newest segment that is long
 /// enough: other records must follow the damaged record.
-pub fn choose_a_bit(disk: &dyn Disk, wal: &Path, dice: &mut Dice) -> io::Result<(PathBuf, u64, u8)> {
+pub fn choose_a_bit(disk: &dyn Disk, wal: &Path, rng: &mut Rng) -> io::Result<(PathBuf, u64, u8)> {
     let mut segments: Vec<_> = disk.list_dir(wal)?.into_iter().filter(|name| name.ends_with(".wal")).collect();
     segments.sort();
     let mut found: Option<(PathBuf, Vec<usize>)> = None;
@@ -47,5 +47,5 @@ pub fn choose_a_bit(disk: &dyn Disk, wal: &Path, dice: &mut Dice) -> io::Result<
         found = (!candidates.is_empty()).then_some((path, candidates));
     }
     let (path, candidates) = found.ok_or_else(|| io::Error::other("the log is too short"))?;
-    Ok((path, *dice.pick(&candidates) as u64, dice.below(8) as u8))
+    Ok((path, *rng.pick(&candidates) as u64, rng.below(8) as u8))
 }

@@ -20,10 +20,10 @@ use crate::log::LogCollector;
 use crate::timeline::Quantity;
 use crate::world::backup::KeptBackup;
 use crate::world::cluster::{FORCE_NEW_CLUSTER, MemberMachine, client_runtime};
-use crate::world::dice::Dice;
 use crate::world::disk::Death;
 use crate::world::loss::DeclaredLoss;
 use crate::world::net::MachineId;
+use crate::world::rng::Rng;
 use crate::world::settings::Setting;
 
 /// The error of a line that the simulated world cannot play.
@@ -144,8 +144,8 @@ impl Processes for Simulated {
         Box::pin(async move { burn_down(&self.stage, self.machine(machine)).await != FuseOutcome::Never })
     }
 
-    fn flip_a_bit(&self, machine: MachineId, dice: &mut Dice) -> std::io::Result<String> {
-        super::rot::flip_a_bit(self.machine(machine), dice)
+    fn flip_a_bit(&self, machine: MachineId, rng: &mut Rng) -> std::io::Result<String> {
+        super::rot::flip_a_bit(self.machine(machine), rng)
     }
 
     fn raft(&self, machine: MachineId) -> BoxFuture<'_, Option<RaftView>> {

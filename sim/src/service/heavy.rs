@@ -20,22 +20,22 @@ use crate::history::{KvRequest, KvResponse, Outcome};
 use crate::preset::CLIENT;
 use crate::workloads::link::join_pieces;
 use crate::world::clock::{self, by};
-use crate::world::dice::Dice;
 use crate::world::net::MachineId;
+use crate::world::rng::Rng;
 
 /// Never returns.
 pub async fn ask(scene: &Scene, kind: Heavy, number: u64) {
-    let mut dice = scene.world.dice(&format!("heavy client {number}"));
+    let mut rng = scene.world.rng(&format!("heavy client {number}"));
     loop {
-        wait(dice.between(2000, 8000)).await;
-        let machine = scene.healthy(&mut dice);
+        wait(rng.between(2000, 8000)).await;
+        let machine = scene.healthy(&mut rng);
         scene.world.tell(format!("{kind:?} at m{machine}"));
-        by(clock::now().plus(Duration::from_secs(10)), ask_once(scene, kind, machine, &mut dice)).await;
+        by(clock::now().plus(Duration::from_secs(10)), ask_once(scene, kind, machine, &mut rng)).await;
     }
 }
 
-async fn ask_once(scene: &Scene, kind: Heavy, machine: MachineId, dice: &mut Dice) -> Result<(), Status> {
-    let (key, range_end) = prefix(if dice.percent(50) { "pods" } else { "small" });
+async fn ask_once(scene: &Scene, kind: Heavy, machine: MachineId, rng: &mut Rng) -> Result<(), Status> {
+    let (key, range_end) = prefix(if rng.percent(50) { "pods" } else { "small" });
     let list = pb::RangeRequest { key: key.clone(), range_end: range_end.clone(), ..Default::default() };
     let (mut kv, connection) = (scene.kv(machine).await, scene.connect(machine).await);
     let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
@@ -56,12 +56,12 @@ async fn ask_once(scene: &Scene, kind: Heavy, machine: MachineId, dice: &mut Dic
         }
         Heavy::ListInTxn => {
             let compare = vec![pb::Compare {
-                key: small_key(dice.below(SMALL_KEYS)),
+                key: small_key(rng.below(SMALL_KEYS)),
                 target: CompareTarget::Value as i32,
                 target_union: Some(TargetUnion::Value("another".into())),
                 ..Default::default()
             }];
-            let put = pb::PutRequest { prev_kv: true, ..pod(dice, 0) };
+            let put = pb::PutRequest { prev_kv: true, ..pod(rng, 0) };
             let failure = vec![op(Request::RequestPut(put)), op(Request::RequestRange(list))];
             kv.txn(pb::TxnRequest { compare, failure, ..Default::default() }).await?;
         }
@@ -104,7 +104,7 @@ async fn ask_once(scene: &Scene, kind: Heavy, machine: MachineId, dice: &mut Dic
 
 /// Rewrites one pod after the other at a healthy member, without waiting for the responses. Never returns.
 pub async fn write(scene: &Scene) {
-    let mut dice = scene.world.dice("writer");
+    let mut rng = scene.world.rng("writer");
     let mut under_way = futures_util::stream::FuturesUnordered::new();
     let mut client = None;
     for number in 0.. {
@@ -112,12 +112,12 @@ pub async fn write(scene: &Scene) {
         let (machine, mut kv) = match client.take().filter(|(machine, _)| !scene.was_sick(*machine, now, now)) {
             Some(client) => client,
             None => {
-                let machine = scene.healthy(&mut dice);
+                let machine = scene.healthy(&mut rng);
                 (machine, scene.kv(machine).await)
             }
         };
         client = Some((machine, kv.clone()));
-        let put = pod(&mut dice, number % PODS);
+        let put = pod(&mut rng, number % PODS);
         under_way.push(async move {
             let bytes = put.value.len() as u64;
             if let Ok(response) = kv.put(put).await {

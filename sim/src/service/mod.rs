@@ -31,7 +31,7 @@ use self::scene::Scene;
 use crate::checkers::Violation;
 use crate::faults::Stage;
 use crate::preset::{Script, Setup};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 use crate::world::{World, clock};
 
 /// A small call at a healthy member is served in bounded time.
@@ -55,11 +55,11 @@ pub(crate) const OVERLOAD: &str = "overload";
 /// The names under which a service run reports violations.
 pub(crate) const CHECKS: [&str; 8] = [BYSTANDER, LEASE_TIMES, HAND_OVERS, MEMORY, SPACE, ERASED, STREAMS, OVERLOAD];
 
-const PLAN_DICE: &str = "service plan";
+const PLAN_RNG: &str = "service plan";
 
 /// True if the run of this seed has what the seeded bug of `check` needs. A run takes seconds, so a hunt skips the others.
 pub(crate) fn suits_a_hunt(seed: u64, check: &str) -> bool {
-    let plan = ServicePlan::draw(&mut Dice::new(seed, PLAN_DICE));
+    let plan = ServicePlan::draw(&mut Rng::new(seed, PLAN_RNG));
     match check {
         // With this bug writes lose their cost, and a flood of three times the capacity would take minutes to simulate.
         BYSTANDER if matches!(plan.trial, Trial::Overload(Load::Writes)) => false,
@@ -75,7 +75,7 @@ pub(crate) fn suits_a_hunt(seed: u64, check: &str) -> bool {
 }
 
 pub(crate) fn preset(world: &Arc<World>) -> (Setup, Script) {
-    let plan = ServicePlan::draw(&mut world.dice(PLAN_DICE));
+    let plan = ServicePlan::draw(&mut world.rng(PLAN_RNG));
     (plan.setup(), Box::new(|stage, _| Box::pin(script(stage, plan))))
 }
 

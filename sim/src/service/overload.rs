@@ -14,8 +14,8 @@ use super::scene::{SMALL_KEYS, Scene, small_key, steady, wait};
 use super::{HAND_OVERS, OVERLOAD, bystander, watchman};
 use crate::actions::Action;
 use crate::world::clock::{self, SimTime, by};
-use crate::world::dice::Dice;
 use crate::world::net::MachineId;
+use crate::world::rng::Rng;
 
 /// A list measures its rows, and then takes them from the cache. With more keys a flood would empty the scaled cache in between,
 /// and each call would cost twice as much as when the capacity was measured.
@@ -34,29 +34,29 @@ struct Calls {
     load: Load,
     /// True if clients tell the member when they give up.
     states_deadlines: bool,
-    dice: RefCell<Dice>,
+    rng: RefCell<Rng>,
 }
 
 /// Measures the capacity with few patient clients, and then sends three times as much from clients that time out and retry.
 pub async fn overload(scene: &Scene, load: Load) {
     scene.world.net.tune(|knobs| knobs.latency = steady(Duration::from_micros(500)));
     // Machines are never quite equal. A slower follower falls behind, and must catch up after the load.
-    let has_slower = load == Load::Writes && scene.world.dice("slower follower").percent(50);
+    let has_slower = load == Load::Writes && scene.world.rng("slower follower").percent(50);
     let slower = scene.voters().find(|machine| has_slower && Some(*machine) != scene.cluster.leader());
     if load == Load::Writes {
         set_cost_of_writes(scene, |machine| if Some(machine) == slower { WRITE * 5 / 4 } else { WRITE });
     } else {
         scene.set_reads(|_| READ);
     }
-    let mut dice = scene.world.dice("overload");
-    let (term, timeout) = (scene.term(), Duration::from_millis(dice.between(1500, 3000)));
-    let calls = Calls { load, states_deadlines: dice.percent(40), dice: scene.world.dice("keys of calls").into() };
+    let mut rng = scene.world.rng("overload");
+    let (term, timeout) = (scene.term(), Duration::from_millis(rng.between(1500, 3000)));
+    let calls = Calls { load, states_deadlines: rng.percent(40), rng: scene.world.rng("keys of calls").into() };
     let loading = async {
         let patient = if load == Load::Writes { 2 } else { 8 };
         let capacity = responses_per_sec(scene, &calls, patient, MEASURES, MEASURES).await;
         // Each client makes at least one call in a timeout.
         let clients = (3.0 * capacity * timeout.as_secs_f64()).ceil() as u64;
-        let stall_at = clock::now().plus(Duration::from_millis(dice.between(4000, 7000)));
+        let stall_at = clock::now().plus(Duration::from_millis(rng.between(4000, 7000)));
         let (served, ..) = quorate_runtime::join!(
             Box::pin(responses_per_sec(scene, &calls, clients, timeout, LASTS)),
             by(clock::now().plus(LASTS), Box::pin(call_quietly(scene, &calls, timeout, stall_at))),
@@ -128,12 +128,12 @@ impl Calls {
         let calling = async {
             if self.load == Load::Writes {
                 // The cache holds at most half of the keys, so nearly each write waits for the disk on each member.
-                let keys = Vec::from_iter((0..10).map(|_| self.dice.borrow_mut().below(SMALL_KEYS)));
+                let keys = Vec::from_iter((0..10).map(|_| self.rng.borrow_mut().below(SMALL_KEYS)));
                 let compare = keys.into_iter().flat_map(|key| slow_txn(key, 1).compare).collect();
                 return kv.txn(self.request(pb::TxnRequest { compare, ..slow_txn(0, 1) }, timeout)).await.is_ok();
             }
             // No cache holds all keys. Neighbouring ranges would share pages, and be cheaper in order than under overload.
-            let first = self.dice.borrow_mut().below(SMALL_KEYS / RANGE_KEYS) * RANGE_KEYS;
+            let first = self.rng.borrow_mut().below(SMALL_KEYS / RANGE_KEYS) * RANGE_KEYS;
             let (key, range_end) = (small_key(first), small_key(first + RANGE_KEYS));
             kv.range(self.request(pb::RangeRequest { key, range_end, ..Default::default() }, timeout)).await.is_ok()
         };

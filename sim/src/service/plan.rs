@@ -7,7 +7,7 @@ use quorate_member::MemberConfig;
 use crate::preset::Setup;
 use crate::thresholds::ThresholdOverride;
 use crate::world::cluster::{Depth, Limits};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 use crate::world::settings;
 
 /// Sizes of production are divided by this number.
@@ -117,21 +117,21 @@ pub struct ServicePlan {
 }
 
 impl ServicePlan {
-    pub fn draw(dice: &mut Dice) -> Self {
-        let read = Duration::from_micros(*dice.pick(&[20, 20, 1000, 5000]));
+    pub fn draw(rng: &mut Rng) -> Self {
+        let read = Duration::from_micros(*rng.pick(&[20, 20, 1000, 5000]));
         Self {
-            voters: *dice.pick(&[3, 3, 3, 5]),
-            has_learner: dice.percent(30),
-            reactors: dice.between(1, 3) as usize,
-            round_trip: Duration::from_millis(*dice.pick(&[1, 1, 1, 1, 20, 150, 300, 400])),
+            voters: *rng.pick(&[3, 3, 3, 5]),
+            has_learner: rng.percent(30),
+            reactors: rng.between(1, 3) as usize,
+            round_trip: Duration::from_millis(*rng.pick(&[1, 1, 1, 1, 20, 150, 300, 400])),
             read,
-            has_log_volume: dice.percent(50),
-            heavy: (0..dice.between(1, 3)).map(|_| *dice.pick(&Heavy::ALL)).collect(),
-            troubles: (0..2).map(|_| *dice.pick(&Trouble::ALL)).collect(),
-            empties: dice.percent(50) && read < Duration::from_millis(1),
-            erases: dice.percent(25),
-            trial: *dice.pick(&Trial::ALL),
-            has_users: dice.percent(30),
+            has_log_volume: rng.percent(50),
+            heavy: (0..rng.between(1, 3)).map(|_| *rng.pick(&Heavy::ALL)).collect(),
+            troubles: (0..2).map(|_| *rng.pick(&Trouble::ALL)).collect(),
+            empties: rng.percent(50) && read < Duration::from_millis(1),
+            erases: rng.percent(25),
+            trial: *rng.pick(&Trial::ALL),
+            has_users: rng.percent(30),
         }
     }
 

@@ -22,8 +22,8 @@ use crate::workloads::values;
 use crate::world::World;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{Cluster, client_runtime};
-use crate::world::dice::{Dice, Latency};
 use crate::world::net::MachineId;
+use crate::world::rng::{Latency, Rng};
 
 /// The time of a sync on a healthy disk.
 pub const SYNC: Duration = Duration::from_millis(1);
@@ -75,8 +75,8 @@ pub fn prefix(name: &str) -> (Bytes, Bytes) {
     (format!("{name}/").into(), format!("{name}0").into())
 }
 
-pub fn pod(dice: &mut Dice, number: u64) -> pb::PutRequest {
-    let value = values::like_a_pod(dice, Vec::new()).into();
+pub fn pod(rng: &mut Rng, number: u64) -> pb::PutRequest {
+    let value = values::like_a_pod(rng, Vec::new()).into();
     pb::PutRequest { key: format!("pods/{number:04}").into(), value, ..Default::default() }
 }
 
@@ -120,11 +120,11 @@ impl Scene {
             let response = AuthClient::with_origin(connection.clone(), connection.origin()).authenticate(login).await;
             self.token.replace(response.ok().map(|response| response.into_inner().token));
         }
-        let (mut kv, mut dice) = (self.kv(1).await, self.world.dice("first values"));
-        let mut puts: Vec<_> = (0..PODS).map(|number| pod(&mut dice, number)).collect();
+        let (mut kv, mut rng) = (self.kv(1).await, self.world.rng("first values"));
+        let mut puts: Vec<_> = (0..PODS).map(|number| pod(&mut rng, number)).collect();
         for number in 0..SMALL_KEYS {
             let mut value = vec![0; 900];
-            dice.fill(&mut value);
+            rng.fill(&mut value);
             puts.push(pb::PutRequest { key: small_key(number), value: value.into(), ..Default::default() });
         }
         for puts in puts.chunks(25) {
@@ -178,10 +178,10 @@ impl Scene {
     }
 
     /// A voter that is healthy now.
-    pub(crate) fn healthy(&self, dice: &mut Dice) -> MachineId {
+    pub(crate) fn healthy(&self, rng: &mut Rng) -> MachineId {
         let now = clock::now();
         let healthy: Vec<_> = self.voters().filter(|machine| !self.was_sick(*machine, now, now)).collect();
-        *dice.pick(&healthy)
+        *rng.pick(&healthy)
     }
 
     /// A new connection. Waits until the member accepts one.

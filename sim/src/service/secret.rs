@@ -34,7 +34,7 @@ async fn erase(scene: &Scene) -> Result<(), Status> {
         wait(500).await;
     }
     // Sometimes it reaches the database first.
-    wait(scene.world.dice("secret").below(4000)).await;
+    wait(scene.world.rng("secret").below(4000)).await;
     let deleted = kv.delete_range(pb::DeleteRangeRequest { key: KEY.into(), ..Default::default() }).await?;
     let revision = deleted.into_inner().header.unwrap_or_default().revision;
     kv.compact(pb::CompactionRequest { revision, physical: false }).await?;

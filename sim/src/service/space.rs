@@ -40,7 +40,7 @@ pub async fn check(scene: &Scene) {
 }
 
 async fn empty(scene: &Scene) -> Result<(), Status> {
-    let mut dice = scene.world.dice("emptying");
+    let mut rng = scene.world.rng("emptying");
     let machines = &scene.cluster.machines[..scene.plan.voters as usize];
     // Without free pages inside the file, each page that a job writes takes space.
     for machine in machines {
@@ -52,7 +52,7 @@ async fn empty(scene: &Scene) -> Result<(), Status> {
     // Twice, because a member that lacks room shortens its log.
     for _ in 0..2 {
         for machine in machines {
-            let free_bytes = FREE_BYTES_MIN + dice.below(FREE_BYTES_MIN / 2);
+            let free_bytes = FREE_BYTES_MIN + rng.below(FREE_BYTES_MIN / 2);
             Action::DiskRoom(machine.machine, Some(free_bytes)).perform(&scene.world, &scene.cluster);
         }
         wait(6000).await;
@@ -62,7 +62,7 @@ async fn empty(scene: &Scene) -> Result<(), Status> {
     let due = scene.cluster.leader().and_then(applied);
     wait(2000).await;
     let mut kv = scene.kv(scene.cluster.leader().filter(|_| applied(1) < due).unwrap_or(1)).await;
-    let slow_snapshot = machines[0].member().filter(|_| dice.percent(50)).map(|member| member.view());
+    let slow_snapshot = machines[0].member().filter(|_| rng.percent(50)).map(|member| member.view());
     let snapshot_ends = async {
         wait(10_000).await;
         drop(slow_snapshot);

@@ -70,9 +70,9 @@ impl Drop for WatchEnd<'_> {
 /// A watch needs a previous value from a database that hangs, while its member still applies in memory.
 pub async fn watch_at_a_hanging_member(scene: &Scene) -> Option<()> {
     const HANG: Duration = Duration::from_secs(12);
-    let (mut dice, voters) = (scene.world.dice("hanging watch"), scene.voters().collect::<Vec<_>>());
-    let (machine, number) = (*dice.pick(&voters), dice.below(PODS));
-    let (other, put) = (voters.into_iter().find(|other| *other != machine)?, pod(&mut dice, number));
+    let (mut rng, voters) = (scene.world.rng("hanging watch"), scene.voters().collect::<Vec<_>>());
+    let (machine, number) = (*rng.pick(&voters), rng.below(PODS));
+    let (other, put) = (voters.into_iter().find(|other| *other != machine)?, pod(&mut rng, number));
     let mut stream = WatchStream::open(&scene.connect(machine).await, false).await.ok()?;
     stream.create(pb::WatchCreateRequest { key: put.key.clone(), prev_kv: true, ..Default::default() });
     stream.next().await.ok()??;

@@ -9,8 +9,8 @@ use super::plan::Trouble;
 use super::scene::{LARGE_VOLUME_BYTES, SYNC, Scene, steady, wait};
 use crate::actions::Action;
 use crate::world::clock;
-use crate::world::dice::Dice;
 use crate::world::net::MachineId;
+use crate::world::rng::Rng;
 
 const LASTS: Duration = Duration::from_secs(9);
 /// The time in which a member must have caught up after its trouble, besides some round trips.
@@ -31,21 +31,21 @@ const SHORT_WRITE_PAUSE: Duration = Duration::from_millis(20);
 
 /// Plays the troubles of the plan, one after the other.
 pub async fn strike(scene: &Scene) {
-    let mut dice = scene.world.dice("troubles");
+    let mut rng = scene.world.rng("troubles");
     scene.write_pause.set(WRITE_PAUSE);
     for trouble in &scene.plan.troubles {
-        wait(dice.between(2000, 5000)).await;
+        wait(rng.between(2000, 5000)).await;
         if *trouble == Trouble::SyncsSlowInTurn {
             take_turns(scene).await;
             continue;
         }
         // Several members suffer at once, each in its own way.
-        let troubles = [*trouble, *dice.pick(&[Trouble::VolumeFills, Trouble::Freezes]), Trouble::VolumeFills];
-        let victims = minority(scene, &mut dice);
+        let troubles = [*trouble, *rng.pick(&[Trouble::VolumeFills, Trouble::Freezes]), Trouble::VolumeFills];
+        let victims = minority(scene, &mut rng);
         let recovery = RECOVERY + 16 * scene.plan.round_trip + 1000 * scene.plan.read;
         let suffering = victims.iter().copied().zip(troubles).map(|(machine, trouble)| {
             scene.make_sick(machine, LASTS + recovery);
-            suffer(scene, machine, trouble, dice.fork("victim"))
+            suffer(scene, machine, trouble, rng.fork("victim"))
         });
         let suffering = join_all(suffering);
         scene.write_pause.set(if *trouble == Trouble::DatabaseHangs { SHORT_WRITE_PAUSE } else { WRITE_PAUSE });
@@ -74,29 +74,28 @@ async fn await_recovery(scene: &Scene, victims: &[MachineId], recovery: Duration
 }
 
 /// Draws as many voters as may fail, or only the learner, or both.
-fn minority(scene: &Scene, dice: &mut Dice) -> Vec<MachineId> {
+fn minority(scene: &Scene, rng: &mut Rng) -> Vec<MachineId> {
     let learner = scene.plan.has_learner.then_some(scene.plan.voters + 1);
     let mut voters: Vec<_> = scene.voters().collect();
-    let count = if learner.is_some() && dice.percent(40) { 0 } else { scene.plan.voters / 2 };
-    let mut victims: Vec<_> =
-        (0..count).map(|_| voters.swap_remove(dice.below(voters.len() as u64) as usize)).collect();
+    let count = if learner.is_some() && rng.percent(40) { 0 } else { scene.plan.voters / 2 };
+    let mut victims: Vec<_> = (0..count).map(|_| voters.swap_remove(rng.below(voters.len() as u64) as usize)).collect();
     victims.extend(learner);
     victims
 }
 
-async fn suffer(scene: &Scene, machine: MachineId, trouble: Trouble, mut dice: Dice) {
+async fn suffer(scene: &Scene, machine: MachineId, trouble: Trouble, mut rng: Rng) {
     let act = |action: Action| _ = action.perform(&scene.world, &scene.cluster);
     let disk = &scene.cluster.machine(machine).disk;
     match trouble {
-        Trouble::VolumeFills if scene.plan.has_log_volume && dice.percent(50) => {
-            let capacity_bytes = disk.log_bytes() + dice.between(1 << 20, 3 << 19);
+        Trouble::VolumeFills if scene.plan.has_log_volume && rng.percent(50) => {
+            let capacity_bytes = disk.log_bytes() + rng.between(1 << 20, 3 << 19);
             scene.world.tell(format!("the volume of the log of m{machine} is nearly full"));
             disk.tune(|knobs| knobs.log_capacity_bytes = Some(capacity_bytes));
             clock::sleep(LASTS).await;
             disk.tune(|knobs| knobs.log_capacity_bytes = Some(LARGE_VOLUME_BYTES));
         }
         Trouble::VolumeFills => {
-            act(Action::DiskRoom(machine, Some(dice.magnitude(1, 3 << 19))));
+            act(Action::DiskRoom(machine, Some(rng.magnitude(1, 3 << 19))));
             clock::sleep(LASTS).await;
             act(Action::DiskRoom(machine, None));
         }

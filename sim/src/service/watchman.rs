@@ -78,10 +78,10 @@ fn is_installing(scene: &Scene, machine: MachineId) -> bool {
 /// Grants one lease after the other, and waits for its end. The time begins anew only if a sick leader was replaced,
 /// because living holders may not have reached that one. All members may apply the revocation `late`.
 pub async fn dead_leases(scene: &Scene, late: Duration) {
-    let mut dice = scene.world.dice("dead leases");
+    let mut rng = scene.world.rng("dead leases");
     loop {
         let granting = async {
-            let connection = scene.connect(scene.healthy(&mut dice)).await;
+            let connection = scene.connect(scene.healthy(&mut rng)).await;
             let request = pb::LeaseGrantRequest { ttl: DEAD_TTL.as_secs() as i64, id: 0 };
             scene.client(&connection).lease_grant(request).await
         };

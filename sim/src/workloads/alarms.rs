@@ -18,7 +18,7 @@ use quorate_types::Error;
 use super::{SimClient, Workload};
 use crate::history::Outcome;
 use crate::world::clock::{self, SimTime};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// The member ids in the alarms of this workload. No member has them.
 pub const ACCUSED: [u64; 2] = [0xa1a1, 0xa1a2];
@@ -36,8 +36,8 @@ pub struct Alarms {
 }
 
 impl Alarms {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { raises: dice.between(1, 6), asks: dice.between(5, 30), takes_back: dice.between(20, 80) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { raises: rng.between(1, 6), asks: rng.between(5, 30), takes_back: rng.between(20, 80) }
     }
 }
 
@@ -67,9 +67,9 @@ impl Workload for Alarms {
 
 impl Alarms {
     async fn step(&self, client: &mut SimClient, unsure_until: &mut SimTime) {
-        let drawn = client.dice.below(100);
+        let drawn = client.rng.below(100);
         if drawn < self.raises {
-            let accused = *client.dice.pick(&ACCUSED);
+            let accused = *client.rng.pick(&ACCUSED);
             if client.alarm(request(AlarmAction::Activate, accused)).await == Outcome::Unknown {
                 *unsure_until = clock::now().plus_nanos(client.proposals_live().as_nanos() as u64);
             }
@@ -79,7 +79,7 @@ impl Alarms {
             let key = client.key();
             let was_refused = !matches!(client.put(key).await, Outcome::Served(_));
             let has_no_space = was_refused && client.last_error == Error::NoSpace.message();
-            if has_no_space && client.dice.percent(self.takes_back) {
+            if has_no_space && client.rng.percent(self.takes_back) {
                 take_all_back(client).await;
             }
         }

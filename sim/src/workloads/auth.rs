@@ -30,7 +30,7 @@ use crate::history::operator::OperatorRequest;
 use crate::history::queue;
 use crate::history::{KvRequest, Outcome};
 use crate::world::clock;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// The name of the workload in [`super::ALL`].
 pub(crate) const NAME: &str = "auth";
@@ -101,13 +101,13 @@ struct UsersAndRoles {
 }
 
 impl Auth {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            changes: dice.between(15, 50),
-            questions: dice.below(15),
-            toggles: *dice.pick(&[0, 0, 0, 1]),
-            users_max: dice.between(1, 5) as usize,
-            watch: Watch::draw(dice),
+            changes: rng.between(15, 50),
+            questions: rng.below(15),
+            toggles: *rng.pick(&[0, 0, 0, 1]),
+            users_max: rng.between(1, 5) as usize,
+            watch: Watch::draw(rng),
         }
     }
 }
@@ -140,15 +140,15 @@ impl Workload for Auth {
 impl Auth {
     async fn step(&self, client: &mut SimClient, staff: &mut UsersAndRoles) {
         // Members differ for a moment after each change, so the client does not stay with one of them.
-        if client.dice.percent(30) {
+        if client.rng.percent(30) {
             let addresses = client.addresses();
-            let address = client.dice.pick(&addresses).clone();
+            let address = client.rng.pick(&addresses).clone();
             client.prefer(address);
         }
-        if client.dice.percent(self.toggles) {
+        if client.rng.percent(self.toggles) {
             turn_off_for_a_moment(client).await;
         }
-        let drawn = client.dice.below(100);
+        let drawn = client.rng.below(100);
         if staff.users.is_empty() || staff.roles.is_empty() || drawn < self.changes {
             self.change(client, staff).await;
         } else if drawn < self.changes + self.questions {
@@ -160,7 +160,7 @@ impl Auth {
     }
 
     async fn change(&self, client: &mut SimClient, staff: &mut UsersAndRoles) {
-        match client.dice.below(20) {
+        match client.rng.below(20) {
             _ if staff.roles.is_empty() => staff.add_role(client).await,
             _ if staff.users.is_empty() => staff.add_user(client).await,
             0 => staff.add_role(client).await,
@@ -178,15 +178,15 @@ impl Auth {
 
     /// Makes some calls as one of the users, or with a token that must be refused.
     async fn call_as_user(&self, client: &mut SimClient, staff: &mut UsersAndRoles) {
-        let is_former = !staff.former.is_empty() && client.dice.percent(15);
+        let is_former = !staff.former.is_empty() && client.rng.percent(15);
         let among = if is_former { &mut staff.former } else { &mut staff.users };
-        let index = client.dice.below(among.len() as u64) as usize;
+        let index = client.rng.below(among.len() as u64) as usize;
         let login = among.swap_remove(index);
         let has_token = login.token().is_some();
         let root = client.act_as(login);
         // The password of a former user must be refused, too.
         if has_token || client.log_in().await {
-            for _ in 0..client.dice.between(1, 4) {
+            for _ in 0..client.rng.between(1, 4) {
                 self.attempt(client, staff).await;
                 client.think().await;
             }
@@ -201,12 +201,12 @@ impl Auth {
 
     /// Makes a random call, for which the client's user may lack the rights.
     async fn attempt(&self, client: &mut SimClient, staff: &mut UsersAndRoles) {
-        let (mark, serializable) = (client.mark(), client.dice.percent(30));
+        let (mark, serializable) = (client.mark(), client.rng.percent(30));
         let lease = match staff.leases.is_empty() {
             true => 0,
-            false => *client.dice.pick(&staff.leases),
+            false => *client.rng.pick(&staff.leases),
         };
-        match client.dice.below(20) {
+        match client.rng.below(20) {
             0..4 => {
                 let (key, range_end) = draw_bounds(client);
                 let range = pb::RangeRequest { key, range_end, serializable, ..Default::default() };
@@ -233,7 +233,7 @@ impl Auth {
                 client.lease(LeaseRequest::TimeToLive(pb::LeaseTimeToLiveRequest { id: lease, keys: true })).await;
             }
             // Only administrators may ask for this.
-            19 if client.dice.percent(30) => {
+            19 if client.rng.percent(30) => {
                 client.operate(OperatorRequest::HashKv(pb::HashKvRequest { revision: 0 })).await;
             }
             17 => {
@@ -244,7 +244,7 @@ impl Auth {
                 let Some(stream) = client.watch_stream(false).await else { return };
                 staff.made += 1;
                 let mut open = watch::OpenStream::new(client, stream, client.number << 32 | staff.made);
-                for _ in 0..client.dice.between(1, 4) {
+                for _ in 0..client.rng.between(1, 4) {
                     let request = self.watch.request(client);
                     open.ask(client, request);
                 }
@@ -257,15 +257,15 @@ impl Auth {
 
 /// Draws a put, a delete or a read of few keys, often inside nested transactions with a compare.
 fn draw_request(client: &mut SimClient, mark: &str) -> KvRequest {
-    let (key, prev_kv) = (client.key(), client.dice.percent(40));
-    let mut op = match client.dice.below(10) {
+    let (key, prev_kv) = (client.key(), client.rng.percent(40));
+    let mut op = match client.rng.below(10) {
         0..5 => {
             let value = client.value(mark, 0);
             Op::RequestPut(pb::PutRequest { key, value, prev_kv, ..Default::default() })
         }
         5 => {
             // The end is a key of this workload too, so the keys of locks and lists stay.
-            let range_end = if client.dice.percent(50) { client.key() } else { Bytes::new() };
+            let range_end = if client.rng.percent(50) { client.key() } else { Bytes::new() };
             Op::RequestDeleteRange(pb::DeleteRangeRequest { key, range_end, prev_kv })
         }
         _ => {
@@ -273,14 +273,14 @@ fn draw_request(client: &mut SimClient, mark: &str) -> KvRequest {
             Op::RequestRange(pb::RangeRequest { key, range_end, ..Default::default() })
         }
     };
-    for _ in 0..client.dice.below(4) {
-        let compare = if client.dice.percent(30) {
+    for _ in 0..client.rng.below(4) {
+        let compare = if client.rng.percent(30) {
             vec![queue::created(&client.key(), pb::compare::CompareResult::Greater, 0)]
         } else {
             Vec::new()
         };
         let ops = vec![pb::RequestOp { request: Some(op) }];
-        let (success, failure) = if client.dice.percent(70) { (ops, Vec::new()) } else { (Vec::new(), ops) };
+        let (success, failure) = if client.rng.percent(70) { (ops, Vec::new()) } else { (Vec::new(), ops) };
         op = Op::RequestTxn(pb::TxnRequest { compare, success, failure });
     }
     match op {
@@ -294,7 +294,7 @@ fn draw_request(client: &mut SimClient, mark: &str) -> KvRequest {
 /// Disables authentication and enables it again a moment later.
 async fn turn_off_for_a_moment(client: &mut SimClient) {
     client.auth(AuthRequest::Disable).await;
-    for _ in 0..client.dice.below(5) {
+    for _ in 0..client.rng.below(5) {
         let key = client.key();
         client.put(key).await;
         client.think().await;
@@ -314,12 +314,12 @@ impl UsersAndRoles {
     /// Adds a user, sometimes with the name of a former one, and grants it a role.
     async fn add_user(&mut self, client: &mut SimClient) {
         let mut name = self.new_name(client, "user");
-        if !self.former.is_empty() && client.dice.percent(50) {
-            name = client.dice.pick(&self.former).user.to_string();
+        if !self.former.is_empty() && client.rng.percent(50) {
+            name = client.rng.pick(&self.former).user.to_string();
         }
         let password = self.new_name(client, PASSWORD);
-        let (hashed_password, no_password) = (draw_hash(client), client.dice.percent(5));
-        let options = (no_password || client.dice.percent(20)).then_some(authpb::UserAddOptions { no_password });
+        let (hashed_password, no_password) = (draw_hash(client), client.rng.percent(5));
+        let options = (no_password || client.rng.percent(20)).then_some(authpb::UserAddOptions { no_password });
         if no_password {
             let name = self.new_name(client, "certified");
             client.auth(AuthRequest::UserAdd(pb::AuthUserAddRequest { name, options, ..Default::default() })).await;
@@ -329,7 +329,7 @@ impl UsersAndRoles {
             pb::AuthUserAddRequest { name: name.clone(), password: password.clone(), options, hashed_password };
         if matches!(client.auth(AuthRequest::UserAdd(request)).await, Outcome::Served(_)) {
             self.users.push(UserLogin::new(&name, &password));
-            let role = client.dice.pick(&self.roles).clone();
+            let role = client.rng.pick(&self.roles).clone();
             client.auth(users::grant_role(&name, &role)).await;
         }
     }
@@ -352,7 +352,7 @@ impl UsersAndRoles {
     }
 
     fn take_user(&mut self, client: &mut SimClient) -> UserLogin {
-        let index = client.dice.below(self.users.len() as u64) as usize;
+        let index = client.rng.below(self.users.len() as u64) as usize;
         self.users.swap_remove(index)
     }
 
@@ -374,7 +374,7 @@ impl UsersAndRoles {
     }
 
     async fn delete_role(&mut self, client: &mut SimClient) {
-        let index = client.dice.below(self.roles.len() as u64) as usize;
+        let index = client.rng.below(self.roles.len() as u64) as usize;
         let role = self.roles.swap_remove(index);
         self.permissions.retain(|(other, _)| *other != role);
         client.auth(users::delete_role(&role)).await;
@@ -396,14 +396,14 @@ impl UsersAndRoles {
 
     /// Draws a user and a role.
     fn draw_pair(&self, client: &mut SimClient) -> (String, String) {
-        (client.dice.pick(&self.users).user.to_string(), client.dice.pick(&self.roles).clone())
+        (client.rng.pick(&self.users).user.to_string(), client.rng.pick(&self.roles).clone())
     }
 
     async fn grant_permission(&mut self, client: &mut SimClient) {
-        let role = client.dice.pick(&self.roles).clone();
+        let role = client.rng.pick(&self.roles).clone();
         let (key, range_end) = draw_bounds(client);
         let keys = KeyRange { key, range_end };
-        let kind = *client.dice.pick(&[PermissionType::Read, PermissionType::Write, PermissionType::Readwrite]);
+        let kind = *client.rng.pick(&[PermissionType::Read, PermissionType::Write, PermissionType::Readwrite]);
         match client.auth(users::grant_permission(&role, kind, keys.clone())).await {
             Outcome::Served(_) => self.permissions.push((role, keys)),
             // The range may be invalid.
@@ -416,7 +416,7 @@ impl UsersAndRoles {
         if self.permissions.is_empty() {
             return self.grant_permission(client).await;
         }
-        let index = client.dice.below(self.permissions.len() as u64) as usize;
+        let index = client.rng.below(self.permissions.len() as u64) as usize;
         let (role, keys) = self.permissions.swap_remove(index);
         if client.auth(users::revoke_permission(&role, keys)).await == Outcome::Unknown {
             self.leave(&role);
@@ -445,7 +445,7 @@ impl UsersAndRoles {
     fn question(&self, client: &mut SimClient) -> AuthRequest {
         let user = || self.users.first().map_or_else(|| users::EVERYONE.to_owned(), |login| login.user.to_string());
         let role = || self.roles.last().cloned().unwrap_or_else(|| ROOT.to_owned());
-        match client.dice.below(6) {
+        match client.rng.below(6) {
             0 => AuthRequest::UserList,
             1 => AuthRequest::RoleList,
             2 => AuthRequest::UserGet(pb::AuthUserGetRequest { name: user() }),
@@ -458,7 +458,7 @@ impl UsersAndRoles {
     async fn listen(&mut self, client: &mut SimClient) {
         for mut open in std::mem::take(&mut self.streams) {
             let goes_on = open.listen(client, Duration::from_millis(1)).await;
-            if goes_on && !client.dice.percent(STREAM_ENDS) {
+            if goes_on && !client.rng.percent(STREAM_ENDS) {
                 self.streams.push(open);
             } else {
                 open.close(client);
@@ -469,5 +469,5 @@ impl UsersAndRoles {
 
 /// Sometimes a hash of the client's own. Beside a password it must have no effect.
 fn draw_hash(client: &mut SimClient) -> String {
-    if client.dice.percent(20) { "Zm9yZ2Vk".to_owned() } else { String::new() }
+    if client.rng.percent(20) { "Zm9yZ2Vk".to_owned() } else { String::new() }
 }

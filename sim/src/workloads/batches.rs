@@ -9,7 +9,7 @@ use quorate_runtime::BoxFuture;
 use super::client::key_name;
 use super::{SimClient, Workload};
 use crate::history::KvRequest;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// Chooses at random between transactions that write several keys and reads of all keys.
 pub struct Batches {
@@ -18,8 +18,8 @@ pub struct Batches {
 }
 
 impl Batches {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { keys_max: dice.between(2, 12), reads: dice.between(20, 60) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { keys_max: rng.between(2, 12), reads: rng.between(20, 60) }
     }
 }
 
@@ -31,12 +31,12 @@ impl Workload for Batches {
     fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             while client.goes_on() {
-                if client.dice.percent(self.reads) {
+                if client.rng.percent(self.reads) {
                     client.read("k".into(), "l".into()).await;
                 } else {
                     let mark = client.mark();
-                    let keys = client.dice.between(2, self.keys_max.min(client.options.keys));
-                    let first = client.dice.below(client.options.keys);
+                    let keys = client.rng.between(2, self.keys_max.min(client.options.keys));
+                    let first = client.rng.below(client.options.keys);
                     let mut success = Vec::new();
                     for part in 0..keys {
                         let key = key_name((first + part) % client.options.keys);

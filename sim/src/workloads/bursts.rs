@@ -22,7 +22,7 @@ use super::connection::Connection;
 use super::{SimClient, Workload, watch};
 use crate::history::{KvRequest, KvResponse};
 use crate::world::cluster::Depth;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// The percentage of steps that are bursts; the others are puts. Core depth has fewer bursts, because a burst always
 /// uses gRPC, which the other calls skip in that depth.
@@ -38,8 +38,8 @@ pub struct Bursts {
 }
 
 impl Bursts {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { calls_max: *dice.pick(&[30, 100, 300]), patience_ms_max: *dice.pick(&[1, 20, 200]) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { calls_max: *rng.pick(&[30, 100, 300]), patience_ms_max: *rng.pick(&[1, 20, 200]) }
     }
 }
 
@@ -53,7 +53,7 @@ impl Workload for Bursts {
             let (_, percent) = BURSTS_PERCENT.iter().find(|(depth, _)| *depth == client.depth()).expect("it is there");
             let (mut open, mut opened): (Option<WatchedConnection>, _) = (None, 0);
             while client.goes_on() {
-                if client.dice.percent(*percent) {
+                if client.rng.percent(*percent) {
                     if open.is_none() {
                         opened += 1;
                         open = WatchedConnection::new(client, client.number << 32 | opened).await;
@@ -100,14 +100,14 @@ impl WatchedConnection {
 
 impl Bursts {
     async fn burst(&self, client: &mut SimClient, connection: &Connection) {
-        let is_patient = client.dice.percent(PATIENT_PERCENT);
+        let is_patient = client.rng.percent(PATIENT_PERCENT);
         let mut calls = Vec::new();
-        for _ in 0..client.dice.between(1, self.calls_max) {
+        for _ in 0..client.rng.between(1, self.calls_max) {
             let range =
-                pb::RangeRequest { key: client.key(), serializable: client.dice.percent(50), ..Default::default() };
+                pb::RangeRequest { key: client.key(), serializable: client.rng.percent(50), ..Default::default() };
             let patience = match is_patient {
                 true => client.options.timeout,
-                false => Duration::from_millis(client.dice.magnitude(1, self.patience_ms_max)),
+                false => Duration::from_millis(client.rng.magnitude(1, self.patience_ms_max)),
             };
             calls.push((client.begin(KvRequest::Range(range.clone())), range, patience));
         }

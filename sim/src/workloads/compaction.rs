@@ -12,8 +12,8 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::BoxFuture;
 
 use super::{SimClient, Workload, tap, watch};
-use crate::world::dice::Dice;
 use crate::world::lock;
+use crate::world::rng::Rng;
 
 /// Compacts again and again, and keeps some of the newest revisions.
 pub struct Compaction {
@@ -24,8 +24,8 @@ pub struct Compaction {
 }
 
 impl Compaction {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { kept: dice.magnitude(1, 200), rests: dice.between(5, 40) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { kept: rng.magnitude(1, 200), rests: rng.between(5, 40) }
     }
 }
 
@@ -47,17 +47,17 @@ impl Workload for Compaction {
                 }
                 let newest = client.newest_revision();
                 // Some requests ask for a revision that is compacted already, and some for one in the future.
-                let revision = match client.dice.below(10) {
+                let revision = match client.rng.below(10) {
                     0 => lock(&client.knowledge).compacted,
                     1 => newest + 100_000,
-                    _ => newest - client.dice.below(self.kept) as i64,
+                    _ => newest - client.rng.below(self.kept) as i64,
                 };
                 let explained = revision > newest || tap::explain(client, revision).await;
                 if revision < 1 || !explained {
                     continue;
                 }
-                let physical = client.dice.percent(30);
-                if client.dice.percent(20)
+                let physical = client.rng.percent(30);
+                if client.rng.percent(20)
                     && let Some(stream) = client.watch_stream(false).await
                 {
                     streams += 1;

@@ -15,7 +15,7 @@ use super::{SimClient, Workload};
 use crate::history::Outcome;
 use crate::history::election::{ElectionRequest, ElectionResponse};
 use crate::history::lease::LeaseRequest;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// Campaigns in elections, asks for their leaders and observes them.
 pub struct Elections {
@@ -34,14 +34,14 @@ pub struct Elections {
 }
 
 impl Elections {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            names: dice.between(1, 2),
-            ttl_max_secs: dice.between(1, 10),
-            patience_max_ms: dice.between(500, 10_000),
-            values_max: dice.between(1, 8),
-            observes: dice.between(10, 60),
-            forgets: dice.below(25),
+            names: rng.between(1, 2),
+            ttl_max_secs: rng.between(1, 10),
+            patience_max_ms: rng.between(500, 10_000),
+            values_max: rng.between(1, 8),
+            observes: rng.between(10, 60),
+            forgets: rng.below(25),
         }
     }
 }
@@ -55,10 +55,10 @@ impl Workload for Elections {
         Box::pin(async move {
             let mut lease = None;
             while client.goes_on() {
-                let name = Bytes::from(format!("post{}", client.dice.below(self.names)));
-                if client.dice.percent(self.observes) {
+                let name = Bytes::from(format!("post{}", client.rng.below(self.names)));
+                if client.rng.percent(self.observes) {
                     self.observe(client, name).await;
-                } else if client.dice.percent(20) {
+                } else if client.rng.percent(20) {
                     poll(client, name).await;
                 } else {
                     lease = self.run_for(client, name, lease).await;
@@ -83,20 +83,20 @@ impl Elections {
         let won = client.elect(campaign, patience).await;
         let Outcome::Served(ElectionResponse::Campaign(won)) = won else {
             let has_lost_it = client.last_error.contains("lease not found");
-            return (!has_lost_it && client.dice.percent(70)).then_some(lease);
+            return (!has_lost_it && client.rng.percent(70)).then_some(lease);
         };
         let leader = won.leader.unwrap_or_default();
-        let forgets = client.dice.percent(self.forgets);
-        for part in 1..=client.dice.between(1, self.values_max) {
+        let forgets = client.rng.percent(self.forgets);
+        for part in 1..=client.rng.between(1, self.values_max) {
             let value = client.value(&mark, part);
             // An earlier tenure with the same lease had the same key, and a lower revision.
-            let rev = leader.rev - i64::from(client.dice.percent(10));
+            let rev = leader.rev - i64::from(client.rng.percent(10));
             proclaim(client, &LeaderKey { rev, ..leader.clone() }, value).await;
-            if client.dice.percent(20) {
+            if client.rng.percent(20) {
                 let name = name.clone();
                 client.elect(ElectionRequest::Leader(LeaderRequest { name }), client.options.timeout).await;
             }
-            if !forgets && client.dice.percent(50) {
+            if !forgets && client.rng.percent(50) {
                 client.lease(LeaseRequest::KeepAlive(pb::LeaseKeepAliveRequest { id: lease })).await;
             }
             client.think().await;
@@ -127,13 +127,13 @@ impl Elections {
     }
 
     fn patience(&self, client: &mut SimClient) -> Duration {
-        Duration::from_millis(client.dice.between(100, self.patience_max_ms))
+        Duration::from_millis(client.rng.between(100, self.patience_max_ms))
     }
 }
 
 /// Asks for the leader many times. Other turns take seconds, so single calls would seldom meet a member that lags.
 async fn poll(client: &mut SimClient, name: Bytes) {
-    for _ in 0..client.dice.between(1, 40) {
+    for _ in 0..client.rng.between(1, 40) {
         if !client.goes_on() {
             return;
         }

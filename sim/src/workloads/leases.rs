@@ -16,7 +16,7 @@ use super::{SimClient, Workload};
 use crate::history::lease::{LeaseRequest, LeaseResponse};
 use crate::history::{KvRequest, Outcome};
 use crate::world::clock;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// The highest lease id that a client chooses itself. It is small, so that several clients choose the same id.
 const CHOSEN_IDS: u64 = 40;
@@ -43,16 +43,16 @@ pub struct Leases {
 }
 
 impl Leases {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            leases_max: dice.magnitude(1, 50),
-            ttl_max_secs: dice.between(1, 12),
-            grants: dice.between(5, 25),
-            puts: dice.between(10, 40),
-            revokes: dice.below(10),
-            questions: dice.below(15),
-            rests: dice.below(6),
-            streams: dice.below(100),
+            leases_max: rng.magnitude(1, 50),
+            ttl_max_secs: rng.between(1, 12),
+            grants: rng.between(5, 25),
+            puts: rng.between(10, 40),
+            revokes: rng.below(10),
+            questions: rng.below(15),
+            rests: rng.below(6),
+            streams: rng.below(100),
         }
     }
 }
@@ -75,14 +75,14 @@ impl Workload for Leases {
 
 impl Leases {
     async fn step(&self, client: &mut SimClient, held: &mut Vec<i64>) {
-        let mut drawn = client.dice.below(100);
+        let mut drawn = client.rng.below(100);
         let mut chosen = |percent: u64| {
             let chosen = drawn < percent;
             drawn = drawn.wrapping_sub(percent);
             chosen
         };
         if held.is_empty() || (chosen(self.grants) && (held.len() as u64) < self.leases_max) {
-            let wanted = if client.dice.percent(FLEETS_PERCENT) { self.leases_max } else { held.len() as u64 + 1 };
+            let wanted = if client.rng.percent(FLEETS_PERCENT) { self.leases_max } else { held.len() as u64 + 1 };
             while self.grant(client, held).await && (held.len() as u64) < wanted {}
         } else if chosen(self.puts) {
             attach(client, held).await;
@@ -93,20 +93,20 @@ impl Leases {
                 held.retain(|other| *other != id);
             }
         } else if chosen(self.questions) {
-            if client.dice.percent(20) {
+            if client.rng.percent(20) {
                 client.lease(LeaseRequest::Leases(pb::LeaseLeasesRequest {})).await;
             } else {
-                let (id, keys) = (some_lease(client, held), client.dice.percent(50));
+                let (id, keys) = (some_lease(client, held), client.rng.percent(50));
                 client.lease(LeaseRequest::TimeToLive(pb::LeaseTimeToLiveRequest { id, keys })).await;
             }
         } else if chosen(self.rests) {
-            if client.dice.percent(50) {
+            if client.rng.percent(50) {
                 renew_too_late(client, held).await;
             } else {
-                let pause_ms = client.dice.between(500, 1500 * self.ttl_max_secs);
+                let pause_ms = client.rng.between(500, 1500 * self.ttl_max_secs);
                 clock::sleep(Duration::from_millis(pause_ms)).await;
             }
-        } else if client.dice.percent(self.streams) {
+        } else if client.rng.percent(self.streams) {
             renew_all(client, held).await;
         } else {
             let id = some_lease(client, held);
@@ -116,9 +116,9 @@ impl Leases {
 
     /// Asks for a lease, and adds it to `held`. False if none was granted.
     async fn grant(&self, client: &mut SimClient, held: &mut Vec<i64>) -> bool {
-        let id = if client.dice.percent(30) { 1 + client.dice.below(CHOSEN_IDS) as i64 } else { 0 };
+        let id = if client.rng.percent(30) { 1 + client.rng.below(CHOSEN_IDS) as i64 } else { 0 };
         // The member raises a TTL that is below its minimum.
-        let ttl = client.dice.between(0, self.ttl_max_secs) as i64;
+        let ttl = client.rng.between(0, self.ttl_max_secs) as i64;
         let granted = client.lease(LeaseRequest::Grant(pb::LeaseGrantRequest { ttl, id })).await;
         let Outcome::Served(LeaseResponse::Grant(granted)) = granted else { return false };
         held.push(granted.id);
@@ -128,17 +128,17 @@ impl Leases {
 
 /// Draws a lease: mostly one of the client's own.
 fn some_lease(client: &mut SimClient, held: &[i64]) -> i64 {
-    if held.is_empty() || client.dice.percent(5) {
-        return 1 + client.dice.below(CHOSEN_IDS) as i64;
+    if held.is_empty() || client.rng.percent(5) {
+        return 1 + client.rng.below(CHOSEN_IDS) as i64;
     }
-    *client.dice.pick(held)
+    *client.rng.pick(held)
 }
 
 /// Puts one key or several in one transaction, and attaches them to a lease.
 async fn attach(client: &mut SimClient, held: &[i64]) {
     let lease = some_lease(client, held);
     let mark = client.mark();
-    let count = if client.dice.percent(70) { 1 } else { client.dice.between(2, 5) };
+    let count = if client.rng.percent(70) { 1 } else { client.rng.between(2, 5) };
     let mut puts = Vec::new();
     for part in 0..count {
         let key = client.key();
@@ -171,7 +171,7 @@ async fn renew(client: &mut SimClient, held: &mut Vec<i64>, id: i64) -> Option<u
 async fn renew_too_late(client: &mut SimClient, held: &mut Vec<i64>) {
     let id = some_lease(client, held);
     let Some(ttl_secs) = renew(client, held, id).await else { return };
-    let late_ms = client.dice.below(800);
+    let late_ms = client.rng.below(800);
     clock::sleep(Duration::from_secs(ttl_secs) + Duration::from_millis(late_ms)).await;
     renew(client, held, id).await;
 }
@@ -179,7 +179,7 @@ async fn renew_too_late(client: &mut SimClient, held: &mut Vec<i64>) {
 /// Renews all leases of the client on one stream, without waiting for a response before the next request.
 async fn renew_all(client: &mut SimClient, held: &mut Vec<i64>) {
     let Some(mut stream) = client.keep_alive_stream().await else { return };
-    let turns = client.dice.between(1, 4);
+    let turns = client.rng.between(1, 4);
     for _ in 0..turns {
         for (id, renewed) in renew_on(client, &mut stream, &held.clone()).await {
             forget_dead(client, held, id, &renewed);
@@ -216,5 +216,5 @@ fn forget_dead(client: &mut SimClient, held: &mut Vec<i64>, id: i64, renewed: &O
 
 /// True if the client goes on using a lease that has ended.
 fn clings(client: &mut SimClient) -> bool {
-    client.options.is_rude && client.dice.percent(50)
+    client.options.is_rude && client.rng.percent(50)
 }

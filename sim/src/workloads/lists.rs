@@ -20,7 +20,7 @@ use quorate_runtime::BoxFuture;
 use super::{SimClient, Workload};
 use crate::history::{KvRequest, KvResponse, Outcome};
 use crate::lists::{self, decode, encode};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// Reads lists and appends to them.
 pub struct Lists {
@@ -42,13 +42,13 @@ struct ListVersion {
 }
 
 impl Lists {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            open: dice.between(1, 6),
-            elements_max: dice.between(4, 60) as usize,
-            keys_max: dice.between(1, 4),
-            reads: dice.between(0, 30),
-            serializable_reads: dice.between(0, 20),
+            open: rng.between(1, 6),
+            elements_max: rng.between(4, 60) as usize,
+            keys_max: rng.between(1, 4),
+            reads: rng.between(0, 30),
+            serializable_reads: rng.between(0, 20),
         }
     }
 }
@@ -63,7 +63,7 @@ impl Workload for Lists {
             // The numbers of the lists that grow now. A full list is replaced by a new list at the same position.
             let mut growing: Vec<u64> = (0..self.open).collect();
             while client.goes_on() {
-                if client.dice.percent(10) {
+                if client.rng.percent(10) {
                     self.read_all(client).await;
                 } else {
                     self.round(client, &mut growing).await;
@@ -76,7 +76,7 @@ impl Workload for Lists {
 
 impl Lists {
     async fn read_all(&self, client: &mut SimClient) {
-        let serializable = client.dice.percent(self.serializable_reads);
+        let serializable = client.rng.percent(self.serializable_reads);
         let (key, range_end) = (Bytes::from_static(lists::FIRST_KEY), Bytes::from_static(lists::END_KEY));
         client.call(KvRequest::Range(pb::RangeRequest { key, range_end, serializable, ..Default::default() })).await;
     }
@@ -84,12 +84,12 @@ impl Lists {
     /// Reads some lists, and appends elements to some of them.
     async fn round(&self, client: &mut SimClient, growing: &mut [u64]) {
         let mut places: Vec<usize> = (0..growing.len()).collect();
-        let wanted = client.dice.between(1, self.keys_max) as usize;
+        let wanted = client.rng.between(1, self.keys_max) as usize;
         while places.len() > wanted {
-            places.swap_remove(client.dice.below(places.len() as u64) as usize);
+            places.swap_remove(client.rng.below(places.len() as u64) as usize);
         }
         let keys: Vec<Bytes> = places.iter().map(|&place| lists::key_name(growing[place])).collect();
-        let serializable = client.dice.percent(self.serializable_reads);
+        let serializable = client.rng.percent(self.serializable_reads);
         let success = keys.iter().map(|key| read(key, serializable)).collect();
         let reading = pb::TxnRequest { success, ..Default::default() };
         let Outcome::Served(KvResponse::Txn(response)) = client.call(KvRequest::Txn(reading)).await else { return };
@@ -99,10 +99,10 @@ impl Lists {
                 growing[place] += self.open;
             }
         }
-        if client.dice.percent(self.reads) {
+        if client.rng.percent(self.reads) {
             return;
         }
-        if client.dice.percent(50) {
+        if client.rng.percent(50) {
             client.think().await;
         }
         // If another client was faster, the transaction reads the lists as they are now. The client tries once more
@@ -131,7 +131,7 @@ impl Lists {
         let mark = client.mark();
         let mut txn = pb::TxnRequest::default();
         for (key, part) in keys.iter().zip(0..) {
-            let appends = !self.is_full(seen.get(key)) && (txn.compare.is_empty() || client.dice.percent(60));
+            let appends = !self.is_full(seen.get(key)) && (txn.compare.is_empty() || client.rng.percent(60));
             if appends {
                 let ListVersion { mut elements, mod_revision } = seen.get(key).cloned().unwrap_or_default();
                 elements.push(client.element(&mark, part));
@@ -146,7 +146,7 @@ impl Lists {
                 txn.success.push(pb::RequestOp { request: Some(Op::RequestPut(put)) });
             }
             // A read after an append in the same transaction shows the new element.
-            if !appends || client.dice.percent(20) {
+            if !appends || client.rng.percent(20) {
                 txn.success.push(read(key, false));
             }
             txn.failure.push(read(key, false));

@@ -19,7 +19,7 @@ use crate::history::lease::{LeaseRequest, LeaseResponse};
 use crate::history::lock::{LockCallResponse, LockRequest};
 use crate::history::{KvRequest, Outcome, queue};
 use crate::world::clock;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// Takes locks, writes under them and gives them back.
 pub struct Locks {
@@ -38,14 +38,14 @@ pub struct Locks {
 }
 
 impl Locks {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            names: dice.between(1, 3),
-            ttl_max_secs: dice.between(1, 10),
-            patience_max_ms: dice.between(500, 10_000),
-            writes_max: dice.between(1, 8),
-            forgets: dice.below(25),
-            asks_again: dice.below(30),
+            names: rng.between(1, 3),
+            ttl_max_secs: rng.between(1, 10),
+            patience_max_ms: rng.between(500, 10_000),
+            writes_max: rng.between(1, 8),
+            forgets: rng.below(25),
+            asks_again: rng.below(30),
         }
     }
 }
@@ -73,28 +73,28 @@ impl Locks {
             Some(lease) => lease,
             None => client.grant(self.ttl_max_secs).await?,
         };
-        let name: Bytes = format!("lock{}", client.dice.below(self.names)).into();
-        let patience = Duration::from_millis(client.dice.between(100, self.patience_max_ms));
+        let name: Bytes = format!("lock{}", client.rng.below(self.names)).into();
+        let patience = Duration::from_millis(client.rng.between(100, self.patience_max_ms));
         let asked = LockRequest::Lock(Lock { name, lease });
         let Outcome::Served(LockCallResponse::Lock(owned)) = client.lock(asked.clone(), patience).await else {
             // The client may still stand in the queue. If its lease has ended, the error says so.
             let has_lost_it = ["lease not found", "expired"].iter().any(|what| client.last_error.contains(what));
-            return (!has_lost_it && client.dice.percent(70)).then_some(lease);
+            return (!has_lost_it && client.rng.percent(70)).then_some(lease);
         };
-        let forgets = client.dice.percent(self.forgets);
-        let writes = client.dice.between(1, self.writes_max);
+        let forgets = client.rng.percent(self.forgets);
+        let writes = client.rng.between(1, self.writes_max);
         for _ in 0..writes {
-            if client.dice.percent(self.asks_again) {
+            if client.rng.percent(self.asks_again) {
                 client.lock(asked.clone(), patience).await;
             }
             write_as_owner(client, &owned.key).await;
-            if !forgets && client.dice.percent(50) {
+            if !forgets && client.rng.percent(50) {
                 client.lease(LeaseRequest::KeepAlive(pb::LeaseKeepAliveRequest { id: lease })).await;
             }
             client.think().await;
         }
         if forgets {
-            if client.dice.percent(30) {
+            if client.rng.percent(30) {
                 client.lease(LeaseRequest::Revoke(pb::LeaseRevokeRequest { id: lease })).await;
                 write_as_owner(client, &owned.key).await;
             }
@@ -119,11 +119,11 @@ impl SimClient {
     /// Asks for a lease with a TTL of at most `ttl_max_secs`, for the queue of a lock or an election. The member
     /// chooses the id. `None` if no lease was granted.
     pub(super) async fn grant(&mut self, ttl_max_secs: u64) -> Option<i64> {
-        let ttl = self.dice.between(1, ttl_max_secs) as i64;
+        let ttl = self.rng.between(1, ttl_max_secs) as i64;
         match self.lease(LeaseRequest::Grant(pb::LeaseGrantRequest { ttl, id: 0 })).await {
             Outcome::Served(LeaseResponse::Grant(granted)) => Some(granted.id),
             _ => {
-                let pause_ms = self.dice.between(10, 200);
+                let pause_ms = self.rng.between(10, 200);
                 clock::sleep(Duration::from_millis(pause_ms)).await;
                 None
             }

@@ -26,7 +26,7 @@ use super::{SimClient, Workload};
 use crate::history::{KvRequest, KvResponse};
 use crate::world::clock;
 use crate::world::cluster::Depth;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// The length of a row's key in the snapshot file. The key of a tombstone is one byte longer.
 const ROW_KEY_BYTES: usize = 17;
@@ -54,13 +54,13 @@ pub struct Maintenance {
 }
 
 impl Maintenance {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            defragments: dice.between(1, 15),
-            insists: *dice.pick(&[0, 5, 30]),
-            saves: dice.between(1, 10),
-            questions: dice.below(5),
-            dawdles: *dice.pick(&[0, 0, 10]),
+            defragments: rng.between(1, 15),
+            insists: *rng.pick(&[0, 5, 30]),
+            saves: rng.between(1, 10),
+            questions: rng.below(5),
+            dawdles: *rng.pick(&[0, 0, 10]),
         }
     }
 }
@@ -90,7 +90,7 @@ impl Maintenance {
             Depth::Full => (1, self.insists),
             Depth::Core => (CORE_TIMES, 0),
         };
-        let drawn = client.dice.below(100 * times);
+        let drawn = client.rng.below(100 * times);
         if drawn < self.defragments {
             let request = if drawn % 4 == 3 { erase_request() } else { tonic::Request::new(pb::DefragmentRequest {}) };
             ask(client, async |maintenance| maintenance.defragment(request).await.map(drop)).await;
@@ -109,7 +109,7 @@ impl Maintenance {
     async fn save(&self, client: &mut SimClient) {
         let Some(connection) = client.connection().await else { return };
         // Only etcd's clients, which cannot ask for more, may get an old state.
-        let is_current = client.dice.percent(50);
+        let is_current = client.rng.percent(50);
         let ticket = client.begin(KvRequest::Range(pb::RangeRequest { serializable: !is_current, ..everything() }));
         let saving = self.receive(client, &connection, is_current);
         let file = match within(PATIENCE, saving).await {
@@ -161,8 +161,8 @@ impl Maintenance {
             }
             remaining_bytes = Some(message.remaining_bytes);
             file.extend_from_slice(&message.blob);
-            if client.dice.percent(self.dawdles) {
-                let pause_ms = client.dice.between(10, 500);
+            if client.rng.percent(self.dawdles) {
+                let pause_ms = client.rng.between(10, 500);
                 clock::sleep(Duration::from_millis(pause_ms)).await;
             }
         }

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// The habits of one client, as odds in percent.
 pub(super) struct Manners {
-    dice: Dice,
+    rng: Rng,
     bursts: u64,
     silences: u64,
     impatience: u64,
@@ -16,28 +16,28 @@ pub(super) struct Manners {
 }
 
 impl Manners {
-    pub fn draw(mut dice: Dice, is_rude: bool) -> Self {
+    pub fn draw(mut rng: Rng, is_rude: bool) -> Self {
         let [bursts, silences, impatience, retries] =
-            [&[0, 3, 10], &[0, 1, 4], &[0, 3, 20], &[0, 50, 80]].map(|odds| if is_rude { *dice.pick(odds) } else { 0 });
-        Self { dice, bursts, silences, impatience, retries, burst_calls: 0 }
+            [&[0, 3, 10], &[0, 1, 4], &[0, 3, 20], &[0, 50, 80]].map(|odds| if is_rude { *rng.pick(odds) } else { 0 });
+        Self { rng, bursts, silences, impatience, retries, burst_calls: 0 }
     }
 
     /// The pause before the next call, if it would be `usual` at a steady pace.
     pub fn pause(&mut self, usual: Duration) -> Duration {
         if self.burst_calls > 0 {
             self.burst_calls -= 1;
-            return Duration::from_micros(self.dice.magnitude(1, 1000));
+            return Duration::from_micros(self.rng.magnitude(1, 1000));
         }
-        if self.dice.percent(self.bursts) {
-            self.burst_calls = self.dice.magnitude(2, 30);
+        if self.rng.percent(self.bursts) {
+            self.burst_calls = self.rng.magnitude(2, 30);
         }
-        if self.dice.percent(self.silences) { Duration::from_millis(self.dice.between(1000, 8000)) } else { usual }
+        if self.rng.percent(self.silences) { Duration::from_millis(self.rng.between(1000, 8000)) } else { usual }
     }
 
     /// The deadline of the next call. It may pass at any step of the member's work.
     pub fn patience(&mut self, timeout: Duration) -> Duration {
-        if self.dice.percent(self.impatience) {
-            Duration::from_micros(self.dice.magnitude(100, 100_000))
+        if self.rng.percent(self.impatience) {
+            Duration::from_micros(self.rng.magnitude(100, 100_000))
         } else {
             timeout
         }
@@ -45,6 +45,6 @@ impl Manners {
 
     /// True if a call that got no response is made again at once, while the first one may still take effect.
     pub fn retries(&mut self) -> bool {
-        self.dice.percent(self.retries)
+        self.rng.percent(self.retries)
     }
 }

@@ -38,7 +38,7 @@ mod watch;
 
 use quorate_runtime::BoxFuture;
 
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 pub use client::{ClientOptions, Knowledge, SimClient};
 
@@ -57,27 +57,27 @@ pub trait Workload: Send + Sync {
 }
 
 /// A function that makes a workload and draws its odds.
-pub type Make = fn(&mut Dice) -> Box<dyn Workload>;
+pub type Make = fn(&mut Rng) -> Box<dyn Workload>;
 
 /// Every workload, by name. The plan of a run draws from this list, and scenarios choose from it.
 pub const ALL: &[(&str, Make)] = &[
-    ("register", |dice| Box::new(register::Register::draw(dice))),
-    ("ranges", |dice| Box::new(ranges::Ranges::draw(dice))),
-    ("txns", |dice| Box::new(txns::Txns::draw(dice))),
-    ("batches", |dice| Box::new(batches::Batches::draw(dice))),
-    ("compaction", |dice| Box::new(compaction::Compaction::draw(dice))),
+    ("register", |rng| Box::new(register::Register::draw(rng))),
+    ("ranges", |rng| Box::new(ranges::Ranges::draw(rng))),
+    ("txns", |rng| Box::new(txns::Txns::draw(rng))),
+    ("batches", |rng| Box::new(batches::Batches::draw(rng))),
+    ("compaction", |rng| Box::new(compaction::Compaction::draw(rng))),
     ("refusals", |_| Box::new(refusals::Refusals)),
-    ("watch", |dice| Box::new(watch::Watch::draw(dice))),
-    ("lists", |dice| Box::new(lists::Lists::draw(dice))),
-    ("leases", |dice| Box::new(leases::Leases::draw(dice))),
-    ("maintenance", |dice| Box::new(maintenance::Maintenance::draw(dice))),
-    ("elections", |dice| Box::new(elections::Elections::draw(dice))),
-    ("locks", |dice| Box::new(locks::Locks::draw(dice))),
-    ("alarms", |dice| Box::new(alarms::Alarms::draw(dice))),
-    ("bursts", |dice| Box::new(bursts::Bursts::draw(dice))),
-    ("operators", |dice| Box::new(operators::Operators::draw(dice))),
-    (quota::NAME, |dice| Box::new(quota::Quota::draw(dice))),
-    (auth::NAME, |dice| Box::new(auth::Auth::draw(dice))),
-    (v2::NAME, |dice| Box::new(v2::V2::draw(dice))),
-    (tenants::NAME, |dice| Box::new(tenants::Tenants::draw(dice))),
+    ("watch", |rng| Box::new(watch::Watch::draw(rng))),
+    ("lists", |rng| Box::new(lists::Lists::draw(rng))),
+    ("leases", |rng| Box::new(leases::Leases::draw(rng))),
+    ("maintenance", |rng| Box::new(maintenance::Maintenance::draw(rng))),
+    ("elections", |rng| Box::new(elections::Elections::draw(rng))),
+    ("locks", |rng| Box::new(locks::Locks::draw(rng))),
+    ("alarms", |rng| Box::new(alarms::Alarms::draw(rng))),
+    ("bursts", |rng| Box::new(bursts::Bursts::draw(rng))),
+    ("operators", |rng| Box::new(operators::Operators::draw(rng))),
+    (quota::NAME, |rng| Box::new(quota::Quota::draw(rng))),
+    (auth::NAME, |rng| Box::new(auth::Auth::draw(rng))),
+    (v2::NAME, |rng| Box::new(v2::V2::draw(rng))),
+    (tenants::NAME, |rng| Box::new(tenants::Tenants::draw(rng))),
 ];

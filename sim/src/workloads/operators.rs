@@ -10,7 +10,7 @@ use super::operate::downgrade;
 use super::{SimClient, Workload};
 use crate::history::operator::OperatorRequest;
 use crate::world::cluster::Depth;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// In core depth hashes are this many times rarer, because a hash reads a whole database.
 const CORE_TIMES: u64 = 20;
@@ -25,12 +25,12 @@ pub struct Operators {
 }
 
 impl Operators {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            asks: dice.between(20, 50),
-            lists: dice.between(5, 20),
-            hashes: dice.between(1, 10),
-            moves: *dice.pick(&[1, 1, 5]),
+            asks: rng.between(20, 50),
+            lists: rng.between(5, 20),
+            hashes: rng.between(1, 10),
+            moves: *rng.pick(&[1, 1, 5]),
         }
     }
 }
@@ -59,9 +59,9 @@ impl Operators {
     async fn step(&self, client: &mut SimClient) {
         let hashes = match client.depth() {
             Depth::Full => self.hashes,
-            Depth::Core => u64::from(client.dice.below(CORE_TIMES) < self.hashes),
+            Depth::Core => u64::from(client.rng.below(CORE_TIMES) < self.hashes),
         };
-        let mut drawn = client.dice.below(100);
+        let mut drawn = client.rng.below(100);
         let mut is_less_than = |odds: u64| {
             let is_less = drawn < odds;
             drawn = if is_less { drawn } else { drawn - odds };
@@ -72,17 +72,17 @@ impl Operators {
         } else if is_less_than(self.lists) {
             client.operate(OperatorRequest::List(pb::MemberListRequest { linearizable: true })).await;
         } else if is_less_than(hashes) {
-            let revision = if client.dice.percent(50) { 0 } else { client.newest_revision() };
+            let revision = if client.rng.percent(50) { 0 } else { client.newest_revision() };
             client.operate(OperatorRequest::HashKv(pb::HashKvRequest { revision })).await;
         } else if is_less_than(self.moves) {
             move_the_lead(client).await;
         } else if is_less_than(1) {
-            let version = *client.dice.pick(&["3.5", "3.6.0", "3.7", "seven"]);
+            let version = *client.rng.pick(&["3.5", "3.6.0", "3.7", "seven"]);
             client.operate(downgrade(DowngradeAction::Validate, version)).await;
         } else if is_less_than(5) {
             // A dashboard asks each member in turn, so the client must not stay with the member that it found first.
-            let address = client.dice.percent(90).then(|| client.addresses()).and_then(|mut addresses| {
-                let drawn = client.dice.below(addresses.len().max(1) as u64) as usize;
+            let address = client.rng.percent(90).then(|| client.addresses()).and_then(|mut addresses| {
+                let drawn = client.rng.below(addresses.len().max(1) as u64) as usize;
                 (drawn < addresses.len()).then(|| addresses.swap_remove(drawn))
             });
             match address {
@@ -100,7 +100,7 @@ impl Operators {
 async fn move_the_lead(client: &mut SimClient) {
     let Some((leader, members)) = client.leader_and_members() else { return };
     client.prefer(leader);
-    let target_id = *client.dice.pick(&members);
+    let target_id = *client.rng.pick(&members);
     client.operate(OperatorRequest::MoveLeader(pb::MoveLeaderRequest { target_id })).await;
     client.pin(None);
 }

@@ -20,7 +20,7 @@ use super::client::within;
 use super::{SimClient, Workload, tap, v2};
 use crate::history::{KvRequest, Outcome};
 use crate::world::clock;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// The name of the workload in [`super::ALL`].
 pub const NAME: &str = "quota";
@@ -32,8 +32,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const LOOK_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Draws a quota, in bytes, for a run with this workload.
-pub fn draw_bytes(dice: &mut Dice) -> u64 {
-    *dice.pick(&[40 << 10, 60 << 10, 100 << 10])
+pub fn draw_bytes(rng: &mut Rng) -> u64 {
+    *rng.pick(&[40 << 10, 60 << 10, 100 << 10])
 }
 
 /// Chooses at random between putting a key and checking for an alarm.
@@ -45,8 +45,8 @@ pub struct Quota {
 }
 
 impl Quota {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { looks: dice.between(5, 40), is_as_for_etcd: dice.percent(50) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { looks: rng.between(5, 40), is_as_for_etcd: rng.percent(50) }
     }
 }
 
@@ -62,7 +62,7 @@ impl Workload for Quota {
     fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             while client.goes_on() {
-                if client.dice.percent(self.looks) {
+                if client.rng.percent(self.looks) {
                     make_room(client, self.is_as_for_etcd).await;
                 } else {
                     let key = client.key();
@@ -78,7 +78,7 @@ impl Workload for Quota {
 pub async fn keep_room(client: &mut SimClient) {
     loop {
         // v2 keys count towards the quota, too.
-        if make_room(client, false).await && client.sees_v2_keys() && client.dice.percent(30) {
+        if make_room(client, false).await && client.sees_v2_keys() && client.rng.percent(30) {
             v2::delete_all(client).await;
         }
         clock::sleep(LOOK_INTERVAL).await;
@@ -94,7 +94,7 @@ async fn make_room(client: &mut SimClient, is_as_for_etcd: bool) -> bool {
         return false;
     }
     // The newest values alone may exceed the quota, so the client sometimes deletes keys, too.
-    if client.dice.percent(30) {
+    if client.rng.percent(30) {
         let (key, range_end) = (Bytes::from_static(b"k"), Bytes::from_static(b"l"));
         client.call(KvRequest::Delete(pb::DeleteRangeRequest { key, range_end, ..Default::default() })).await;
     }

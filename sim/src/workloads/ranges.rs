@@ -7,7 +7,7 @@ use quorate_runtime::BoxFuture;
 use super::requests::{Draws as _, Parts};
 use super::{SimClient, Workload};
 use crate::history::KvRequest;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// Reads random ranges.
 pub struct Ranges {
@@ -16,8 +16,8 @@ pub struct Ranges {
 }
 
 impl Ranges {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { streamed: *dice.pick(&[0, 20, 60]) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { streamed: *rng.pick(&[0, 20, 60]) }
     }
 }
 
@@ -34,7 +34,7 @@ impl Workload for Ranges {
                     && range.sort_target == 0
                     && [range.min_mod_revision, range.max_mod_revision] == [0; 2]
                     && [range.min_create_revision, range.max_create_revision] == [0; 2];
-                if plain && client.dice.percent(self.streamed) {
+                if plain && client.rng.percent(self.streamed) {
                     client.stream(range).await;
                 } else {
                     client.call(KvRequest::Range(range)).await;

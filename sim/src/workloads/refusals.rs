@@ -38,7 +38,7 @@ fn draw_bad(client: &mut SimClient) -> KvRequest {
         |key: &Bytes, value: &Bytes| pb::PutRequest { key: key.clone(), value: value.clone(), ..Default::default() };
     let op = |put: pb::PutRequest| pb::RequestOp { request: Some(Op::RequestPut(put)) };
     let txn = |success: Vec<pb::RequestOp>| KvRequest::Txn(pb::TxnRequest { success, ..Default::default() });
-    match client.dice.below(9) {
+    match client.rng.below(9) {
         0 => KvRequest::Put(put(&Bytes::new(), &value)),
         1 => KvRequest::Range(pb::RangeRequest::default()),
         2 => KvRequest::Delete(pb::DeleteRangeRequest::default()),

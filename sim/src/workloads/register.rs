@@ -12,7 +12,7 @@ use quorate_runtime::BoxFuture;
 
 use super::{SimClient, Workload};
 use crate::history::{KvRequest, KvResponse, Outcome};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// Chooses at random between the calls on one key. The fields are percentages of the calls; the rest are linearizable
 /// reads.
@@ -24,12 +24,12 @@ pub struct Register {
 }
 
 impl Register {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            puts: dice.between(10, 50),
-            deletes: dice.between(0, 10),
-            compare_and_puts: dice.between(0, 30),
-            serializable_gets: dice.between(0, 10),
+            puts: rng.between(10, 50),
+            deletes: rng.between(0, 10),
+            compare_and_puts: rng.between(0, 30),
+            serializable_gets: rng.between(0, 10),
         }
     }
 }
@@ -52,7 +52,7 @@ impl Workload for Register {
 impl Register {
     async fn step(&self, client: &mut SimClient) {
         let key = client.key();
-        let mut drawn = client.dice.below(100);
+        let mut drawn = client.rng.below(100);
         let mut chosen = |percent: u64| {
             let chosen = drawn < percent;
             drawn = drawn.wrapping_sub(percent);
@@ -61,10 +61,10 @@ impl Register {
         if chosen(self.puts) {
             let mark = client.mark();
             let value = client.value(&mark, 0);
-            let prev_kv = client.dice.percent(30);
+            let prev_kv = client.rng.percent(30);
             client.call(KvRequest::Put(pb::PutRequest { key, value, prev_kv, ..Default::default() })).await;
         } else if chosen(self.deletes) {
-            let prev_kv = client.dice.percent(50);
+            let prev_kv = client.rng.percent(50);
             client.call(KvRequest::Delete(pb::DeleteRangeRequest { key, prev_kv, ..Default::default() })).await;
         } else if chosen(self.compare_and_puts) {
             compare_and_put(client, key).await;

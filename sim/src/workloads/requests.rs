@@ -8,8 +8,8 @@ use quorate_proto::mvccpb::KeyValue;
 
 use super::SimClient;
 use super::client::key_name;
-use crate::world::dice::Dice;
 use crate::world::lock;
+use crate::world::rng::Rng;
 
 /// A client that draws requests. It supplies what it knows of the store.
 pub(crate) trait Draws {
@@ -20,7 +20,7 @@ pub(crate) trait Draws {
     /// The percentage of deletes that lose the end of their range.
     const SINGLE_PERCENT: u64;
 
-    fn dice(&mut self) -> &mut Dice;
+    fn rng(&mut self) -> &mut Rng;
     /// True if the next choice is to be invalid or odd.
     fn is_odd(&mut self) -> bool;
     fn draw_key(&mut self) -> Bytes;
@@ -35,12 +35,12 @@ pub(crate) trait Draws {
 
     fn draw_read(&mut self) -> pb::RangeRequest {
         let (key, range_end) = self.draw_bounds();
-        let mut rarely = |percent| if self.dice().percent(percent) { self.draw_revision() } else { 0 };
+        let mut rarely = |percent| if self.rng().percent(percent) { self.draw_revision() } else { 0 };
         let (revision, filters) = (rarely(25), [rarely(8), rarely(8), rarely(8), rarely(8)]);
-        let is_sorted = self.dice().percent(50);
+        let is_sorted = self.rng().percent(50);
         let mut sort = |valid| match (self.is_odd(), is_sorted) {
             (true, _) => valid as i32,
-            (_, true) => self.dice().below(valid) as i32,
+            (_, true) => self.rng().below(valid) as i32,
             _ => 0,
         };
         pb::RangeRequest {
@@ -49,10 +49,10 @@ pub(crate) trait Draws {
             key,
             range_end,
             revision,
-            limit: *self.dice().pick(&[0, 0, 0, 1, 2, 3, -1]),
-            serializable: self.dice().percent(30),
-            keys_only: self.dice().percent(15),
-            count_only: self.dice().percent(10),
+            limit: *self.rng().pick(&[0, 0, 0, 1, 2, 3, -1]),
+            serializable: self.rng().percent(30),
+            keys_only: self.rng().percent(15),
+            count_only: self.rng().percent(10),
             min_mod_revision: filters[0].max(0),
             max_mod_revision: filters[1].max(0),
             min_create_revision: filters[2].max(0),
@@ -61,14 +61,14 @@ pub(crate) trait Draws {
     }
 
     fn draw_put(&mut self) -> pb::PutRequest {
-        let [ignore_value, ignore_lease] = [(); 2].map(|()| self.dice().percent(Self::KEEPING_PERCENT));
-        let has_value = !ignore_value && self.dice().percent(Self::VALUE_PERCENT) || self.is_odd();
-        let has_lease = !ignore_lease && self.dice().percent(40) || self.is_odd();
+        let [ignore_value, ignore_lease] = [(); 2].map(|()| self.rng().percent(Self::KEEPING_PERCENT));
+        let has_value = !ignore_value && self.rng().percent(Self::VALUE_PERCENT) || self.is_odd();
+        let has_lease = !ignore_lease && self.rng().percent(40) || self.is_odd();
         pb::PutRequest {
             key: if self.is_odd() { Bytes::new() } else { self.draw_key() },
             value: if has_value { self.draw_value() } else { Bytes::new() },
             lease: if has_lease { self.draw_put_lease() } else { 0 },
-            prev_kv: self.dice().percent(35),
+            prev_kv: self.rng().percent(35),
             ignore_value,
             ignore_lease,
         }
@@ -76,17 +76,17 @@ pub(crate) trait Draws {
 
     fn draw_delete(&mut self) -> pb::DeleteRangeRequest {
         let (key, range_end) = self.draw_bounds();
-        let range_end = if self.dice().percent(Self::SINGLE_PERCENT) { Bytes::new() } else { range_end };
-        pb::DeleteRangeRequest { key, range_end, prev_kv: self.dice().percent(50) }
+        let range_end = if self.rng().percent(Self::SINGLE_PERCENT) { Bytes::new() } else { range_end };
+        pb::DeleteRangeRequest { key, range_end, prev_kv: self.rng().percent(50) }
     }
 
     fn draw_compare(&mut self) -> pb::Compare {
         let (key, range_end) = self.draw_bounds();
-        let range_end = if self.dice().percent(60) { Bytes::new() } else { range_end };
+        let range_end = if self.rng().percent(60) { Bytes::new() } else { range_end };
         let row = self.guess_row(&key);
-        let (off, target) = (*self.dice().pick(&[-1, 0, 0, 1]), self.dice().below(5));
+        let (off, target) = (*self.rng().pick(&[-1, 0, 0, 1]), self.rng().below(5));
         // At times the value belongs to another target.
-        let value = match if self.is_odd() { self.dice().below(6) } else { target } {
+        let value = match if self.is_odd() { self.rng().below(6) } else { target } {
             0 => Some(TargetUnion::Version(row.version + off)),
             1 => Some(TargetUnion::CreateRevision(row.create_revision + off)),
             2 => Some(TargetUnion::ModRevision(row.mod_revision + off)),
@@ -94,7 +94,7 @@ pub(crate) trait Draws {
             4 => Some(TargetUnion::Lease(row.lease + off)),
             _ => None,
         };
-        let result = if self.is_odd() { 9 } else { self.dice().below(4) as i32 };
+        let result = if self.is_odd() { 9 } else { self.rng().below(4) as i32 };
         let target = if self.is_odd() { 9 } else { target as i32 };
         pb::Compare { result, target, key, range_end, target_union: value }
     }
@@ -121,8 +121,8 @@ impl Draws for Parts<'_> {
     // Otherwise few keys would be left.
     const SINGLE_PERCENT: u64 = 80;
 
-    fn dice(&mut self) -> &mut Dice {
-        &mut self.client.dice
+    fn rng(&mut self) -> &mut Rng {
+        &mut self.client.rng
     }
 
     fn is_odd(&mut self) -> bool {
@@ -139,12 +139,12 @@ impl Draws for Parts<'_> {
 
     fn draw_revision(&mut self) -> i64 {
         let (newest, compacted) = (self.client.newest_revision().max(1), lock(&self.client.knowledge).compacted);
-        let dice = self.dice();
-        match dice.below(5) {
+        let rng = self.rng();
+        match rng.below(5) {
             0 => newest,
-            1 => (compacted - 2 + dice.below(5) as i64).max(1),
-            2 => newest + dice.below(5) as i64,
-            _ => dice.between(1, newest as u64) as i64,
+            1 => (compacted - 2 + rng.below(5) as i64).max(1),
+            2 => newest + rng.below(5) as i64,
+            _ => rng.between(1, newest as u64) as i64,
         }
     }
 
@@ -155,17 +155,17 @@ impl Draws for Parts<'_> {
 
     fn draw_put_lease(&mut self) -> i64 {
         // A lease that has ended gets the whole transaction refused.
-        if self.dice().percent(40) { self.lease } else { 0 }
+        if self.rng().percent(40) { self.lease } else { 0 }
     }
 
     fn guess_row(&mut self, _key: &[u8]) -> KeyValue {
-        let (newest, dice) = (self.client.newest_revision().max(1) as u64, &mut self.client.dice);
+        let (newest, rng) = (self.client.newest_revision().max(1) as u64, &mut self.client.rng);
         KeyValue {
-            version: dice.below(4) as i64,
-            create_revision: dice.below(newest + 1) as i64,
-            mod_revision: dice.below(newest + 1) as i64,
-            value: format!("c{}", dice.below(6)).into(),
-            lease: *dice.pick(&[0, self.lease]),
+            version: rng.below(4) as i64,
+            create_revision: rng.below(newest + 1) as i64,
+            mod_revision: rng.below(newest + 1) as i64,
+            value: format!("c{}", rng.below(6)).into(),
+            lease: *rng.pick(&[0, self.lease]),
             ..Default::default()
         }
     }
@@ -174,8 +174,8 @@ impl Draws for Parts<'_> {
 /// Draws the start and the end of a range in the key space.
 pub(super) fn draw_bounds(client: &mut SimClient) -> (Bytes, Bytes) {
     let from = client.key();
-    let to_number = client.dice.below(client.options.keys + 1);
-    match client.dice.below(6) {
+    let to_number = client.rng.below(client.options.keys + 1);
+    match client.rng.below(6) {
         0 => (from, Bytes::new()),
         1 => (from, Bytes::from_static(b"\0")),
         2 => (Bytes::from_static(b"\0"), Bytes::from_static(b"\0")),

@@ -15,7 +15,7 @@ use quorate_runtime::BoxFuture;
 use super::{SimClient, Workload, tap};
 use crate::history::{KvRequest, Outcome};
 use crate::world::clock;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// The name of the workload in [`super::ALL`].
 pub const NAME: &str = "tenants";
@@ -66,8 +66,8 @@ pub struct Tenants {
 }
 
 impl Tenants {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        Self { calls_per_cleaning: dice.magnitude(50, 500) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        Self { calls_per_cleaning: rng.magnitude(50, 500) }
     }
 }
 
@@ -83,12 +83,12 @@ impl Workload for Tenants {
     fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             while client.goes_on() {
-                let tenant = *client.dice.pick(&TENANTS[..2]);
-                if client.dice.below(self.calls_per_cleaning) == 0 {
+                let tenant = *client.rng.pick(&TENANTS[..2]);
+                if client.rng.below(self.calls_per_cleaning) == 0 {
                     make_room(client, tenant).await;
                 }
                 // Calls without a pause are faster than a member counts.
-                for _ in 0..*client.dice.pick(&[1, 1, 1, 5]) {
+                for _ in 0..*client.rng.pick(&[1, 1, 1, 5]) {
                     let request = draw_request(client, tenant);
                     client.call(request).await;
                 }
@@ -114,7 +114,7 @@ impl Workload for Tenants {
 
 fn draw_request(client: &mut SimClient, tenant: &str) -> KvRequest {
     let op = |request| pb::RequestOp { request: Some(request) };
-    match client.dice.below(100) {
+    match client.rng.below(100) {
         0..3 => KvRequest::Put(put(client, TENANTS[2], 0)),
         3..25 => KvRequest::Put(put(client, PACED, 0)),
         25..30 => KvRequest::Range(pb::RangeRequest { key: key(client, tenant), ..Default::default() }),
@@ -134,13 +134,13 @@ fn draw_request(client: &mut SimClient, tenant: &str) -> KvRequest {
 }
 
 fn key(client: &mut SimClient, prefix: &str) -> Bytes {
-    format!("{prefix}{}", client.dice.below(5)).into()
+    format!("{prefix}{}", client.rng.below(5)).into()
 }
 
 fn put(client: &mut SimClient, prefix: &str, padding_max: u64) -> pb::PutRequest {
     let mark = client.mark();
     let mut value = client.element(&mark, 0).to_vec();
-    value.resize(value.len() + client.dice.between(0, padding_max) as usize, b't');
+    value.resize(value.len() + client.rng.between(0, padding_max) as usize, b't');
     pb::PutRequest { key: key(client, prefix), value: value.into(), ..Default::default() }
 }
 

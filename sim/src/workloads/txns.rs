@@ -11,7 +11,7 @@ use super::requests::{Draws as _, Parts};
 use super::{SimClient, Workload};
 use crate::history::lease::{LeaseRequest, LeaseResponse};
 use crate::history::{KvRequest, Outcome};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// Makes random transactions.
 pub struct Txns {
@@ -25,9 +25,9 @@ pub struct Txns {
 }
 
 impl Txns {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
-        let (depth_max, ops_max) = (dice.between(0, 3), dice.between(1, 5));
-        Self { depth_max, ops_max, deletes: *dice.pick(&[0, 5, 15]), grants: *dice.pick(&[0, 3]) }
+    pub(super) fn draw(rng: &mut Rng) -> Self {
+        let (depth_max, ops_max) = (rng.between(0, 3), rng.between(1, 5));
+        Self { depth_max, ops_max, deletes: *rng.pick(&[0, 5, 15]), grants: *rng.pick(&[0, 3]) }
     }
 }
 
@@ -40,14 +40,14 @@ impl Workload for Txns {
         Box::pin(async move {
             let mut lease = 0;
             while client.goes_on() {
-                if client.dice.percent(self.grants) {
-                    let grant = pb::LeaseGrantRequest { id: 0, ttl: client.dice.between(2, 20) as i64 };
+                if client.rng.percent(self.grants) {
+                    let grant = pb::LeaseGrantRequest { id: 0, ttl: client.rng.between(2, 20) as i64 };
                     if let Outcome::Served(LeaseResponse::Grant(new)) = client.lease(LeaseRequest::Grant(grant)).await {
                         lease = new.id;
                     }
                 }
                 let mut parts = Parts::new(client, lease);
-                let request = match parts.dice().below(20) {
+                let request = match parts.rng().below(20) {
                     0 => KvRequest::Put(parts.draw_put()),
                     1 if self.deletes > 0 => KvRequest::Delete(parts.draw_delete()),
                     _ => KvRequest::Txn(self.draw_txn(&mut parts, self.depth_max)),
@@ -61,13 +61,13 @@ impl Workload for Txns {
 
 impl Txns {
     fn draw_txn(&self, parts: &mut Parts, depth: u64) -> pb::TxnRequest {
-        let compare = (0..parts.dice().below(3)).map(|_| parts.draw_compare()).collect();
-        let mut branch = || (0..parts.dice().between(0, self.ops_max)).map(|_| self.draw_op(parts, depth)).collect();
+        let compare = (0..parts.rng().below(3)).map(|_| parts.draw_compare()).collect();
+        let mut branch = || (0..parts.rng().between(0, self.ops_max)).map(|_| self.draw_op(parts, depth)).collect();
         pb::TxnRequest { compare, success: branch(), failure: branch() }
     }
 
     fn draw_op(&self, parts: &mut Parts, depth: u64) -> pb::RequestOp {
-        let kind = parts.dice().below(100);
+        let kind = parts.rng().below(100);
         let request = if depth > 0 && kind < 20 {
             Op::RequestTxn(self.draw_txn(parts, depth - 1))
         } else if kind < 20 + self.deletes {

@@ -20,9 +20,9 @@ use crate::history::Outcome;
 use crate::history::v2::{V2Request, V2Response, V2Told};
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::MemberMachine;
-use crate::world::dice::Dice;
 use crate::world::lock;
 use crate::world::net::{MachineId, SimNet};
+use crate::world::rng::Rng;
 
 /// The name of the workload.
 pub const NAME: &str = "v2";
@@ -46,52 +46,52 @@ pub struct V2 {
 }
 
 impl V2 {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            quorum_reads: dice.between(10, 30),
-            local_reads: dice.between(5, 20),
-            watches: dice.between(3, 15),
-            expires: *dice.pick(&[0, 20, 60]),
-            ttl_max_secs: dice.between(1, 12),
-            names: dice.between(1, NAMES_MAX),
+            quorum_reads: rng.between(10, 30),
+            local_reads: rng.between(5, 20),
+            watches: rng.between(3, 15),
+            expires: *rng.pick(&[0, 20, 60]),
+            ttl_max_secs: rng.between(1, 12),
+            names: rng.between(1, NAMES_MAX),
         }
     }
 
     /// Draws a key: in the root or in a directory, and sometimes hidden.
-    fn path(&self, dice: &mut Dice) -> String {
-        let levels = dice.between(1, 3);
-        let name = |dice: &mut Dice| {
-            let prefix = if dice.percent(10) { "_" } else { "" };
-            format!("{prefix}n{}", dice.below(self.names))
+    fn path(&self, rng: &mut Rng) -> String {
+        let levels = rng.between(1, 3);
+        let name = |rng: &mut Rng| {
+            let prefix = if rng.percent(10) { "_" } else { "" };
+            format!("{prefix}n{}", rng.below(self.names))
         };
-        (0..levels).fold("/1".to_owned(), |path, _| format!("{path}/{}", name(dice)))
+        (0..levels).fold("/1".to_owned(), |path, _| format!("{path}/{}", name(rng)))
     }
 
     fn write(&self, client: &mut SimClient, last: &Option<Event>) -> V2Request {
         let mark = client.mark();
         let val = String::from_utf8_lossy(&client.value(&mark, 0)).into_owned();
-        let dice = &mut client.dice;
-        let path = self.path(dice);
+        let rng = &mut client.rng;
+        let path = self.path(rng);
         let mut request = Request { method: "PUT".to_owned(), path, val, ..Request::default() };
-        let known = last.as_ref().filter(|_| dice.percent(80)).map(|event| &event.node);
-        match dice.below(10) {
+        let known = last.as_ref().filter(|_| rng.percent(80)).map(|event| &event.node);
+        match rng.below(10) {
             0 => request.method = "POST".to_owned(),
-            1 => request.prev_exist = Some(dice.percent(50)),
+            1 => request.prev_exist = Some(rng.percent(50)),
             2 | 3 => {
                 if let Some(node) = known {
                     request.path.clone_from(&node.key);
                     // Another client seldom changes the key in time, so some comparisons are made to fail.
-                    request.prev_index = node.modified_index.saturating_sub(u64::from(dice.percent(20)));
-                    request.prev_value = node.value.clone().filter(|_| dice.percent(50)).unwrap_or_default();
-                    request.prev_value.extend(dice.percent(20).then_some('x'));
+                    request.prev_index = node.modified_index.saturating_sub(u64::from(rng.percent(20)));
+                    request.prev_value = node.value.clone().filter(|_| rng.percent(50)).unwrap_or_default();
+                    request.prev_value.extend(rng.percent(20).then_some('x'));
                 }
-                if dice.percent(30) {
+                if rng.percent(30) {
                     request.method = "DELETE".to_owned();
                 }
             }
             4 => {
                 request.method = "DELETE".to_owned();
-                (request.recursive, request.dir) = (dice.percent(60), dice.percent(50));
+                (request.recursive, request.dir) = (rng.percent(60), rng.percent(50));
             }
             5 => (request.dir, request.val) = (true, String::new()),
             6 => {
@@ -102,8 +102,8 @@ impl V2 {
             }
             _ => {}
         }
-        let expires = request.refresh.is_some() || request.method != "DELETE" && dice.percent(self.expires);
-        let ttl_secs = expires.then(|| dice.between(1, self.ttl_max_secs));
+        let expires = request.refresh.is_some() || request.method != "DELETE" && rng.percent(self.expires);
+        let ttl_secs = expires.then(|| rng.between(1, self.ttl_max_secs));
         V2Request::Do { request, ttl_secs }
     }
 }
@@ -117,9 +117,9 @@ impl Workload for V2 {
         Box::pin(async move {
             let (mut last, mut seen) = (None, 0);
             while client.goes_on() {
-                let drawn = client.dice.below(100);
-                let path = self.path(&mut client.dice);
-                let is_recursive = client.dice.percent(50);
+                let drawn = client.rng.below(100);
+                let path = self.path(&mut client.rng);
+                let is_recursive = client.rng.percent(50);
                 let patience = client.options.timeout;
                 let response = if drawn < self.quorum_reads {
                     let request =
@@ -128,11 +128,11 @@ impl Workload for V2 {
                 } else if drawn < self.quorum_reads + self.local_reads {
                     client.v2(V2Request::Get { path, is_recursive }, patience).await
                 } else if drawn < self.quorum_reads + self.local_reads + self.watches {
-                    let since = if client.dice.percent(60) { seen + 1 } else { 0 };
-                    let watches_all = client.dice.percent(30);
+                    let since = if client.rng.percent(60) { seen + 1 } else { 0 };
+                    let watches_all = client.rng.percent(30);
                     let (path, is_recursive) = if watches_all { ("/1".to_owned(), true) } else { (path, is_recursive) };
-                    let is_stream = client.dice.percent(50);
-                    let watching = Duration::from_millis(client.dice.between(200, 8000));
+                    let is_stream = client.rng.percent(50);
+                    let watching = Duration::from_millis(client.rng.between(200, 8000));
                     client.v2(V2Request::Watch { path, is_recursive, is_stream, since }, watching).await
                 } else {
                     let write = self.write(client, &last);

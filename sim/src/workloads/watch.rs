@@ -21,8 +21,8 @@ use super::{SimClient, Workload, fields};
 use crate::history::WatchTicket;
 use crate::history::watch::is_progress;
 use crate::world::clock;
-use crate::world::dice::Dice;
 use crate::world::lock;
+use crate::world::rng::Rng;
 
 /// Opens watch streams, one after another, with random watches on them.
 pub struct Watch {
@@ -39,43 +39,43 @@ pub struct Watch {
 }
 
 impl Watch {
-    pub(super) fn draw(dice: &mut Dice) -> Self {
+    pub(super) fn draw(rng: &mut Rng) -> Self {
         Self {
-            watches_max: dice.magnitude(1, 40),
-            actions_max: dice.magnitude(5, 200),
-            stalls_percent: dice.below(20),
-            leader_percent: dice.below(100),
-            has_one_stream: dice.percent(40),
+            watches_max: rng.magnitude(1, 40),
+            actions_max: rng.magnitude(5, 200),
+            stalls_percent: rng.below(20),
+            leader_percent: rng.below(100),
+            has_one_stream: rng.percent(40),
         }
     }
 
     /// Draws a request for a watch.
     pub(super) fn request(&self, client: &mut SimClient) -> pb::WatchCreateRequest {
         let newest = client.newest_revision();
-        let start_revision = match client.dice.below(10) {
+        let start_revision = match client.rng.below(10) {
             0..4 => 0,
-            4..7 => (newest - client.dice.magnitude(1, 200) as i64).max(1),
-            7 => newest + client.dice.below(20) as i64,
+            4..7 => (newest - client.rng.magnitude(1, 200) as i64).max(1),
+            7 => newest + client.rng.below(20) as i64,
             8 => lock(&client.knowledge).compacted.max(1),
-            _ => client.dice.below(3) as i64 - 1,
+            _ => client.rng.below(3) as i64 - 1,
         };
         let key = client.key();
-        let range_end = match client.dice.below(6) {
+        let range_end = match client.rng.below(6) {
             0..2 => Bytes::new(),
             2 => client.key(),
             _ => Bytes::from_static(b"\0"),
         };
         let filters = [pb::watch_create_request::FilterType::Noput, pb::watch_create_request::FilterType::Nodelete];
-        let filters = filters.into_iter().filter(|_| client.dice.percent(10)).map(|filter| filter as i32).collect();
+        let filters = filters.into_iter().filter(|_| client.rng.percent(10)).map(|filter| filter as i32).collect();
         pb::WatchCreateRequest {
-            key: if client.dice.percent(20) { Bytes::new() } else { key },
+            key: if client.rng.percent(20) { Bytes::new() } else { key },
             range_end,
             start_revision,
-            progress_notify: client.dice.percent(30),
+            progress_notify: client.rng.percent(30),
             filters,
-            prev_kv: client.dice.percent(40),
-            watch_id: if client.dice.percent(20) { client.dice.below(8) as i64 } else { 0 },
-            fragment: client.dice.percent(30),
+            prev_kv: client.rng.percent(40),
+            watch_id: if client.rng.percent(20) { client.rng.below(8) as i64 } else { 0 },
+            fragment: client.rng.percent(30),
         }
     }
 
@@ -86,7 +86,7 @@ impl Watch {
         number: u64,
         resumed: Vec<pb::WatchCreateRequest>,
     ) -> Vec<pb::WatchCreateRequest> {
-        let wants_leader = client.dice.percent(self.leader_percent);
+        let wants_leader = client.rng.percent(self.leader_percent);
         let Some(stream) = client.watch_stream(wants_leader).await else { return resumed };
         let mut open = OpenStream::new(client, stream, number);
         for request in resumed {
@@ -101,17 +101,17 @@ impl Watch {
                 }
                 break;
             }
-            match client.dice.below(100) {
+            match client.rng.below(100) {
                 draw if draw < self.stalls_percent => {
-                    let pause = client.dice.between(50, 3000);
+                    let pause = client.rng.between(50, 3000);
                     clock::sleep(Duration::from_millis(pause)).await;
                 }
-                _ if client.dice.percent(40) && (open.count() as u64) < self.watches_max => {
+                _ if client.rng.percent(40) && (open.count() as u64) < self.watches_max => {
                     let request = self.request(client);
                     open.ask(client, request);
                 }
-                _ if client.dice.percent(20) => open.cancel(client),
-                _ if client.dice.percent(50) => {
+                _ if client.rng.percent(20) => open.cancel(client),
+                _ if client.rng.percent(50) => {
                     note_fields(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
                     open.stream.request_progress();
                 }
@@ -121,7 +121,7 @@ impl Watch {
                 }
             }
             let mean = client.options.think;
-            let pause = Duration::from_nanos(client.dice.between(1, mean.as_nanos() as u64 * 2));
+            let pause = Duration::from_nanos(client.rng.between(1, mean.as_nanos() as u64 * 2));
             if !open.listen(client, pause).await {
                 break;
             }
@@ -201,7 +201,7 @@ impl OpenStream {
     /// Cancels a random watch of the stream, or an id that no watch has.
     fn cancel(&mut self, client: &mut SimClient) {
         let ids: Vec<i64> = self.watches.keys().copied().chain([99]).collect();
-        let id = *client.dice.pick(&ids);
+        let id = *client.rng.pick(&ids);
         if let Some(watching) = self.watches.get(&id) {
             client.recorder.cancel_watch(watching.ticket);
         }

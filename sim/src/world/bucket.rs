@@ -20,8 +20,8 @@ use quorate_runtime::BoxFuture;
 use quorate_runtime::sync::oneshot;
 
 use crate::world::clock::{self, SimTime};
-use crate::world::dice::Dice;
 use crate::world::net::MachineId;
+use crate::world::rng::Rng;
 use crate::world::{World, lock};
 
 const FAITHLESS_PERCENTS: [u64; 4] = [0, 0, 2, 5];
@@ -52,7 +52,7 @@ impl StoreCopy {
 }
 
 struct State {
-    dice: Dice,
+    rng: Rng,
     objects: BTreeMap<String, Bytes>,
     /// The paths of all objects, and of the markers of removed ones.
     keys: BTreeSet<String>,
@@ -97,11 +97,11 @@ enum Trouble {
 impl SimBucket {
     /// An empty store.
     pub fn new(world: &World) -> Arc<Self> {
-        let mut dice = world.dice("bucket");
-        let page_names = *dice.pick(&[3, 1000]);
-        let faithless_percent = *dice.pick(&FAITHLESS_PERCENTS);
+        let mut rng = world.rng("bucket");
+        let page_names = *rng.pick(&[3, 1000]);
+        let faithless_percent = *rng.pick(&FAITHLESS_PERCENTS);
         let state = State {
-            dice,
+            rng,
             faithless_percent,
             keys: BTreeSet::new(),
             hidden: BTreeMap::new(),
@@ -176,7 +176,7 @@ impl SimBucket {
     /// Lets the troubles begin again after [`Self::mend`].
     pub(crate) fn relapse(&self) {
         let mut state = lock(&self.state);
-        (state.until, state.faithless_percent) = (clock::now(), *state.dice.pick(&FAITHLESS_PERCENTS));
+        (state.until, state.faithless_percent) = (clock::now(), *state.rng.pick(&FAITHLESS_PERCENTS));
     }
 
     /// All objects, by their paths.
@@ -263,15 +263,15 @@ impl State {
 
     /// Perhaps breaks the store's word at a put. Returns after what time the object is stored; `None` for never.
     fn betray(&mut self, path: &str) -> Option<Duration> {
-        if !self.dice.percent(self.faithless_percent) {
+        if !self.rng.percent(self.faithless_percent) {
             return Some(Duration::ZERO);
         }
-        let time = Duration::from_millis(self.dice.between(200, 5000));
-        let kind = ["series/", "/snapshots/", "/parts/", "/changes/", "/changes/"][self.dice.below(5) as usize];
+        let time = Duration::from_millis(self.rng.between(200, 5000));
+        let kind = ["series/", "/snapshots/", "/parts/", "/changes/", "/changes/"][self.rng.below(5) as usize];
         // One of the last objects of a kind, because the last state needs those.
-        let age = if kind == "/changes/" { self.dice.below(40) as usize } else { 0 };
+        let age = if kind == "/changes/" { self.rng.below(40) as usize } else { 0 };
         let earlier = self.objects.keys().rev().filter(|path| path.contains(kind)).nth(age).cloned();
-        match (self.dice.below(5), earlier) {
+        match (self.rng.below(5), earlier) {
             (0, Some(hidden)) => drop(self.hidden.insert(hidden, clock::now().plus(time))),
             (1 | 2, Some(lost)) => {
                 self.lost.extend(self.objects.remove(&lost).map(|object| (clock::now(), lost.clone(), object)));
@@ -297,17 +297,17 @@ impl State {
 
     /// Draws how long a call takes, whether it has its effect, and whether its caller is told of success.
     fn fate(&mut self, machine: MachineId) -> (Duration, bool, bool) {
-        let dice = &mut self.dice;
+        let rng = &mut self.rng;
         if clock::now() >= self.until {
             use Trouble::{Away, Flaky, Stalled};
-            self.trouble = *dice.pick(&[Trouble::None, Trouble::None, Trouble::None, Flaky, Flaky, Away, Stalled]);
-            self.troubled = dice.percent(30).then(|| dice.between(1, 3));
-            self.until = clock::now().plus(Duration::from_millis(dice.between(500, 20_000)));
+            self.trouble = *rng.pick(&[Trouble::None, Trouble::None, Trouble::None, Flaky, Flaky, Away, Stalled]);
+            self.troubled = rng.percent(30).then(|| rng.between(1, 3));
+            self.until = clock::now().plus(Duration::from_millis(rng.between(500, 20_000)));
         }
-        let usual = Duration::from_millis(dice.magnitude(1, 100));
+        let usual = Duration::from_millis(rng.magnitude(1, 100));
         match self.trouble {
             _ if self.troubled.is_some_and(|troubled| troubled != machine) => (usual, true, true),
-            Trouble::Flaky if dice.percent(30) => (usual, dice.percent(50), false),
+            Trouble::Flaky if rng.percent(30) => (usual, rng.percent(50), false),
             Trouble::None | Trouble::Flaky => (usual, true, true),
             Trouble::Away => (usual, false, false),
             Trouble::Stalled => (usual + self.until.since(clock::now()), true, true),

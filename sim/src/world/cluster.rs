@@ -292,7 +292,7 @@ impl Cluster {
             world.use_tls();
         }
         if limits.busy_percent > 0 {
-            world.wakes.be_busy(world.dice("busy"), limits.busy_percent);
+            world.wakes.be_busy(world.rng("busy"), limits.busy_percent);
         }
         let name = machine_name;
         let scheme = limits.scheme();
@@ -301,8 +301,8 @@ impl Cluster {
         let machines = (1..=count + spare).map(|number| {
             let (name, ip) = (name(number), member_ip(number));
             world.net.add_machine(number, &name, ip);
-            let mut dice = world.dice(&format!("machine {name}"));
-            let clock = Arc::new(MachineClock::new(Duration::from_nanos(dice.between(1, 1_000_000_000_000))));
+            let mut rng = world.rng(&format!("machine {name}"));
+            let clock = Arc::new(MachineClock::new(Duration::from_nanos(rng.between(1, 1_000_000_000_000))));
             let [address, peer_address] = addresses(number);
             let mut limits = limits.clone();
             let config = MemberConfig::single(
@@ -315,7 +315,7 @@ impl Cluster {
             // spare machines run standbys.
             let spread = u64::from(limits.settings.leader_priority.unsigned_abs());
             let leader_priority =
-                world.dice(&format!("priority of {name}")).between(0, 2 * spread) as i32 - spread as i32;
+                world.rng(&format!("priority of {name}")).between(0, 2 * spread) as i32 - spread as i32;
             let is_standby = limits.settings.is_standby && number > count;
             limits.settings = MemberConfig {
                 leader_priority,
@@ -330,7 +330,7 @@ impl Cluster {
             };
             Arc::new(MemberMachine {
                 machine: number,
-                disk: SimDisk::new(number, dice.fork("disk"), world.trace.clone()),
+                disk: SimDisk::new(number, rng.fork("disk"), world.trace.clone()),
                 clock,
                 name,
                 address,

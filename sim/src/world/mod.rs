@@ -14,7 +14,6 @@ mod bolt_file;
 pub(crate) mod bucket;
 pub mod clock;
 pub mod cluster;
-pub mod dice;
 pub mod discovery;
 pub mod disk;
 pub(crate) mod edits;
@@ -26,6 +25,7 @@ pub mod net;
 pub(crate) mod reactors;
 pub(crate) mod release;
 pub mod restored;
+pub mod rng;
 pub(crate) mod runtime;
 pub mod service;
 pub mod settings;
@@ -44,8 +44,8 @@ use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::NodeId;
 
 use crate::world::clock::SimTime;
-use crate::world::dice::Dice;
 use crate::world::net::SimNet;
+use crate::world::rng::Rng;
 use crate::world::trace::Trace;
 use crate::world::wakes::WakeOrder;
 
@@ -71,7 +71,7 @@ impl World {
     /// inside a simulation.
     pub fn new(seed: u64) -> Arc<Self> {
         let trace = Trace::default();
-        let net = SimNet::new(Dice::new(seed, "net"), trace.clone());
+        let net = SimNet::new(Rng::new(seed, "net"), trace.clone());
         let node = Handle::current().create_node().name("wakes").build();
         Arc::new(Self {
             seed,
@@ -87,7 +87,7 @@ impl World {
 
     /// Makes all connections to members use TLS. Call it before there are machines.
     pub(crate) fn use_tls(&self) {
-        tls::begin(self.dice("tls"));
+        tls::begin(self.rng("tls"));
         self.has_tls.store(true, Ordering::Relaxed);
     }
 
@@ -111,8 +111,8 @@ impl World {
     }
 
     /// A stream of random numbers that nothing else draws from. The same name gives the same stream.
-    pub fn dice(&self, stream: &str) -> Dice {
-        Dice::new(self.seed, stream)
+    pub fn rng(&self, stream: &str) -> Rng {
+        Rng::new(self.seed, stream)
     }
 
     /// A madsim node for the tasks of one process, or of a part of the harness.

@@ -23,11 +23,11 @@ use quorate_runtime::random::Random;
 use quorate_runtime::spawn::{Report, Spawn, Worker, yield_once};
 
 use crate::world::clock::{self, MachineClock, SimTime, Sleep};
-use crate::world::dice::Dice;
 use crate::world::disk::{ProcessDisk, SimDisk};
 use crate::world::lock;
 use crate::world::net::{MachineId, SimNet};
 use crate::world::reactors::{self, Reactors};
+use crate::world::rng::Rng;
 use crate::world::trace::{Trace, TraceEvent};
 use crate::world::wakes::{self, WakeOrder};
 use crate::world::whose;
@@ -52,7 +52,7 @@ pub struct SimRuntime {
     /// The order in which its tasks are woken.
     pub wakes: Arc<WakeOrder>,
     /// Its source of random numbers.
-    pub dice: Arc<Mutex<Dice>>,
+    pub rng: Arc<Mutex<Rng>>,
     /// The trace, which records every random number that the process draws.
     pub trace: Trace,
     /// The reactors of the process.
@@ -76,7 +76,7 @@ impl SimRuntime {
             secures_all: false,
             is_timeless: false,
             wakes: Arc::clone(&world.wakes),
-            dice: Arc::new(Mutex::new(world.dice(name))),
+            rng: Arc::new(Mutex::new(world.rng(name))),
             trace: world.trace.clone(),
             reactors: Reactors::new(1),
             busy_percent: 0,
@@ -85,16 +85,16 @@ impl SimRuntime {
 }
 
 /// Draws how long other work occupies the processor now.
-fn busy_for(wakes: &WakeOrder, dice: &Mutex<Dice>, busy_percent: u64) -> Duration {
+fn busy_for(wakes: &WakeOrder, rng: &Mutex<Rng>, busy_percent: u64) -> Duration {
     // A processor that is never busy draws nothing, so that runs without this fault keep their random numbers.
     if busy_percent == 0 || wakes.is_idle() {
         return Duration::ZERO;
     }
-    let mut dice = lock(dice);
-    if !dice.percent(busy_percent) {
+    let mut rng = lock(rng);
+    if !rng.percent(busy_percent) {
         return Duration::ZERO;
     }
-    wakes::busy_for(&mut dice)
+    wakes::busy_for(&mut rng)
 }
 
 impl Clock for SimRuntime {
@@ -134,7 +134,7 @@ impl Spawn for SimRuntime {
     }
 
     fn yield_now(&self) -> BoxFuture<'static, ()> {
-        let busy = busy_for(&self.wakes, &self.dice, self.busy_percent);
+        let busy = busy_for(&self.wakes, &self.rng, self.busy_percent);
         Box::pin(async move {
             if busy.is_zero() {
                 yield_once().await;
@@ -149,8 +149,8 @@ impl Spawn for SimRuntime {
             return Arc::new(TimelessWorker);
         }
         let queue = Arc::new(JobQueue::default());
-        let (wakes, dice, busy_percent) = (Arc::clone(&self.wakes), Arc::clone(&self.dice), self.busy_percent);
-        let other_work = move || busy_for(&wakes, &dice, busy_percent);
+        let (wakes, rng, busy_percent) = (Arc::clone(&self.wakes), Arc::clone(&self.rng), self.busy_percent);
+        let other_work = move || busy_for(&wakes, &rng, busy_percent);
         self.start(Box::pin(work(Arc::clone(&queue), Arc::clone(self.disk.machine_disk()), other_work)));
         Arc::new(SimWorker { queue, disk: Arc::clone(self.disk.machine_disk()) })
     }
@@ -367,7 +367,7 @@ impl Net for SimRuntime {
 
 impl Random for SimRuntime {
     fn fill_random(&self, buffer: &mut [u8]) {
-        lock(&self.dice).fill(buffer);
+        lock(&self.rng).fill(buffer);
         self.trace.note(TraceEvent::Random, &[self.machine], buffer);
     }
 }

@@ -33,7 +33,7 @@ impl ServiceMachine {
             machine,
             name,
             world: Arc::clone(world),
-            disk: SimDisk::new(machine, world.dice(&format!("disk of the {name}")), world.trace.clone()),
+            disk: SimDisk::new(machine, world.rng(&format!("disk of the {name}")), world.trace.clone()),
             clock: Arc::new(MachineClock::new(Duration::from_secs(1))),
             process: Mutex::default(),
         }
@@ -65,7 +65,7 @@ impl ServiceMachine {
             is_timeless: false,
             secures_all: false,
             wakes: Arc::clone(&self.world.wakes),
-            dice: Arc::new(Mutex::new(self.world.dice(&format!("{name} at {:?}", clock::now())))),
+            rng: Arc::new(Mutex::new(self.world.rng(&format!("{name} at {:?}", clock::now())))),
             trace: self.world.trace.clone(),
             reactors: Reactors::new(1),
             busy_percent: 0,

@@ -25,8 +25,8 @@ use rustls::crypto::{
 use rustls::{Error, NamedGroup, PeerMisbehaved};
 
 use super::cluster::member_ip;
-use super::dice::Dice;
 use super::edits;
+use super::rng::Rng;
 
 const CERT_FILE: &str = "/etc/quorate/member.crt";
 const ROOT_FILE: &str = "/etc/quorate/root.crt";
@@ -39,12 +39,12 @@ const MACHINES_MAX: u64 = 30;
 
 thread_local! {
     /// The random numbers of all handshakes in the run on this thread.
-    static DICE: RefCell<Dice> = RefCell::new(Dice::new(0, "tls"));
+    static RNG: RefCell<Rng> = RefCell::new(Rng::new(0, "tls"));
 }
 
-/// Begins a run on this thread, whose handshakes draw from `dice`.
-pub fn begin(dice: Dice) {
-    DICE.set(dice);
+/// Begins a run on this thread, whose handshakes draw from `rng`.
+pub fn begin(rng: Rng) {
+    RNG.set(rng);
 }
 
 /// Puts the certificate on the disk of a member that is about to start, and returns its settings. Peers must have a
@@ -146,7 +146,7 @@ fn protocol() -> Protocol {
 }
 
 fn draw(buffer: &mut [u8]) {
-    DICE.with_borrow_mut(|dice| dice.fill(buffer));
+    RNG.with_borrow_mut(|rng| rng.fill(buffer));
 }
 
 #[derive(Debug)]

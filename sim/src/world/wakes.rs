@@ -24,8 +24,8 @@ use madsim::runtime::NodeHandle;
 use quorate_runtime::BoxFuture;
 
 use crate::world::clock;
-use crate::world::dice::Dice;
 use crate::world::lock;
+use crate::world::rng::Rng;
 
 /// Collects the wakes of all simulated processes of a world, and passes them on in order.
 pub struct WakeOrder {
@@ -49,7 +49,7 @@ struct WakeState {
 
 /// How often a woken task has to wait for its turn.
 struct StallOdds {
-    dice: Dice,
+    rng: Rng,
     per_million: u64,
 }
 
@@ -112,12 +112,12 @@ pub fn by_timer(waiter: Waker) {
 }
 
 /// Draws how long other work occupies a processor.
-pub fn busy_for(dice: &mut Dice) -> Duration {
-    lost(dice, BUSY_MAX)
+pub fn busy_for(rng: &mut Rng) -> Duration {
+    lost(rng, BUSY_MAX)
 }
 
-fn lost(dice: &mut Dice, max: Duration) -> Duration {
-    Duration::from_nanos(dice.magnitude(1000, max.as_nanos() as u64))
+fn lost(rng: &mut Rng, max: Duration) -> Duration {
+    Duration::from_nanos(rng.magnitude(1000, max.as_nanos() as u64))
 }
 
 impl WakeOrder {
@@ -135,7 +135,7 @@ impl WakeOrder {
             let mut state = lock(&self.state);
             state.next_task += 1;
             let number = state.next_task;
-            if state.busy.as_mut().is_some_and(|busy| busy.dice.percent(UNLUCKY_PERCENT)) {
+            if state.busy.as_mut().is_some_and(|busy| busy.rng.percent(UNLUCKY_PERCENT)) {
                 state.unlucky.insert(number);
             }
             number
@@ -145,8 +145,8 @@ impl WakeOrder {
     }
 
     /// From now on processors are busy for `percent` of the time.
-    pub(crate) fn be_busy(&self, dice: Dice, percent: u64) {
-        lock(&self.state).busy = Some(StallOdds { dice, per_million: percent * STALLS_PER_MILLION });
+    pub(crate) fn be_busy(&self, rng: Rng, percent: u64) {
+        lock(&self.state).busy = Some(StallOdds { rng, per_million: percent * STALLS_PER_MILLION });
     }
 
     /// From now on processors have no other work.
@@ -162,12 +162,12 @@ impl WakeOrder {
     fn stalls(&self, task: u64) -> Option<Duration> {
         let mut state = lock(&self.state);
         let is_unlucky = state.unlucky.contains(&task);
-        let StallOdds { dice, per_million } = state.busy.as_mut()?;
+        let StallOdds { rng, per_million } = state.busy.as_mut()?;
         let mut odds = *per_million;
         if is_unlucky {
             odds = odds.max(UNLUCKY_PER_MILLION_MAX.min(odds * UNLUCKY_TIMES));
         }
-        dice.per_million(odds).then(|| lost(dice, STALL_MAX))
+        rng.per_million(odds).then(|| lost(rng, STALL_MAX))
     }
 
     /// Wakes a task, at once or after its wait.
@@ -296,7 +296,7 @@ mod tests {
     #[test]
     fn a_delayed_task_delays_no_other_and_goes_on() {
         in_world(7, |world| async move {
-            world.wakes.be_busy(world.dice("busy"), 10_000);
+            world.wakes.be_busy(world.rng("busy"), 10_000);
             let node = world.new_node("tasks");
             let went_on: Arc<Mutex<Vec<(u64, SimTime)>>> = Arc::default();
             let (sender, receiver) = watch::channel(false);
@@ -321,7 +321,7 @@ mod tests {
     #[test]
     fn a_delayed_task_goes_on_even_if_the_process_that_woke_it_dies() {
         in_world(3, |world| async move {
-            world.wakes.be_busy(world.dice("busy"), 10_000);
+            world.wakes.be_busy(world.rng("busy"), 10_000);
             let (woken, waker) = (world.new_node("woken"), world.new_node("waker"));
             let (sender, receiver) = watch::channel(false);
             let went_on: Arc<Mutex<u64>> = Arc::default();

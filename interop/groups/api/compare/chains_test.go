@@ -49,14 +49,14 @@ type chain struct {
 
 // smith makes certificates with random contents.
 type smith struct {
-	dice *rand.Rand
+	rng  *rand.Rand
 	keys []crypto.Signer
 	made int64
 }
 
 func newSmith(t *testing.T, seed uint64) *smith {
 	t.Helper()
-	s := &smith{dice: rand.New(rand.NewPCG(seed, 1))}
+	s := &smith{rng: rand.New(rand.NewPCG(seed, 1))}
 	for _, curve := range []elliptic.Curve{elliptic.P256(), elliptic.P256(), elliptic.P256(), elliptic.P256(), elliptic.P384(), elliptic.P521()} {
 		key, err := ecdsa.GenerateKey(curve, crand.Reader)
 		if err != nil {
@@ -76,9 +76,9 @@ func newSmith(t *testing.T, seed uint64) *smith {
 	return s
 }
 
-func (s *smith) percent(odds int) bool { return s.dice.IntN(100) < odds }
+func (s *smith) percent(odds int) bool { return s.rng.IntN(100) < odds }
 
-func drawn[T any](s *smith, from ...T) T { return from[s.dice.IntN(len(from))] }
+func drawn[T any](s *smith, from ...T) T { return from[s.rng.IntN(len(from))] }
 
 // holder has a name and a key, and may have several certificates.
 type holder struct {
@@ -107,7 +107,7 @@ func (s *smith) template(isAuthority bool) *x509.Certificate {
 		t.IsCA, t.BasicConstraintsValid = true, true
 		t.KeyUsage = drawn(s, 0, x509.KeyUsageCertSign, x509.KeyUsageCertSign|x509.KeyUsageCRLSign)
 		if s.percent(25) {
-			t.MaxPathLen = s.dice.IntN(3)
+			t.MaxPathLen = s.rng.IntN(3)
 			t.MaxPathLenZero = t.MaxPathLen == 0
 		}
 	}
@@ -138,7 +138,7 @@ func (s *smith) template(isAuthority bool) *x509.Certificate {
 	if isAuthority && s.percent(5) {
 		demanded := struct {
 			After int `asn1:"tag:0"`
-		}{s.dice.IntN(3)}
+		}{s.rng.IntN(3)}
 		t.ExtraExtensions = append(t.ExtraExtensions, extension(true, demanded, 36))
 	}
 	return t
@@ -150,8 +150,8 @@ func (s *smith) constrain(t *x509.Certificate) {
 	t.PermittedDNSDomainsCritical = s.percent(80)
 	_, ten, _ := net.ParseCIDR("10.0.0.0/8")
 	_, six, _ := net.ParseCIDR("fd00::/16")
-	for range 1 + s.dice.IntN(2) {
-		switch s.dice.IntN(8) {
+	for range 1 + s.rng.IntN(2) {
+		switch s.rng.IntN(8) {
 		case 0, 1:
 			t.PermittedDNSDomains = append(t.PermittedDNSDomains, drawn(s, domains...))
 		case 2:
@@ -172,8 +172,8 @@ func (s *smith) constrain(t *x509.Certificate) {
 
 // names draws the alternative names of a certificate.
 func (s *smith) names(t *x509.Certificate) {
-	for range s.dice.IntN(3) {
-		switch s.dice.IntN(6) {
+	for range s.rng.IntN(3) {
+		switch s.rng.IntN(6) {
 		case 0, 1, 2:
 			t.DNSNames = append(t.DNSNames, drawn(s, "a.example", "x.a.example", "*.a.example", "x.b.a.example", "B.Example", "other"))
 		case 3:
@@ -216,7 +216,7 @@ func (s *smith) issue(t *testing.T, template *x509.Certificate, subject, issuer 
 func (s *smith) chain(t *testing.T, number int) chain {
 	t.Helper()
 	var made chain
-	authorities := make([]holder, 1+s.dice.IntN(4))
+	authorities := make([]holder, 1+s.rng.IntN(4))
 	for place := range authorities {
 		authorities[place] = holder{fmt.Sprintf("%d-%c", number, 'a'+place), drawn(s, s.keys...)}
 	}
@@ -231,7 +231,7 @@ func (s *smith) chain(t *testing.T, number int) chain {
 	for place, authority := range authorities {
 		issue(authority, authorities[max(0, place-1)])
 	}
-	for range s.dice.IntN(3) {
+	for range s.rng.IntN(3) {
 		issue(drawn(s, authorities...), drawn(s, authorities...))
 	}
 	leaf := holder{fmt.Sprintf("%d-leaf", number), drawn(s, s.keys...)}
@@ -240,7 +240,7 @@ func (s *smith) chain(t *testing.T, number int) chain {
 	own := s.issue(t, template, leaf, authorities[len(authorities)-1], &made.story)
 	made.own = tls.Certificate{Certificate: [][]byte{own}, PrivateKey: leaf.key}
 	made.trusted = append(made.trusted, signed[0])
-	for _, one := range s.dice.Perm(len(signed)) {
+	for _, one := range s.rng.Perm(len(signed)) {
 		if s.percent(85) {
 			made.own.Certificate = append(made.own.Certificate, signed[one])
 		}

@@ -14,7 +14,7 @@ func (g *generator) lease() int64 {
 	if g.chance(4) {
 		return pick(g, int64(-1), 0, 404)
 	}
-	return 1 + g.dice.Int63n(6)
+	return 1 + g.rng.Int63n(6)
 }
 
 // leaseDraws grant leases that do not expire during the run. Each has a different TTL, so that the order of expiry is
@@ -36,7 +36,7 @@ var leaseDraws = []draw{
 	{9, func(g *generator) Request { return ask(revoke(g.lease())) }},
 	{10, func(g *generator) Request {
 		var ids []int64
-		for range g.dice.Intn(4) {
+		for range g.rng.Intn(4) {
 			ids = append(ids, g.lease())
 		}
 		return keepAlive(ids...)
@@ -96,7 +96,7 @@ func (g *generator) owner() int64 {
 	if g.chance(5) {
 		return pick(g, int64(404), -1)
 	}
-	return 1 + g.dice.Int63n(6)
+	return 1 + g.rng.Int63n(6)
 }
 
 func (g *generator) leader() *v3electionpb.LeaderKey {
@@ -109,7 +109,7 @@ func (g *generator) leader() *v3electionpb.LeaderKey {
 		// Without a lease id, the server would grant a lease of one minute.
 		lease = 404
 	}
-	return leaderKey(name, fmt.Sprintf("%s/%x", name, lease), pick(g, 0, g.revision, max(0, g.revision-g.dice.Int63n(5))), lease)
+	return leaderKey(name, fmt.Sprintf("%s/%x", name, lease), pick(g, 0, g.revision, max(0, g.revision-g.rng.Int63n(5))), lease)
 }
 
 // proclaimed campaigns, proclaims a value and resigns. The leader key comes from the first response.
@@ -212,7 +212,7 @@ func alarmed(g *generator) Request {
 		// A Quorate member would clear such an alarm in its own name after two seconds.
 		member = 0
 	}
-	for range 5 + g.dice.Intn(10) {
+	for range 5 + g.rng.Intn(10) {
 		g.queue = append(g.queue, g.drawn(pick(g, kvDraws, kvDraws, leaseDraws)))
 	}
 	g.queue = append(g.queue, ask(&etcdserverpb.AlarmRequest{}), ask(alarm(disarm, member, kind)))

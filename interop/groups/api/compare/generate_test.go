@@ -12,7 +12,7 @@ import (
 // generator draws requests from a seed. It reads etcd's responses to choose relevant revisions. So the same seed yields
 // the same requests as long as etcd gives the same responses.
 type generator struct {
-	dice *rand.Rand
+	rng *rand.Rand
 	// revision is the store's revision, and compacted the compact revision.
 	revision, compacted int64
 	// queue has requests that must come next.
@@ -28,7 +28,7 @@ type generator struct {
 const compactionPause = 200 * time.Millisecond
 
 func newGenerator(seed int64) *generator {
-	return &generator{dice: rand.New(rand.NewSource(seed)), revision: 1, holders: map[string]int64{}, leaders: map[string]int64{}}
+	return &generator{rng: rand.New(rand.NewSource(seed)), revision: 1, holders: map[string]int64{}, leaders: map[string]int64{}}
 }
 
 // draw is a kind of request with its frequency.
@@ -48,7 +48,7 @@ func (g *generator) next(draws []draw) Request {
 	for _, each := range draws {
 		sum += each.weight
 	}
-	at := g.dice.Intn(sum)
+	at := g.rng.Intn(sum)
 	for _, each := range draws {
 		if at -= each.weight; at < 0 {
 			return each.from(g)
@@ -69,9 +69,9 @@ func (g *generator) observe(r *Request, response *Response) {
 	}
 }
 
-func (g *generator) chance(percent int) bool { return g.dice.Intn(100) < percent }
+func (g *generator) chance(percent int) bool { return g.rng.Intn(100) < percent }
 
-func pick[T any](g *generator, from ...T) T { return from[g.dice.Intn(len(from))] }
+func pick[T any](g *generator, from ...T) T { return from[g.rng.Intn(len(from))] }
 
 func (g *generator) key() string {
 	if g.chance(3) {
@@ -95,15 +95,15 @@ func (g *generator) value() string { return pick(g, "", "1", "2", "3", "value", 
 
 // anyRevision returns a revision near the newest one, near the compact revision, in the future, or an invalid one.
 func (g *generator) anyRevision() int64 {
-	switch draw := g.dice.Intn(20); {
+	switch draw := g.rng.Intn(20); {
 	case draw < 9:
-		return max(1, g.revision-g.dice.Int63n(20))
+		return max(1, g.revision-g.rng.Int63n(20))
 	case draw < 13:
-		return max(1, g.compacted-2+g.dice.Int63n(4))
+		return max(1, g.compacted-2+g.rng.Int63n(4))
 	case draw < 16:
-		return g.revision + g.dice.Int63n(3)
+		return g.revision + g.rng.Int63n(3)
 	case draw < 18:
-		return g.compacted + g.dice.Int63n(max(1, g.revision-g.compacted)+1)
+		return g.compacted + g.rng.Int63n(max(1, g.revision-g.compacted)+1)
 	default:
 		return pick(g, int64(-1), 1, 1<<40)
 	}
@@ -122,8 +122,8 @@ func (g *generator) rangeMessage() *etcdserverpb.RangeRequest {
 		r.Revision = g.anyRevision()
 	}
 	if g.chance(25) {
-		r.SortOrder = etcdserverpb.RangeRequest_SortOrder(g.dice.Intn(3))
-		r.SortTarget = etcdserverpb.RangeRequest_SortTarget(g.dice.Intn(5))
+		r.SortOrder = etcdserverpb.RangeRequest_SortOrder(g.rng.Intn(3))
+		r.SortTarget = etcdserverpb.RangeRequest_SortTarget(g.rng.Intn(5))
 	}
 	if g.chance(2) {
 		r.SortOrder = etcdserverpb.RangeRequest_SortOrder(pick(g, -1, 3, 9))
@@ -167,9 +167,9 @@ func (g *generator) deleteMessage() *etcdserverpb.DeleteRangeRequest {
 }
 
 func (g *generator) compare() *etcdserverpb.Compare {
-	number := pick(g, 0, 1, 2, 3, g.revision, max(1, g.revision-g.dice.Int63n(10)))
+	number := pick(g, 0, 1, 2, 3, g.revision, max(1, g.revision-g.rng.Int63n(10)))
 	set := pick(g, version(number), created(number), modified(number), leased(g.lease()), value(g.value()))
-	c := when(etcdserverpb.Compare_CompareResult(g.dice.Intn(4)), g.key(), set)
+	c := when(etcdserverpb.Compare_CompareResult(g.rng.Intn(4)), g.key(), set)
 	if g.chance(15) {
 		c.RangeEnd = b(g.end(string(c.Key)))
 	}
@@ -180,7 +180,7 @@ func (g *generator) compare() *etcdserverpb.Compare {
 }
 
 func (g *generator) operation(depth int) *etcdserverpb.RequestOp {
-	switch draw := g.dice.Intn(100); {
+	switch draw := g.rng.Intn(100); {
 	case draw < 40:
 		return op(g.putMessage())
 	case draw < 65:
@@ -252,7 +252,7 @@ func (g *generator) anyTxn(depth int) *etcdserverpb.TxnRequest {
 func (g *generator) compactMessage() *etcdserverpb.CompactionRequest {
 	r := compact(g.anyRevision())
 	if g.chance(30) && g.revision-g.compacted > 60 {
-		r.Revision = g.revision - g.dice.Int63n(50)
+		r.Revision = g.revision - g.rng.Int63n(50)
 	}
 	// Most compactions are physical. A revision far in the past leaves something to read.
 	r.Physical = g.chance(97)
@@ -288,16 +288,16 @@ func (g *generator) watchMessage() proto.Message {
 	key := g.key()
 	c := &etcdserverpb.WatchCreateRequest{Key: b(key), RangeEnd: b(g.end(key)), PrevKv: g.chance(40), Fragment: g.chance(20), ProgressNotify: g.chance(10)}
 	if g.chance(40) {
-		c.StartRevision = max(1, g.revision-g.dice.Int63n(30))
+		c.StartRevision = max(1, g.revision-g.rng.Int63n(30))
 	}
 	if g.chance(4) {
 		c.StartRevision = g.anyRevision()
 	}
 	if g.chance(25) {
-		c.WatchId = g.dice.Int63n(4)
+		c.WatchId = g.rng.Int63n(4)
 	}
 	if g.chance(20) {
-		c.Filters = append(c.Filters, etcdserverpb.WatchCreateRequest_FilterType(g.dice.Intn(2)))
+		c.Filters = append(c.Filters, etcdserverpb.WatchCreateRequest_FilterType(g.rng.Intn(2)))
 	}
 	return create(c)
 }
@@ -307,13 +307,13 @@ func (g *generator) conversation() Request {
 	var messages []proto.Message
 	if g.chance(25) {
 		// Sometimes a watch id is already in use.
-		for range 2 + g.dice.Intn(3) {
-			messages = append(messages, on(g.key(), "", as(1+g.dice.Int63n(2))))
+		for range 2 + g.rng.Intn(3) {
+			messages = append(messages, on(g.key(), "", as(1+g.rng.Int63n(2))))
 		}
 	}
 	messages = append(messages, g.watchMessage())
-	for range 2 + g.dice.Intn(8) {
-		switch draw := g.dice.Intn(20); {
+	for range 2 + g.rng.Intn(8) {
+		switch draw := g.rng.Intn(20); {
 		case draw < 5:
 			messages = append(messages, g.watchMessage())
 		case draw < 10:
@@ -323,12 +323,12 @@ func (g *generator) conversation() Request {
 		case draw < 15:
 			messages = append(messages, unsorted(g.txnMessage(1)))
 		case draw < 17:
-			messages = append(messages, cancelWatch(g.dice.Int63n(4)))
+			messages = append(messages, cancelWatch(g.rng.Int63n(4)))
 		case draw < 18:
 			messages = append(messages, progress())
 		case draw < 19:
 			// A watch that begins below this revision is cancelled.
-			messages = append(messages, compact(max(1, g.revision-g.dice.Int63n(40))))
+			messages = append(messages, compact(max(1, g.revision-g.rng.Int63n(40))))
 		default:
 			messages = append(messages, settle)
 		}

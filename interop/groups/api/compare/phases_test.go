@@ -55,7 +55,7 @@ func smallDraws() []draw {
 	return []draw{
 		{10, func(g *generator) Request { return g.next(kvDraws) }},
 		{10, func(g *generator) Request {
-			return ask(put(g.key(), text(g, 1000, smallRequestBytes-g.dice.Intn(100), smallRequestBytes, 10_000)))
+			return ask(put(g.key(), text(g, 1000, smallRequestBytes-g.rng.Intn(100), smallRequestBytes, 10_000)))
 		}},
 		{10, func(g *generator) Request { return ask(small(g)) }},
 		{2, func(g *generator) Request {
@@ -64,7 +64,7 @@ func smallDraws() []draw {
 		{3, func(g *generator) Request {
 			// Sizes around the limit: one byte more or less than allowed.
 			r := put("big", "")
-			r.Value = make([]byte, smallRequestBytes+grpcOverheadBytes-10-g.dice.Intn(3))
+			r.Value = make([]byte, smallRequestBytes+grpcOverheadBytes-10-g.rng.Intn(3))
 			return ask(r)
 		}},
 		{2, func(g *generator) Request { return ask(get("a", text(g, 3000, smallRequestBytes+grpcOverheadBytes))) }},
@@ -172,7 +172,7 @@ func clusterTarget(t *testing.T, name string, c *cluster.Cluster) *Target {
 	return target
 }
 
-func anyone(g *generator) int { return g.dice.Intn(3) }
+func anyone(g *generator) int { return g.rng.Intn(3) }
 
 // after makes a serializable request to a member, once the member has applied an earlier write.
 func (g *generator) after(member int, r Request) Request {
@@ -203,7 +203,7 @@ func membersDraws() []draw {
 			return ask(&etcdserverpb.MemberListRequest{Linearizable: true}).at(anyone(g))
 		}},
 		{6, func(g *generator) Request {
-			return ask(&etcdserverpb.MoveLeaderRequest{TargetID: member(g)}).at(1 + g.dice.Intn(2))
+			return ask(&etcdserverpb.MoveLeaderRequest{TargetID: member(g)}).at(1 + g.rng.Intn(2))
 		}},
 		{3, func(g *generator) Request {
 			return ask(&etcdserverpb.MoveLeaderRequest{TargetID: pick(g, uint64(memberAlias), addedAlias, 5, 0)})
@@ -289,7 +289,7 @@ func reaches(t *testing.T, m *cluster.Member, id string) bool {
 }
 
 func woundedDraws() []draw {
-	some := func(g *generator) int { return g.dice.Intn(2) }
+	some := func(g *generator) int { return g.rng.Intn(2) }
 	return []draw{
 		{6, func(g *generator) Request {
 			return ask(&etcdserverpb.MemberAddRequest{PeerURLs: pick(g, peers("http://127.0.0.1:1"), peers("http://127.0.0.1:1", "x"))}).at(some(g))

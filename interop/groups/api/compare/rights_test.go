@@ -147,7 +147,7 @@ func (g *petitioner) useless(login string) bool {
 
 // petition draws a request, and sometimes another user for it.
 func (g *petitioner) petition(by *string) Request {
-	switch draw := g.dice.Intn(1000); {
+	switch draw := g.rng.Intn(1000); {
 	case draw < 700:
 		return g.generator.next(kvDraws[:5])
 	case draw < 720:
@@ -188,14 +188,14 @@ func (g *petitioner) role() string { return pick(g.generator, "r1", "r2", "r3", 
 
 // change draws a change of users and roles. Most changes give rights, so that these do not run out.
 func (g *petitioner) change() Request {
-	switch draw := g.dice.Intn(100); {
+	switch draw := g.rng.Intn(100); {
 	case draw < 30:
 		key := g.key()
 		return ask(permit(g.role(), pick(g.generator, readOnly, writeOnly, readWrite), key, g.end(key)))
 	case draw < 45:
 		role := g.role()
 		if its := g.m.roles[role]; len(its) > 0 && g.chance(80) {
-			one := its[g.dice.Intn(len(its))]
+			one := its[g.rng.Intn(len(its))]
 			return ask(forbid(role, one.key, one.end))
 		}
 		return ask(forbid(role, g.key(), ""))

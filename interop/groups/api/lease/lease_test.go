@@ -212,15 +212,15 @@ func TestGeneratedStepsAreEqual(t *testing.T) {
 	if os.Getenv("QUORATE_INTEROP_FULL") != "" {
 		count = 20000
 	}
-	dice := rand.New(rand.NewSource(1))
-	id := func() int64 { return int64(dice.Intn(6)) + 1 }
-	key := func() string { return fmt.Sprintf("k%d", dice.Intn(8)) }
+	rng := rand.New(rand.NewSource(1))
+	id := func() int64 { return int64(rng.Intn(6)) + 1 }
+	key := func() string { return fmt.Sprintf("k%d", rng.Intn(8)) }
 	var steps []step
 	for len(steps) < count {
-		switch dice.Intn(12) {
+		switch rng.Intn(12) {
 		case 0, 1:
 			// The TTL is long enough to outlast the test.
-			steps = append(steps, grant(id(), 3000+int64(dice.Intn(3000))))
+			steps = append(steps, grant(id(), 3000+int64(rng.Intn(3000))))
 		case 2:
 			steps = append(steps, revoke(id()))
 		case 3, 4, 5:

@@ -441,16 +441,16 @@ func TestGenerated(t *testing.T) {
 	if os.Getenv("QUORATE_INTEROP_FULL") != "" {
 		count = 1500
 	}
-	dice := rand.New(rand.NewSource(6))
+	rng := rand.New(rand.NewSource(6))
 	revision, compacted := int64(1), int64(0)
-	key := func() string { return string(rune('a' + dice.Intn(5))) }
-	streamOf := func() string { return []string{"s", "t", "leader"}[dice.Intn(3)] }
+	key := func() string { return string(rune('a' + rng.Intn(5))) }
+	streamOf := func() string { return []string{"s", "t", "leader"}[rng.Intn(3)] }
 	var steps []step
 	for len(steps) < count {
-		switch draw := dice.Intn(20); {
+		switch draw := rng.Intn(20); {
 		case draw < 7:
 			var pairs []string
-			for i := dice.Intn(3); i >= 0; i-- {
+			for i := rng.Intn(3); i >= 0; i-- {
 				pairs = append(pairs, fmt.Sprintf("%s=%d", key(), len(steps)))
 				revision++
 			}
@@ -463,25 +463,25 @@ func TestGenerated(t *testing.T) {
 			steps = append(steps, put("e=1"), del("e", "\x00"))
 			revision += 2
 		case draw < 16:
-			request := on(key(), []string{"", "", "\x00", "c", "e"}[dice.Intn(5)])
-			if dice.Intn(2) == 0 {
-				request.StartRevision = max(1, revision-int64(dice.Intn(30))+3)
+			request := on(key(), []string{"", "", "\x00", "c", "e"}[rng.Intn(5)])
+			if rng.Intn(2) == 0 {
+				request.StartRevision = max(1, revision-int64(rng.Intn(30))+3)
 			}
-			if dice.Intn(4) == 0 {
-				request.WatchId = int64(dice.Intn(6))
+			if rng.Intn(4) == 0 {
+				request.WatchId = int64(rng.Intn(6))
 			}
-			request.PrevKv = dice.Intn(2) == 0
-			request.Fragment = dice.Intn(3) == 0
-			if dice.Intn(4) == 0 {
-				request.Filters = append(request.Filters, etcdserverpb.WatchCreateRequest_FilterType(dice.Intn(2)))
+			request.PrevKv = rng.Intn(2) == 0
+			request.Fragment = rng.Intn(3) == 0
+			if rng.Intn(4) == 0 {
+				request.Filters = append(request.Filters, etcdserverpb.WatchCreateRequest_FilterType(rng.Intn(2)))
 			}
 			steps = append(steps, create(streamOf(), request))
 		case draw < 18:
-			steps = append(steps, cancel(streamOf(), int64(dice.Intn(12))))
+			steps = append(steps, cancel(streamOf(), int64(rng.Intn(12))))
 		case draw < 19:
 			steps = append(steps, progress(streamOf()))
 		default:
-			if at := revision - int64(dice.Intn(10)); at > compacted {
+			if at := revision - int64(rng.Intn(10)); at > compacted {
 				steps = append(steps, compact(at))
 				compacted = at
 			}

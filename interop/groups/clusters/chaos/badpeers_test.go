@@ -136,7 +136,7 @@ func (r cutReader) Read(buffer []byte) (int, error) {
 // of them must get etcd's refusal or a closed connection. All members keep running, no data is lost, and no file of an
 // upload is left.
 func TestBadPeers(t *testing.T) {
-	dice := rand.New(rand.NewPCG(drawSeed(t), 0))
+	rng := rand.New(rand.NewPCG(drawSeed(t), 0))
 	c := cluster.New(t, nil, cluster.Quorate, cluster.Quorate, cluster.Quorate)
 	c.Start()
 	load := cluster.StartLoad(cluster.NewGauge(c.Members), cluster.LoadOptions{Counters: 2, Others: 6, Think: 5 * time.Millisecond})
@@ -144,10 +144,10 @@ func TestBadPeers(t *testing.T) {
 	for _, target := range c.Members {
 		s := newStranger(t, c, target)
 		for range garbageConnections {
-			s.garbage(dice)
+			s.garbage(rng)
 		}
 		s.foreigners()
-		s.uploads(dice)
+		s.uploads(rng)
 	}
 	load.Finish(t)
 	if now := c.Leader(); now != leader {
@@ -161,7 +161,7 @@ func TestBadPeers(t *testing.T) {
 }
 
 // garbage sends data of port scanners, broken proxies and other protocols.
-func (s *stranger) garbage(dice *rand.Rand) {
+func (s *stranger) garbage(rng *rand.Rand) {
 	s.t.Helper()
 	connection, err := net.Dial("tcp", strings.TrimPrefix(s.target.ListenPeerURL, "http://"))
 	if err != nil {
@@ -170,9 +170,9 @@ func (s *stranger) garbage(dice *rand.Rand) {
 	}
 	defer connection.Close()
 	connection.SetDeadline(time.Now().Add(exchangeTimeout))
-	noise := make([]byte, 1+dice.IntN(100_000))
+	noise := make([]byte, 1+rng.IntN(100_000))
 	for index := range noise {
-		noise[index] = byte(dice.Uint32())
+		noise[index] = byte(rng.Uint32())
 	}
 	openings := []string{
 		"", "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "GET /raft/stream/message/1 HTTP/1.1\r\n",
@@ -180,8 +180,8 @@ func (s *stranger) garbage(dice *rand.Rand) {
 		"POST /raft/snapshot HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nffffffffffffffff\r\n",
 		"GET /" + strings.Repeat("a", 70_000) + " HTTP/1.1\r\n\r\n", "GET / HTTP/1.1\r\nHost: x\r\n" + strings.Repeat("A: b\r\n", 2000),
 	}
-	connection.Write(append([]byte(openings[dice.IntN(len(openings))]), noise...))
-	if dice.IntN(2) == 0 {
+	connection.Write(append([]byte(openings[rng.IntN(len(openings))]), noise...))
+	if rng.IntN(2) == 0 {
 		// Some senders wait for a response until their time limit, the others disconnect at once.
 		connection.(*net.TCPConn).CloseWrite()
 		io.Copy(io.Discard, connection)
@@ -211,7 +211,7 @@ func (s *stranger) foreigners() {
 }
 
 // uploads sends invalid snapshots: truncated ones, and complete ones with invalid content.
-func (s *stranger) uploads(dice *rand.Rand) {
+func (s *stranger) uploads(rng *rand.Rand) {
 	s.t.Helper()
 	const path = "/raft/snapshot"
 	message := s.snapshotMessage(raftpb.MsgSnap)
@@ -223,11 +223,11 @@ func (s *stranger) uploads(dice *rand.Rand) {
 
 	database := s.database()
 	for range 5 {
-		s.send("POST", path, cutReader{bytes.NewReader(append(bytes.Clone(message), database[:dice.IntN(len(database))]...))}, nil)
+		s.send("POST", path, cutReader{bytes.NewReader(append(bytes.Clone(message), database[:rng.IntN(len(database))]...))}, nil)
 	}
 	// A member receives only a few uploads at a time, and needs a moment to notice that a sender has disconnected.
 	time.Sleep(200 * time.Millisecond)
-	short := append(bytes.Clone(message), database[:4096*(1+dice.IntN(len(database)/4096-1))]...)
+	short := append(bytes.Clone(message), database[:4096*(1+rng.IntN(len(database)/4096-1))]...)
 	s.expect("upload of a truncated database", 500, "", "POST", path, bytes.NewReader(short), nil)
 	noise := bytes.Repeat([]byte{0xa5, 0x5a, 0x00}, 100_000)
 	s.expect("upload of noise", 500, "", "POST", path, bytes.NewReader(append(bytes.Clone(message), noise...)), nil)
@@ -236,7 +236,7 @@ func (s *stranger) uploads(dice *rand.Rand) {
 		// Pages 0 and 1 locate everything else, so most random damage would stop the reader there. Damage behind them is
 		// tested too.
 		for range 200 {
-			damaged[dice.IntN(len(damaged))] ^= byte(1 + dice.IntN(255))
+			damaged[rng.IntN(len(damaged))] ^= byte(1 + rng.IntN(255))
 		}
 		s.expect("upload of a damaged database", 500, "", "POST", path, bytes.NewReader(append(bytes.Clone(message), damaged...)), nil)
 	}
@@ -298,14 +298,14 @@ func smallEnough(t *testing.T, m *cluster.Member) {
 // One of three founding members responds to every request with garbage, for example with an endless stream of frames.
 // The other two are a majority, and must serve.
 func TestMemberThatRespondsWithGarbage(t *testing.T) {
-	dice := drawSeed(t)
+	rng := drawSeed(t)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer listener.Close()
 	var served atomic.Int64
-	go babble(listener, rand.New(rand.NewPCG(dice, 0)), &served)
+	go babble(listener, rand.New(rand.NewPCG(rng, 0)), &served)
 	c := cluster.New(t, nil, cluster.Quorate, cluster.Quorate)
 	c.Phantom("http://" + listener.Addr().String())
 	c.Start()
@@ -327,16 +327,16 @@ func TestMemberThatRespondsWithGarbage(t *testing.T) {
 }
 
 // babble responds to each connection with another kind of invalid data.
-func babble(listener net.Listener, dice *rand.Rand, served *atomic.Int64) {
+func babble(listener net.Listener, rng *rand.Rand, served *atomic.Int64) {
 	for {
 		connection, err := listener.Accept()
 		if err != nil {
 			return
 		}
 		served.Add(1)
-		noise := make([]byte, dice.IntN(200_000))
+		noise := make([]byte, rng.IntN(200_000))
 		for index := range noise {
-			noise[index] = byte(dice.Uint32())
+			noise[index] = byte(rng.Uint32())
 		}
 		const ok = "HTTP/1.1 200 OK\r\nX-Server-Version: 3.7.1\r\nTransfer-Encoding: chunked\r\n\r\n"
 		responses := [][]byte{
@@ -350,7 +350,7 @@ func babble(listener net.Listener, dice *rand.Rand, served *atomic.Int64) {
 			[]byte("HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 999 x\r\n\r\n"),
 			nil,
 		}
-		response := responses[dice.IntN(len(responses))]
+		response := responses[rng.IntN(len(responses))]
 		go func() {
 			defer connection.Close()
 			connection.SetDeadline(time.Now().Add(exchangeTimeout))

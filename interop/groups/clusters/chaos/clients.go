@@ -44,7 +44,7 @@ type clients struct {
 type client struct {
 	*clients
 	number int
-	dice   *rand.Rand
+	rng    *rand.Rand
 	writes int
 	avoid  map[*cluster.Member]time.Time
 }
@@ -62,7 +62,7 @@ func startClients(t *testing.T, c *cluster.Cluster, h *history, writers, readers
 		all.running.Go(func() {
 			for !all.stopped.Load() {
 				step()
-				time.Sleep(time.Duration((0.5 + one.dice.Float64()) * float64(all.think)))
+				time.Sleep(time.Duration((0.5 + one.rng.Float64()) * float64(all.think)))
 			}
 		})
 	}
@@ -71,17 +71,17 @@ func startClients(t *testing.T, c *cluster.Cluster, h *history, writers, readers
 
 func (all *clients) client(number int, seed uint64) *client {
 	return &client{
-		clients: all, number: number, dice: rand.New(rand.NewPCG(seed, uint64(number))), avoid: map[*cluster.Member]time.Time{},
+		clients: all, number: number, rng: rand.New(rand.NewPCG(seed, uint64(number))), avoid: map[*cluster.Member]time.Time{},
 	}
 }
 
 func keyName(number int) string { return fmt.Sprintf("k%03d", number) }
 
-func (one *client) key() []byte { return []byte(keyName(one.dice.IntN(keys))) }
+func (one *client) key() []byte { return []byte(keyName(one.rng.IntN(keys))) }
 
 // value returns a value that no other write has: the numbers of the client and the write, a part number, and padding.
 func (one *client) value(part int) []byte {
-	return fmt.Appendf(nil, "c%d.%d/%d/%s", one.number, one.writes, part, strings.Repeat("x", one.dice.IntN(40)))
+	return fmt.Appendf(nil, "c%d.%d/%d/%s", one.number, one.writes, part, strings.Repeat("x", one.rng.IntN(40)))
 }
 
 // member returns a random member that is connected and has not failed recently, or nil.
@@ -98,7 +98,7 @@ func (one *client) member() *cluster.Member {
 	if len(fit) == 0 {
 		return nil
 	}
-	return fit[one.dice.IntN(len(fit))]
+	return fit[one.rng.IntN(len(fit))]
 }
 
 // write makes a random write: a put, a delete, a compare-and-put, or a transaction with two puts.
@@ -109,7 +109,7 @@ func (one *client) write() {
 		return
 	}
 	one.writes++
-	switch draw := one.dice.IntN(100); {
+	switch draw := one.rng.IntN(100); {
 	case draw < 50:
 		one.call(m, &etcdserverpb.PutRequest{Key: one.key(), Value: one.value(0), PrevKv: draw < 15})
 	case draw < 60:
@@ -164,13 +164,13 @@ func (one *client) read() {
 		return
 	}
 	request := &etcdserverpb.RangeRequest{Key: one.key()}
-	switch draw := one.dice.IntN(100); {
+	switch draw := one.rng.IntN(100); {
 	case draw < 70:
 	case draw < 80:
 		request.Serializable = true
 	case draw < 90:
 		request.RangeEnd = []byte(keyName(keys))
-		request.Limit = int64(1 + one.dice.IntN(5))
+		request.Limit = int64(1 + one.rng.IntN(5))
 	case draw < 93:
 		request.Key, request.RangeEnd = []byte{0}, []byte{0}
 	default:
@@ -179,7 +179,7 @@ func (one *client) read() {
 		newest := max(oldest, one.history.newestRevision())
 		request.Revision = oldest
 		if draw < 99 {
-			request.Revision += one.dice.Int64N(newest - oldest + 1)
+			request.Revision += one.rng.Int64N(newest - oldest + 1)
 		}
 	}
 	one.call(m, request)

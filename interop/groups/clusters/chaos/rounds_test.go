@@ -26,13 +26,13 @@ const (
 type fault struct {
 	name string
 	// victims chooses the members.
-	victims func(c *cluster.Cluster, dice *rand.Rand) []*cluster.Member
+	victims func(c *cluster.Cluster, rng *rand.Rand) []*cluster.Member
 	begin   func(h *history, m *cluster.Member) error
 	end     func(m *cluster.Member) error
 }
 
-func oneOfThem(c *cluster.Cluster, dice *rand.Rand) []*cluster.Member {
-	return []*cluster.Member{c.Members[dice.IntN(len(c.Members))]}
+func oneOfThem(c *cluster.Cluster, rng *rand.Rand) []*cluster.Member {
+	return []*cluster.Member{c.Members[rng.IntN(len(c.Members))]}
 }
 
 func leader(c *cluster.Cluster, _ *rand.Rand) []*cluster.Member { return []*cluster.Member{c.Leader()} }
@@ -77,7 +77,7 @@ var faults = []fault{
 // be linearizable.
 func TestRoundsOfFaults(t *testing.T) {
 	seed := drawSeed(t)
-	dice := rand.New(rand.NewPCG(seed, 0))
+	rng := rand.New(rand.NewPCG(seed, 0))
 	// With these flags the members take snapshots and truncate their logs during the test.
 	c := cluster.New(t, []string{"--snapshot-count", "500", "--snapshot-catchup-entries", "100"},
 		cluster.Quorate, cluster.Quorate, cluster.Quorate)
@@ -87,16 +87,16 @@ func TestRoundsOfFaults(t *testing.T) {
 	compactor := all.client(roundsWriters+roundsReaders+1, seed)
 	underFaults := 0
 	for round := range rounds(roundsShort, roundsFull) {
-		chosen := faults[dice.IntN(len(faults))]
+		chosen := faults[rng.IntN(len(faults))]
 		if round < len(faults) {
 			chosen = faults[round]
 		}
-		victims := chosen.victims(c, dice)
+		victims := chosen.victims(c, rng)
 		before := h.served()
 		for _, m := range victims {
 			c.Must(chosen.begin(h, m))
 		}
-		length := draw(dice, faultMin, faultMax)
+		length := draw(rng, faultMin, faultMax)
 		time.Sleep(length)
 		during := h.served() - before
 		for _, m := range victims {
@@ -107,7 +107,7 @@ func TestRoundsOfFaults(t *testing.T) {
 		if len(victims) == 1 {
 			underFaults += during
 		}
-		time.Sleep(draw(dice, calmMin, calmMax))
+		time.Sleep(draw(rng, calmMin, calmMax))
 		if (round+1)%compactEvery == 0 {
 			all.compact(compactor)
 		}
@@ -126,6 +126,6 @@ func TestRoundsOfFaults(t *testing.T) {
 	}
 }
 
-func draw(dice *rand.Rand, least, most time.Duration) time.Duration {
-	return least + time.Duration(dice.Int64N(int64(most-least)))
+func draw(rng *rand.Rand, least, most time.Duration) time.Duration {
+	return least + time.Duration(rng.Int64N(int64(most-least)))
 }

@@ -97,10 +97,10 @@ func (c *actor) prepare() (act func()) {
 // ticks yields until the play's end, on average once a period. The times are the same in all plays. With `skips`, it
 // leaves out those that have passed while the caller was busy.
 func (c *actor) ticks(stream int, skips bool) func(func() bool) {
-	dice := rand.New(rand.NewPCG(c.play.Seed, uint64(c.index<<16+stream)))
+	rng := rand.New(rand.NewPCG(c.play.Seed, uint64(c.index<<16+stream)))
 	period, end := float64(c.Period.duration()), c.play.began.Add(c.play.Length.duration())
 	return func(yield func() bool) {
-		at := c.play.began.Add(time.Duration(period * dice.Float64() / 2))
+		at := c.play.began.Add(time.Duration(period * rng.Float64() / 2))
 		for at.Before(end) {
 			time.Sleep(time.Until(at))
 			if !yield() {
@@ -111,7 +111,7 @@ func (c *actor) ticks(stream int, skips bool) func(func() bool) {
 				continue
 			}
 			for isFirst := true; isFirst || skips && time.Until(at) < 0; isFirst = false {
-				at = at.Add(time.Duration(period * (0.5 + dice.Float64())))
+				at = at.Add(time.Duration(period * (0.5 + rng.Float64())))
 			}
 		}
 	}

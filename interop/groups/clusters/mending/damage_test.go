@@ -95,7 +95,7 @@ func TestRandomDamage(t *testing.T) {
 	for seed, checks := range []string{"true", "false"} {
 		t.Run(checks, func(t *testing.T) {
 			c := filled(t, "--feature-gates=InitialCorruptCheck="+checks, "--scrub-interval=0")
-			m, dice := c.Members[2], rand.New(rand.NewPCG(uint64(seed), 0))
+			m, rng := c.Members[2], rand.New(rand.NewPCG(uint64(seed), 0))
 			putV2(c, strings.Repeat("v", 200))
 			for number := range keyCount {
 				_, err := m.Client().Put(t.Context(), fmt.Sprint("large/", number), string(random(number*40)))
@@ -106,13 +106,13 @@ func TestRandomDamage(t *testing.T) {
 			intact := content(c, m)
 			place := func() int {
 				for {
-					if at := dice.IntN(len(intact)); intact[at] != 0 && intact[at] != 0xff {
+					if at := rng.IntN(len(intact)); intact[at] != 0 && intact[at] != 0xff {
 						return at
 					}
 				}
 			}
 			for round := range rounds {
-				damaged, at, kind := bytes.Clone(intact), place(), dice.IntN(8)
+				damaged, at, kind := bytes.Clone(intact), place(), rng.IntN(8)
 				page := damaged[at-at%pageBytes:][:pageBytes]
 				switch kind {
 				case 0:
@@ -122,9 +122,9 @@ func TestRandomDamage(t *testing.T) {
 				case 2:
 					damaged = damaged[:at]
 				case 3, 4:
-					page[dice.IntN(64)] ^= 1 << dice.IntN(8)
+					page[rng.IntN(64)] ^= 1 << rng.IntN(8)
 				default:
-					damaged[at] ^= byte(1 + dice.IntN(255))
+					damaged[at] ^= byte(1 + rng.IntN(255))
 				}
 				t.Logf("round %d: damage %d at %d", round, kind, at)
 				c.Must(os.WriteFile(database(m), damaged, 0o600))

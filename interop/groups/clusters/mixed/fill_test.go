@@ -40,12 +40,12 @@ func fill(t *testing.T, c *cluster.Cluster, operations int, seed uint64) *filled
 		var clients sync.WaitGroup
 		failed := make(chan error, fillClients)
 		for number := range fillClients {
-			dice := rand.New(rand.NewPCG(seed, uint64(half*fillClients+number)))
+			rng := rand.New(rand.NewPCG(seed, uint64(half*fillClients+number)))
 			m := c.Members[number%len(c.Members)]
 			clients.Go(func() {
 				var leases []clientv3.LeaseID
 				for range operations / 2 / fillClients {
-					if err := change(m.Client(), dice, &leases, done); err != nil {
+					if err := change(m.Client(), rng, &leases, done); err != nil {
 						failed <- fmt.Errorf("filling through %s: %w", m, err)
 						return
 					}
@@ -65,22 +65,22 @@ func fill(t *testing.T, c *cluster.Cluster, operations int, seed uint64) *filled
 	return done
 }
 
-func change(client *clientv3.Client, dice *rand.Rand, leases *[]clientv3.LeaseID, done *filled) error {
+func change(client *clientv3.Client, rng *rand.Rand, leases *[]clientv3.LeaseID, done *filled) error {
 	ctx, cancel := context.WithTimeout(context.Background(), fillTimeout)
 	defer cancel()
-	key := func() string { return fmt.Sprintf("fill/%04d", dice.IntN(fillKeys)) }
-	value := func() string { return strings.Repeat(string(rune('a'+dice.IntN(26))), dice.IntN(300)) }
+	key := func() string { return fmt.Sprintf("fill/%04d", rng.IntN(fillKeys)) }
+	value := func() string { return strings.Repeat(string(rune('a'+rng.IntN(26))), rng.IntN(300)) }
 	count := func(counter *int) {
 		done.mutex.Lock()
 		defer done.mutex.Unlock()
 		*counter++
 	}
 	var err error
-	switch draw := dice.IntN(100); {
+	switch draw := rng.IntN(100); {
 	case draw < 60:
 		var options []clientv3.OpOption
 		if len(*leases) > 0 && draw < 20 {
-			options = append(options, clientv3.WithLease((*leases)[dice.IntN(len(*leases))]))
+			options = append(options, clientv3.WithLease((*leases)[rng.IntN(len(*leases))]))
 		}
 		_, err = client.Put(ctx, key(), value(), options...)
 		count(&done.puts)
@@ -95,7 +95,7 @@ func change(client *clientv3.Client, dice *rand.Rand, leases *[]clientv3.LeaseID
 	case draw < 95:
 		one, other := key(), key()
 		_, err = client.Txn(ctx).
-			If(clientv3.Compare(clientv3.Version(one), ">", dice.Int64N(3))).
+			If(clientv3.Compare(clientv3.Version(one), ">", rng.Int64N(3))).
 			Then(clientv3.OpDelete(one), clientv3.OpTxn(
 				[]clientv3.Cmp{clientv3.Compare(clientv3.Value(other), "<", "m")},
 				[]clientv3.Op{clientv3.OpPut(other+"/then", value())},

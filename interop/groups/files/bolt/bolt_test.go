@@ -124,28 +124,28 @@ func TestQuorateRefusesACutFile(t *testing.T) {
 // again.
 func churn(t *testing.T, path string, pageSize int, seed uint64) {
 	t.Helper()
-	dice := rand.New(rand.NewPCG(seed, 1))
+	rng := rand.New(rand.NewPCG(seed, 1))
 	db := open(t, path, &bolt.Options{PageSize: pageSize, NoSync: true, NoFreelistSync: seed%2 == 1})
 	defer db.Close()
 	for range 60 {
 		err := db.Update(func(tx *bolt.Tx) error {
-			name := fmt.Appendf(nil, "bucket-%d", dice.IntN(6))
-			if dice.IntN(15) == 0 && tx.Bucket(name) != nil {
+			name := fmt.Appendf(nil, "bucket-%d", rng.IntN(6))
+			if rng.IntN(15) == 0 && tx.Bucket(name) != nil {
 				return tx.DeleteBucket(name)
 			}
 			bucket, err := tx.CreateBucketIfNotExists(name)
 			if err != nil {
 				return err
 			}
-			for range dice.IntN(200) {
-				key := fmt.Appendf(nil, "key-%d", dice.IntN(3000))
+			for range rng.IntN(200) {
+				key := fmt.Appendf(nil, "key-%d", rng.IntN(3000))
 				switch {
-				case dice.IntN(4) == 0:
+				case rng.IntN(4) == 0:
 					err = bucket.Delete(key)
-				case dice.IntN(100) == 0:
-					err = bucket.Put(key, bytes.Repeat([]byte{byte(dice.IntN(256))}, dice.IntN(100_000)))
+				case rng.IntN(100) == 0:
+					err = bucket.Put(key, bytes.Repeat([]byte{byte(rng.IntN(256))}, rng.IntN(100_000)))
 				default:
-					err = bucket.Put(key, bytes.Repeat([]byte{byte(dice.IntN(256))}, dice.IntN(200)))
+					err = bucket.Put(key, bytes.Repeat([]byte{byte(rng.IntN(256))}, rng.IntN(200)))
 				}
 				if err != nil {
 					return err

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use quorate_sim::world::dice::Dice;
+use quorate_sim::world::rng::Rng;
 
 /// Which members a cause must name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub static FAULTS: [Fault; 19] = [
     }),
     passing("one-way cut", &["one-way-link", "partition", STALL], Whose::Links, [7, 7], |it| {
         it.choose_one();
-        let cut = *it.dice.pick(&["partition $F from all but $F one-way", "partition all but $F from $F one-way"]);
+        let cut = *it.rng.pick(&["partition $F from all but $F one-way", "partition all but $F from $F one-way"]);
         it.for_a_while(cut, "heal");
     }),
     passing("MTU black hole", &["partition", "one-way-link", STALL], Whose::Links, [5, 5], |it| {
@@ -78,17 +78,17 @@ pub static FAULTS: [Fault; 19] = [
         it.for_a_while("cut large packets $F -> all but $F\ncut large packets all but $F -> $F", "heal");
     }),
     passing("slow disk", &["slow-disk"], Whose::Culprits, [14, 14], |it| {
-        let slow = format!("slow disk of $F to {}%", it.dice.magnitude(80_000, 800_000));
+        let slow = format!("slow disk of $F to {}%", it.rng.magnitude(80_000, 800_000));
         it.strike_some(&slow, "heal disk of $F");
     }),
     passing("slow network", &["slow-network", STALL], Whose::Any, [7, 7], |it| {
-        let latency = it.dice.magnitude(300, 2200);
-        let slow = format!("network latency {latency}ms spread {}ms", it.dice.between(1, latency / 2));
+        let latency = it.rng.magnitude(300, 2200);
+        let slow = format!("network latency {latency}ms spread {}ms", it.rng.between(1, latency / 2));
         it.choose("all");
         it.for_a_while(&slow, "heal network");
     }),
     passing("packet loss", &["slow-network", "partition", "one-way-link", STALL], Whose::Any, [3, 0], |it| {
-        let lossy = format!("network latency 1ms spread 1ms loss {}%", it.dice.between(15, 50));
+        let lossy = format!("network latency 1ms spread 1ms loss {}%", it.rng.between(15, 50));
         it.choose("all");
         it.for_a_while(&lossy, "heal network");
     }),
@@ -136,7 +136,7 @@ pub struct Drawn {
 
 /// A scenario that is being written.
 struct Script {
-    dice: Dice,
+    rng: Rng,
     members: u64,
     /// The size of the clients' values.
     values: &'static str,
@@ -155,7 +155,7 @@ impl Script {
     }
 
     fn wait(&mut self, least_ms: u64, most_ms: u64) {
-        let _ = writeln!(self.lines, "after {}ms  wait", self.dice.magnitude(least_ms, most_ms));
+        let _ = writeln!(self.lines, "after {}ms  wait", self.rng.magnitude(least_ms, most_ms));
     }
 
     fn choose(&mut self, who: &str) {
@@ -163,13 +163,13 @@ impl Script {
     }
 
     fn choose_one(&mut self) {
-        let who = if self.dice.percent(65) { "the leader" } else { "a follower" };
+        let who = if self.rng.percent(65) { "the leader" } else { "a follower" };
         self.choose(who);
     }
 
     /// One member, or all but one or two.
     fn choose_some(&mut self) {
-        if self.dice.percent(70) {
+        if self.rng.percent(70) {
             return self.choose_one();
         }
         self.add(if self.members > 3 { "let Spared be a member, a follower" } else { "let Spared be a member" });
@@ -177,7 +177,7 @@ impl Script {
     }
 
     fn strike_some(&mut self, begin: &str, end: &str) {
-        match self.dice.percent(10) {
+        match self.rng.percent(10) {
             true => self.choose("all"),
             false => self.choose_some(),
         }
@@ -204,7 +204,7 @@ impl Script {
 
     /// Something that an operator does to a healthy cluster.
     fn chore(&mut self) {
-        let chore = *self.dice.pick(&[
+        let chore = *self.rng.pick(&[
             "let R be a member\nstop R\nstart R\nexpect all serves within 60s",
             "try move leader to a follower",
             "try compact\ntry defragment at a follower",
@@ -216,7 +216,7 @@ impl Script {
     fn fault(&mut self, is_real: bool, must_pass: bool) -> &'static Fault {
         let odds = |fault: &Fault| if must_pass && !fault.passes { 0 } else { fault.odds[usize::from(is_real)] };
         let lots = Vec::from_iter(FAULTS.iter().flat_map(|fault| (0..odds(fault)).map(move |_| fault)));
-        let fault = *self.dice.pick(&lots);
+        let fault = *self.rng.pick(&lots);
         (fault.write)(self);
         self.number += 1;
         fault
@@ -225,41 +225,41 @@ impl Script {
 
 /// The incident of `seed`. With `is_real` it has only faults that real processes can play.
 pub fn draw(seed: u64, is_real: bool) -> Drawn {
-    let mut dice = Dice::new(seed, "incident");
+    let mut rng = Rng::new(seed, "incident");
     let (members, values) =
-        (if dice.percent(20) { 5 } else { 3 }, *dice.pick(&["padding 10", "padding 100", "padding 1000"]));
+        (if rng.percent(20) { 5 } else { 3 }, *rng.pick(&["padding 10", "padding 100", "padding 1000"]));
     let (heartbeat, election) =
-        *dice.pick(&[(100, 1000), (100, 1000), (100, 1000), (50, 500), (100, 2500), (250, 2500)]);
+        *rng.pick(&[(100, 1000), (100, 1000), (100, 1000), (50, 500), (100, 2500), (250, 2500)]);
     let mut options = vec![format!("heartbeat-interval {heartbeat}"), format!("election-timeout {election}")];
-    options.push(format!("pre-vote {}", dice.percent(80)));
-    options.extend((!is_real && dice.percent(15)).then(|| "fast-failover false".to_owned()));
-    let mut script = Script { dice, members, values, options, lines: String::new(), number: 0, stays: false };
+    options.push(format!("pre-vote {}", rng.percent(80)));
+    options.extend((!is_real && rng.percent(15)).then(|| "fast-failover false".to_owned()));
+    let mut script = Script { rng, members, values, options, lines: String::new(), number: 0, stays: false };
     let mut faults = Vec::new();
     script.add("expect all serves within 60s");
-    if !is_real && script.dice.percent(8) {
-        let skew = format!("move clock of $F by {}", script.dice.pick(&["+3s", "-40s", "+2h"]));
+    if !is_real && script.rng.percent(8) {
+        let skew = format!("move clock of $F by {}", script.rng.pick(&["+3s", "-40s", "+2h"]));
         script.choose("a member");
         script.add(&skew);
         script.number += 1;
         faults.push(SKEW);
     }
     script.wait(6000, 12_000);
-    if script.dice.percent(20) {
+    if script.rng.percent(20) {
         script.chore();
     }
-    if script.dice.percent(20) {
+    if script.rng.percent(20) {
         faults.push(script.fault(is_real, true));
         script.add("expect all serves within 120s");
         script.wait(3000, 20_000);
     }
-    if script.dice.percent(96) {
-        script.stays = script.dice.percent(15);
+    if script.rng.percent(96) {
+        script.stays = script.rng.percent(15);
         faults.push(script.fault(is_real, false));
     }
     if !script.stays {
         script.wait(6000, 15_000);
     }
-    let rate = *script.dice.pick(&[2, 10, 30]);
+    let rate = *script.rng.pick(&[2, 10, 30]);
     let mut text =
         format!("title: Incident {seed}\nsource: drawn\nthen: See the timeline.\ncluster: {members} members\n");
     script.options.iter().for_each(|option| text += &format!("option: {option}\n"));

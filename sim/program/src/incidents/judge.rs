@@ -2,7 +2,7 @@
 
 use quorate_explain::{ClusterLogs, Micros, Reader, SECOND};
 use quorate_sim::scenario::budget::Impact;
-use quorate_sim::world::dice::Dice;
+use quorate_sim::world::rng::Rng;
 use serde_json::Value;
 
 use super::draw::{FAULTS, Fault, SKEW, Whose};
@@ -31,8 +31,8 @@ pub enum Mark {
 
 /// Explains the logs of `record`.
 pub fn explain(record: &Record, seed: u64) -> Result<ClusterLogs, String> {
-    let (mut reader, mut dice) = (Reader::default(), Dice::new(seed, "missing log"));
-    let missing = dice.percent(LOG_MISSING_PERCENT).then(|| dice.below(record.logs.len().max(1) as u64));
+    let (mut reader, mut rng) = (Reader::default(), Rng::new(seed, "missing log"));
+    let missing = rng.percent(LOG_MISSING_PERCENT).then(|| rng.below(record.logs.len().max(1) as u64));
     for (_, (name, text)) in (0..).zip(&record.logs).filter(|(number, _)| Some(*number) != missing) {
         reader.read(&format!("{name}.log"), &mut text.as_bytes());
     }

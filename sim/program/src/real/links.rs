@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use quorate_sim::world::dice::Dice;
 use quorate_sim::world::net::{MachineId, NetKnobs, PACKET_BYTES};
+use quorate_sim::world::rng::Rng;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -78,18 +78,18 @@ pub struct Links {
     cut: watch::Sender<BTreeSet<(MachineId, MachineId)>>,
     /// The links that hold large pieces back.
     narrow: watch::Sender<BTreeSet<(MachineId, MachineId)>>,
-    knobs: Mutex<(NetKnobs, Dice)>,
+    knobs: Mutex<(NetKnobs, Rng)>,
     /// The process on each machine. `None` if no link is ever cut, so that the opener of a connection does not matter.
     processes: Option<Mutex<BTreeMap<MachineId, u32>>>,
     resets: Mutex<BTreeMap<MachineId, Arc<Notify>>>,
 }
 
 impl Links {
-    pub fn new(dice: Dice, may_be_cut: bool) -> Arc<Self> {
+    pub fn new(rng: Rng, may_be_cut: bool) -> Arc<Self> {
         Arc::new(Self {
             cut: watch::Sender::default(),
             narrow: watch::Sender::default(),
-            knobs: Mutex::new((NetKnobs::default(), dice)),
+            knobs: Mutex::new((NetKnobs::default(), rng)),
             processes: may_be_cut.then(Mutex::default),
             resets: Mutex::default(),
         })
@@ -203,15 +203,15 @@ impl Links {
 
     /// When a piece that is sent now arrives. `None` means at once, and an error that the connection breaks.
     fn draw_arrival(&self) -> io::Result<Option<Instant>> {
-        let (knobs, dice) = &mut *lock(&self.knobs);
+        let (knobs, rng) = &mut *lock(&self.knobs);
         if *knobs == NetKnobs::default() {
             return Ok(None);
         }
-        if dice.per_million(knobs.reset_per_million) {
+        if rng.per_million(knobs.reset_per_million) {
             return Err(io::ErrorKind::ConnectionReset.into());
         }
-        let lost = if dice.per_million(knobs.loss_per_million) { RETRANSMISSION } else { Duration::ZERO };
-        Ok(Some(Instant::now() + Duration::from_nanos(knobs.latency.draw(dice)) + lost))
+        let lost = if rng.per_million(knobs.loss_per_million) { RETRANSMISSION } else { Duration::ZERO };
+        Ok(Some(Instant::now() + Duration::from_nanos(knobs.latency.draw(rng)) + lost))
     }
 }
 

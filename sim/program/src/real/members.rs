@@ -20,10 +20,10 @@ use quorate_sim::timeline::{Deed, MachineSelector, ProgramDeed, Quantity};
 use quorate_sim::world::backup::KeptBackup;
 use quorate_sim::world::clock::{self, SimTime};
 use quorate_sim::world::cluster::{Cluster, machine_name};
-use quorate_sim::world::dice::Dice;
 use quorate_sim::world::disk::Death;
 use quorate_sim::world::loss::DeclaredLoss;
 use quorate_sim::world::net::{MachineId, NetKnobs};
+use quorate_sim::world::rng::Rng;
 use quorate_sim::world::settings::Setting;
 use rustix::process::Signal;
 use tokio::task::spawn_blocking;
@@ -80,7 +80,7 @@ impl Members {
             bug,
             machines,
             guest,
-            links: Links::new(stage.world.dice("net"), abilities::cuts_links(scenario)),
+            links: Links::new(stage.world.rng("net"), abilities::cuts_links(scenario)),
             crashes: Mutex::default(),
         })
     }
@@ -315,9 +315,9 @@ impl Processes for Members {
         })
     }
 
-    fn flip_a_bit(&self, number: MachineId, dice: &mut Dice) -> io::Result<String> {
+    fn flip_a_bit(&self, number: MachineId, rng: &mut Rng) -> io::Result<String> {
         let machine = self.machine(number);
-        let (path, offset, bit) = rot::choose_a_bit(&*self.rt, &machine.data_dir.join("member/wal"), dice)?;
+        let (path, offset, bit) = rot::choose_a_bit(&*self.rt, &machine.data_dir.join("member/wal"), rng)?;
         let (file, mut byte) = (std::fs::OpenOptions::new().read(true).write(true).open(&path)?, [0]);
         file.read_exact_at(&mut byte, offset)?;
         file.write_all_at(&[byte[0] ^ (1 << bit)], offset)?;

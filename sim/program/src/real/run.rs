@@ -59,7 +59,7 @@ pub fn run(setup: &Setup, options: &Options, invitation: Option<&Invitation>) ->
     let playing = || {
         let folder = new_folder(setup, scenario, options.seed)?;
         eprintln!("{}: seed {}: the logs are in {}", scenario.path, options.seed, folder.display());
-        // Clients need a world for their dice and their story. Its simulation has ended when `in_world` returns.
+        // Clients need a world for their RNG and their story. Its simulation has ended when `in_world` returns.
         let world = in_world(options.seed, async |world| world);
         let runtime = RuntimeOptions { reactors: 1, ..RuntimeOptions::default() };
         let (report, visit) =
@@ -162,7 +162,7 @@ async fn play(
     }
     let outsider = client_of(auditor_number + 2, &Recorder::new(world.trace.clone()));
     let caller = TimelineCaller::new(&stage, rt.clone(), client_of(auditor_number + 1, &recorder), outsider);
-    let player = Player::new(&stage, LogCollector::default(), world.dice("scenario"), caller).on(members.clone());
+    let player = Player::new(&stage, LogCollector::default(), world.rng("scenario"), caller).on(members.clone());
     let timeline = Box::pin(async {
         quorate_runtime::select! {
             biased;

@@ -19,8 +19,8 @@ use crate::exams::wire::{Examiner, base64};
 use crate::world::World;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{Cluster, member_ip};
-use crate::world::dice::{Dice, Latency};
 use crate::world::net::MachineId;
+use crate::world::rng::{Latency, Rng};
 
 /// A steady cluster, with the two members that a trouble may strike.
 pub struct Scene {
@@ -38,7 +38,7 @@ pub struct Trouble {
     pub name: &'static str,
     /// Changes the world and the members' settings before they start.
     pub prepare: fn(&World, &mut MemberConfig),
-    pub strike: for<'a> fn(&'a Scene, &'a mut Dice) -> LocalBoxFuture<'a, Verdict>,
+    pub strike: for<'a> fn(&'a Scene, &'a mut Rng) -> LocalBoxFuture<'a, Verdict>,
     /// Which of the leader and the chosen follower must go on serving. All other members must.
     pub spares: fn(MachineId, MachineId) -> Vec<MachineId>,
     /// The longest wait of their clients. `None` if the trouble may lose any call, so that there are no clients.
@@ -79,7 +79,7 @@ const LOST_FOLLOWER: Trouble = Trouble {
 
 const HICCUP: Trouble = Trouble {
     name: "the leader pauses for up to 300 ms",
-    strike: |scene, dice| Box::pin(scene.pause(scene.leader, dice.between(50, 300))),
+    strike: |scene, rng| Box::pin(scene.pause(scene.leader, rng.between(50, 300))),
     spares: |leader, follower| vec![leader, follower],
     outage_ms: Some(0..=450),
     ..LOST_FOLLOWER
@@ -140,9 +140,9 @@ pub const ALL: &[Trouble] = &[
     },
     Trouble {
         name: "a follower does not hear the leader",
-        strike: |scene, dice| {
+        strike: |scene, rng| {
             let cut = Action::Cut { from: scene.leader, to: scene.follower };
-            Box::pin(scene.for_a_while(cut, dice.between(300, LONG_MS), Action::MendAll))
+            Box::pin(scene.for_a_while(cut, rng.between(300, LONG_MS), Action::MendAll))
         },
         ..LOST_FOLLOWER
     },
@@ -176,7 +176,7 @@ pub const ALL: &[Trouble] = &[
     },
     Trouble {
         name: "the leader's connections are reset",
-        strike: |scene, dice| Box::pin(scene.reset_connections(dice)),
+        strike: |scene, rng| Box::pin(scene.reset_connections(rng)),
         outage_ms: None,
         ..HICCUP
     },
@@ -255,10 +255,10 @@ impl Scene {
         Ok(())
     }
 
-    async fn reset_connections(&self, dice: &mut Dice) -> Verdict {
+    async fn reset_connections(&self, rng: &mut Rng) -> Verdict {
         for _ in 0..30 {
             self.act(Action::ResetConnection(self.leader));
-            wait(dice.below(300)).await;
+            wait(rng.below(300)).await;
         }
         Ok(())
     }

@@ -56,7 +56,7 @@ enum Mishap {
 pub(crate) fn preset() -> (Setup, Script) {
     let script = async |stage: Arc<Stage>| {
         let mut site = Site::new(Bench::on(&stage));
-        let played = match site.joins() && stage.world.dice("platform").percent(30) {
+        let played = match site.joins() && stage.world.rng("platform").percent(30) {
             true => Box::pin(platform::play(&mut site)).await,
             false => Box::pin(play(&mut site)).await,
         };
@@ -84,18 +84,18 @@ async fn play(site: &mut Site) -> Verdict {
     // With `--auto-join`, a member mostly notices this mishap at its start.
     let twice_percent = if site.joins() { 3 } else { 30 };
     for is_last in [false, true] {
-        let dice = &mut site.bench.dice;
+        let rng = &mut site.bench.rng;
         let mishap =
-            *dice.pick(&[Late, Late, Lost, Swapped, RolledBack, RolledBack, DatabasesVanish, Cloned, Forced, Restored]);
-        let mishap = if is_last && world.dice("without a WAL").percent(15) { LateWithoutWal } else { mishap };
-        let mishap = if !is_last && world.dice("another database").percent(12) { OtherDatabase } else { mishap };
-        let mishap = if !is_last && world.dice("two backups").percent(8) { RestoredApart } else { mishap };
-        let mishap = if !is_last && world.dice("a term twice").percent(twice_percent) { TermUsedTwice } else { mishap };
-        let mishap = if !is_last && world.dice("a forgotten flag").percent(8) { FlagForgotten } else { mishap };
+            *rng.pick(&[Late, Late, Lost, Swapped, RolledBack, RolledBack, DatabasesVanish, Cloned, Forced, Restored]);
+        let mishap = if is_last && world.rng("without a WAL").percent(15) { LateWithoutWal } else { mishap };
+        let mishap = if !is_last && world.rng("another database").percent(12) { OtherDatabase } else { mishap };
+        let mishap = if !is_last && world.rng("two backups").percent(8) { RestoredApart } else { mishap };
+        let mishap = if !is_last && world.rng("a term twice").percent(twice_percent) { TermUsedTwice } else { mishap };
+        let mishap = if !is_last && world.rng("a forgotten flag").percent(8) { FlagForgotten } else { mishap };
         let mut hosts = HOSTS;
-        hosts.rotate_left(dice.below(3) as usize);
-        let (count, overlaps) = (dice.between(1, 3) as usize, dice.percent(30) && !is_last);
-        site.has_faults = dice.percent(60);
+        hosts.rotate_left(rng.below(3) as usize);
+        let (count, overlaps) = (rng.between(1, 3) as usize, rng.percent(30) && !is_last);
+        site.has_faults = rng.percent(60);
         world.tell(format!("MISHAP {mishap:?} of the hosts {:?}; --auto-join={}", &hosts[..count], site.joins()));
         let forks_at_once = match mishap {
             Swapped | DatabasesVanish | Cloned | RolledBack | TermUsedTwice | OtherDatabase | FlagForgotten => false,
@@ -174,7 +174,7 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
                 site.start(*host);
             }
             site.pass(12).await?;
-            if count == 2 && site.bench.dice.percent(70) {
+            if count == 2 && site.bench.rng.percent(70) {
                 site.isolate(spared[0]);
             }
             if spared.is_empty() && !site.lineages.may_differ {
@@ -234,7 +234,7 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             site.lineages.set_nearby(original.last_member().filter(|_| count > 1).or(Some(founder)).map(|id| id.0));
             site.mount(NEARBY, Some(clone).filter(|_| count > 1))?;
             site.bench.hosts[NEARBY].settings.member.force_new_cluster = count == 3;
-            if site.bench.world.dice("the original is down").percent(50) {
+            if site.bench.world.rng("the original is down").percent(50) {
                 site.stop(hosts[0]);
                 site.start(NEARBY);
                 site.pass(10).await?;

@@ -68,19 +68,19 @@ pub async fn play(site: &mut Site) -> Verdict {
         // As in the chart without TLS, root's password is the peer credential.
         host.settings.member.peer_secret = None;
     }
-    site.has_logins = site.bench.dice.percent(50);
+    site.has_logins = site.bench.rng.percent(50);
     let users = site.has_logins.then(|| json!({USER: {"w": "readwrite"}, ROTATED: {}}));
     let mut platform = Platform { site, state: json!({"members": names(3), "users": users}), projections };
     HOSTS.into_iter().for_each(|host| platform.start_pod(host));
     platform.settles(&HOSTS, "the installation").await?;
     platform.site.root = platform.site.ledger.held[0].first().copied();
     for round in 0..2 {
-        match platform.site.bench.dice.below(4) {
+        match platform.site.bench.rng.below(4) {
             0 => Box::pin(platform.shrink_and_grow()).await?,
-            1 if platform.site.bench.world.dice("all return").percent(35) => {
+            1 if platform.site.bench.world.rng("all return").percent(35) => {
                 Box::pin(platform.all_return(round)).await?
             }
-            1 if platform.site.bench.world.dice("outdated token").percent(35) => {
+            1 if platform.site.bench.world.rng("outdated token").percent(35) => {
                 Box::pin(platform.outdated_token(round)).await?
             }
             1 => Box::pin(platform.lose_two(round)).await?,
@@ -105,7 +105,7 @@ impl Platform<'_> {
         self.site.bench.world.tell(format!("DESIRED {field} = {value}"));
         self.state[field] = value;
         for host in hosts {
-            let at = clock::now().plus(Duration::from_millis(self.site.bench.dice.below(15_000)));
+            let at = clock::now().plus(Duration::from_millis(self.site.bench.rng.below(15_000)));
             lock(&self.projections[*host].states).push((at, self.state.clone()));
         }
     }
@@ -128,7 +128,7 @@ impl Platform<'_> {
     /// A machine misses two changes of a password. Later the operator goes back to an earlier one.
     async fn rotate(&mut self) -> Verdict {
         let mut hosts = HOSTS;
-        hosts.rotate_left(self.site.bench.dice.below(3) as usize);
+        hosts.rotate_left(self.site.bench.rng.below(3) as usize);
         let (late, others) = (hosts[0], &hosts[1..]);
         self.site.stop(late);
         self.give_password("second", others, others, "second").await?;
@@ -161,13 +161,13 @@ impl Platform<'_> {
     }
 
     async fn shrink_and_grow(&mut self) -> Verdict {
-        let (kept, others) = HOSTS.split_at(self.site.bench.dice.between(1, 2) as usize);
+        let (kept, others) = HOSTS.split_at(self.site.bench.rng.between(1, 2) as usize);
         self.change("continueFrom", Value::Null, &[]);
         self.change("members", names(kept.len()), kept);
         others.iter().for_each(|host| self.site.terminate(*host));
         self.settles(kept, "shrinking").await?;
         self.change("members", names(3), kept);
-        let (is_emptied, removals) = (self.site.bench.dice.percent(60), self.site.removals);
+        let (is_emptied, removals) = (self.site.bench.rng.percent(60), self.site.removals);
         for host in others {
             if is_emptied {
                 self.site.mount(*host, None)?;
@@ -181,11 +181,11 @@ impl Platform<'_> {
     }
 
     async fn lose_two(&mut self, round: u32) -> Verdict {
-        let survivor = *self.site.bench.dice.pick(&HOSTS);
+        let survivor = *self.site.bench.rng.pick(&HOSTS);
         let others = HOSTS.into_iter().filter(|host| *host != survivor);
         for host in others.clone() {
             self.site.stop(host);
-            if self.site.bench.dice.percent(25) {
+            if self.site.bench.rng.percent(25) {
                 self.site.mount(host, None)?;
             }
             self.site.ledger.held[host].clear();
@@ -199,7 +199,7 @@ impl Platform<'_> {
             json!({"member": format!("m{}", survivor + 1), "token": round.to_string()}),
             &[survivor],
         );
-        self.site.has_faults = self.site.bench.dice.percent(50);
+        self.site.has_faults = self.site.bench.rng.percent(50);
         self.site.pass(45).await?;
         self.site.isolate(survivor);
         others.for_each(|host| self.start_pod(host));
@@ -218,7 +218,7 @@ impl Platform<'_> {
         [0, 1].into_iter().for_each(|host| self.site.stop(host));
         self.change("continueFrom", json!({"member": "m3", "token": round.to_string()}), &[]);
         let mut hosts = HOSTS;
-        hosts.rotate_left(self.site.bench.dice.below(3) as usize);
+        hosts.rotate_left(self.site.bench.rng.below(3) as usize);
         for host in hosts {
             self.start_pod(host);
             self.site.pass(5).await?;
@@ -249,7 +249,7 @@ impl Platform<'_> {
     /// died. It must not serve beside them, or replace their data.
     async fn change_of_mind(&mut self, round: u32) -> Verdict {
         self.site.lineages.may_fork();
-        let (is_cut_off, others) = (self.site.bench.dice.percent(40), [1, 2]);
+        let (is_cut_off, others) = (self.site.bench.rng.percent(40), [1, 2]);
         self.site.isolate(0);
         others.into_iter().filter(|_| !is_cut_off).for_each(|host| self.site.stop(host));
         self.change("continueFrom", json!({"member": "m1", "token": round.to_string()}), &HOSTS);
@@ -257,7 +257,7 @@ impl Platform<'_> {
         if !is_cut_off {
             self.site.stop(0);
             let next =
-                self.site.bench.dice.percent(50).then(|| json!({"member": "m2", "token": format!("{round} again")}));
+                self.site.bench.rng.percent(50).then(|| json!({"member": "m2", "token": format!("{round} again")}));
             if next.is_some() {
                 [0, 2].into_iter().for_each(|host| self.site.ledger.held[host].clear());
             }
@@ -286,12 +286,12 @@ impl Platform<'_> {
         HOSTS.into_iter().for_each(|host| self.start_pod(host));
         // The power fails at any call of the restore.
         let disk = Arc::clone(self.site.bench.disk(0));
-        disk.light_fuse(self.site.bench.dice.below(700));
+        disk.light_fuse(self.site.bench.rng.below(700));
         let end = clock::now().plus(Duration::from_secs(4));
         while !disk.is_fuse_blown() && clock::now() < end {
             clock::sleep(Duration::from_millis(1)).await;
         }
-        let death = *self.site.bench.dice.pick(&[Death::Kill, Death::PowerFailure]);
+        let death = *self.site.bench.rng.pick(&[Death::Kill, Death::PowerFailure]);
         self.site.bench.end(0, death);
         self.site.start(0);
         self.site.has_faults = true;

@@ -58,14 +58,14 @@ pub struct Site {
 
 impl Site {
     pub fn new(mut bench: Bench) -> Self {
-        let (joins, snapshot_count) = (bench.dice.percent(75), *bench.dice.pick(&[10, 10_000]));
+        let (joins, snapshot_count) = (bench.rng.percent(75), *bench.rng.pick(&[10, 10_000]));
         bench.configure(|host| {
             let config = &mut host.member;
             (config.auto_join, config.auto_promote, config.wal_segment_bytes) = (joins, joins, 16 << 10);
             (config.snapshot_count, config.snapshot_catchup_entries) = (snapshot_count, snapshot_count / 2);
         });
         bench.hosts[NEARBY].settings.member.initial_cluster.drain(..HOSTS.len());
-        let bucket = bench.dice.percent(40).then(|| SimBucket::new(&bench.world)).inspect(|bucket| bucket.mend());
+        let bucket = bench.rng.percent(40).then(|| SimBucket::new(&bench.world)).inspect(|bucket| bucket.mend());
         Self {
             bench,
             bucket,
@@ -184,7 +184,7 @@ impl Site {
 
     /// Lets up to `secs_max` seconds pass.
     pub async fn pass(&mut self, secs_max: u64) -> Verdict {
-        let time = Duration::from_millis(self.bench.dice.below(secs_max * 1000));
+        let time = Duration::from_millis(self.bench.rng.below(secs_max * 1000));
         self.pass_time(time).await
     }
 
@@ -266,7 +266,7 @@ impl Site {
         for host in (0..=NEARBY).filter(|host| is_supervised[*host]) {
             let last_words = self.bench.hosts[host].machine.last_words();
             self.removals += usize::from(last_words.as_deref() == Some(REMOVED));
-            if last_words.is_some() || (self.has_faults && self.bench.dice.percent(2)) {
+            if last_words.is_some() || (self.has_faults && self.bench.rng.percent(2)) {
                 self.start(host);
             } else if self.bench.hosts[host].machine.server().is_some() {
                 let any_key = json!({"key": base64("w"), "serializable": true});
@@ -277,10 +277,10 @@ impl Site {
                 asked.push((host, self.writes));
             }
         }
-        if self.has_faults && self.bench.dice.percent(5) {
-            let host = *self.bench.dice.pick(&HOSTS);
+        if self.has_faults && self.bench.rng.percent(5) {
+            let host = *self.bench.rng.pick(&HOSTS);
             self.isolate(host);
-        } else if self.has_faults && self.bench.dice.percent(15) {
+        } else if self.has_faults && self.bench.rng.percent(15) {
             self.bench.world.net.mend_all();
         }
         let responses = join_all(asked.iter().map(|&(host, write)| Box::pin(self.write(host, write)))).await;
@@ -296,7 +296,7 @@ impl Site {
             served.push(host);
         }
         self.bucket.iter().try_for_each(|bucket| self.ledger.check_archive(&bucket.objects()))?;
-        wait(self.bench.dice.between(200, 1000)).await;
+        wait(self.bench.rng.between(200, 1000)).await;
         Ok(served)
     }
 

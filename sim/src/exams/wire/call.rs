@@ -15,7 +15,7 @@ use tonic::{Code, Status};
 
 use super::{Ask, CallResult, Examiner, Http, decoded, json};
 use crate::exams::verdict::{Refusal, Verdict, demand, patiently, same};
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// The way that a call takes. A method that the gateway lacks goes by gRPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,8 +30,8 @@ pub enum Door {
 }
 
 impl Door {
-    pub fn draw(dice: &mut Dice) -> Self {
-        *dice.pick(&[
+    pub fn draw(rng: &mut Rng) -> Self {
+        *rng.pick(&[
             Self::Grpc,
             Self::Grpc,
             Self::Grpc,

@@ -22,7 +22,7 @@ impl TimelineCaller {
     /// Succeeds if every voter was defragmented, and no alarm is left. An interrupted attempt ends at a random moment,
     /// and always succeeds.
     pub(super) async fn reclaim(&mut self, is_interrupted: bool) -> Result<(), String> {
-        let (rt, cut_after) = (self.rt.clone(), Duration::from_millis(self.client.dice.magnitude(1, 3000)));
+        let (rt, cut_after) = (self.rt.clone(), Duration::from_millis(self.client.rng.magnitude(1, 3000)));
         let working = Box::pin(async {
             let mut plan = reclaim::plan(self, 0).await.map_err(|refusal| format!("{refusal:?}"))?;
             match reclaim::reclaim(&rt, self, &mut plan, |_| {}).await {

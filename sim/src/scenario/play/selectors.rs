@@ -58,7 +58,7 @@ impl Player {
             MachineSelector::All => members(),
             MachineSelector::AnyMember => {
                 let members = members();
-                vec![*self.dice.pick(&members)]
+                vec![*self.rng.pick(&members)]
             }
             MachineSelector::Leader => vec![self.some_leader().await?],
             MachineSelector::Follower => {
@@ -70,7 +70,7 @@ impl Player {
                 if followers.is_empty() {
                     return Err("there is no follower".to_owned());
                 }
-                vec![*self.dice.pick(&followers)]
+                vec![*self.rng.pick(&followers)]
             }
             MachineSelector::AllBut(who) => {
                 let not = Box::pin(self.which(who)).await?;

@@ -31,9 +31,9 @@ use crate::workloads::watch::OpenStream;
 use crate::workloads::{v2, values};
 use crate::world::clock;
 use crate::world::cluster::{Depth, MemberMachine, client_machine};
-use crate::world::dice::Dice;
 use crate::world::lock;
 use crate::world::net::MachineId;
+use crate::world::rng::Rng;
 
 /// A member is far behind if it lacks more than this many revisions.
 const FAR_BEHIND: i64 = 10;
@@ -89,7 +89,7 @@ pub struct SimClient {
     /// The number of the client.
     pub number: u64,
     /// The client's own stream of random numbers.
-    pub dice: Dice,
+    pub rng: Rng,
     /// The record of all calls in the run.
     pub recorder: Recorder,
     /// How the client behaves.
@@ -134,13 +134,13 @@ impl SimClient {
         knowledge: Arc<Mutex<Knowledge>>,
         options: ClientOptions,
     ) -> Self {
-        let dice = stage.world.dice(&format!("client {number}"));
-        let mut manners = stage.world.dice(&format!("manners of client {number}"));
+        let rng = stage.world.rng(&format!("client {number}"));
+        let mut manners = stage.world.rng(&format!("manners of client {number}"));
         Self {
             number,
-            dice,
+            rng,
             recorder,
-            manners: Manners::draw(stage.world.dice(&format!("habits of client {number}")), options.is_rude),
+            manners: Manners::draw(stage.world.rng(&format!("habits of client {number}")), options.is_rude),
             options,
             knowledge,
             stage,
@@ -245,7 +245,7 @@ impl SimClient {
     /// Pauses for a random time around `options.think`, or until the stage is over.
     pub(crate) async fn think(&mut self) {
         let mean_ns = self.options.think.as_nanos() as u64;
-        let pause = Duration::from_nanos(self.dice.between(mean_ns / 4, mean_ns * 7 / 4));
+        let pause = Duration::from_nanos(self.rng.between(mean_ns / 4, mean_ns * 7 / 4));
         self.stage.pause(self.manners.pause(pause)).await;
     }
 
@@ -266,7 +266,7 @@ impl SimClient {
 
     /// Draws a key of the shared key space.
     pub fn key(&mut self) -> Bytes {
-        key_name(self.dice.below(self.options.keys))
+        key_name(self.rng.below(self.options.keys))
     }
 
     /// Makes a mark: a text such as `c3.17` that identifies one operation. All values that one operation writes begin
@@ -279,21 +279,21 @@ impl SimClient {
     /// Makes a value that no other put has: the mark of the operation, the number of the part, and some padding.
     pub fn value(&mut self, mark: &str, part: u64) -> Bytes {
         let mut value = format!("{mark}/{part}").into_bytes();
-        if self.options.writes_pods && self.dice.percent(POD_PERCENT) {
+        if self.options.writes_pods && self.rng.percent(POD_PERCENT) {
             value.push(b'/');
-            let value = values::like_a_pod(&mut self.dice, value);
+            let value = values::like_a_pod(&mut self.rng, value);
             return self.count(value);
         }
-        let mut padding = self.dice.below(64);
-        if self.dice.percent(3) {
-            padding = self.dice.magnitude(1, self.options.padding_bytes_max);
+        let mut padding = self.rng.below(64);
+        if self.rng.percent(3) {
+            padding = self.rng.magnitude(1, self.options.padding_bytes_max);
         }
         value.push(b'/');
         let len = value.len() + padding as usize;
         // Half of the longer values begin with letters that cannot be compressed.
-        if padding >= 64 && self.dice.percent(50) {
-            let random_len = value.len() + padding as usize / *self.dice.pick(&[1, 2]);
-            value.resize_with(random_len, || b'a' + self.dice.below(26) as u8);
+        if padding >= 64 && self.rng.percent(50) {
+            let random_len = value.len() + padding as usize / *self.rng.pick(&[1, 2]);
+            value.resize_with(random_len, || b'a' + self.rng.below(26) as u8);
         }
         value.resize(len, b'a' + (part % 26) as u8);
         self.count(value)
@@ -469,8 +469,8 @@ impl SimClient {
         // As other calls, this one begins only when a member has accepted a connection.
         self.is_linked().await;
         let serving = Vec::from_iter(self.stage.cluster.members().into_iter().filter(|of| of.server().is_some()));
-        let to = Arc::clone(self.dice.pick(&if serving.is_empty() { self.stage.cluster.members() } else { serving }));
-        let reads_slowly = matches!(request, V2Request::Watch { .. }) && self.dice.percent(20);
+        let to = Arc::clone(self.rng.pick(&if serving.is_empty() { self.stage.cluster.members() } else { serving }));
+        let reads_slowly = matches!(request, V2Request::Watch { .. }) && self.rng.percent(20);
         let ticket = self.recorder.begin(self.number, request.clone());
         let (cluster, applied) = (&self.stage.cluster, |of: &MemberMachine| Some(of.member()?.view().applied()));
         let is_up_to_date = cluster.leader().is_some_and(|leader| applied(&to) >= applied(cluster.machine(leader)));
@@ -548,7 +548,7 @@ impl SimClient {
 
     /// Opens another connection, to a random member. The client's own connection stays as it is.
     pub(super) async fn connection_to_any(&mut self) -> Option<Connection> {
-        let to = self.dice.pick(&self.stage.cluster.members()).clone();
+        let to = self.rng.pick(&self.stage.cluster.members()).clone();
         self.also_linked_to = Some(to.machine);
         self.connection_to(to.client_address()).await
     }
@@ -580,7 +580,7 @@ impl SimClient {
     /// address.
     pub(super) fn address_of_one_far_behind(&mut self) -> Option<Address> {
         let mut behind = self.addresses_far_behind();
-        let drawn = self.dice.below(behind.len().max(1) as u64) as usize;
+        let drawn = self.rng.below(behind.len().max(1) as u64) as usize;
         (drawn < behind.len()).then(|| behind.swap_remove(drawn))
     }
 
@@ -626,7 +626,7 @@ impl SimClient {
             if self.is_free_to_go {
                 self.pinned = None;
             }
-            let pause_ms = self.dice.between(20, 300);
+            let pause_ms = self.rng.between(20, 300);
             clock::sleep(Duration::from_millis(pause_ms)).await;
         }
     }
@@ -638,7 +638,7 @@ impl SimClient {
                 return link.clone();
             }
             let cluster = &self.stage.cluster;
-            let drawn = self.dice.pick(&cluster.members()).clone();
+            let drawn = self.rng.pick(&cluster.members()).clone();
             let pinned = self.pinned.as_ref();
             let pinned = pinned.and_then(|address| cluster.machines.iter().find(|it| it.client_address() == *address));
             let to = pinned.cloned().unwrap_or(drawn);
@@ -656,7 +656,7 @@ impl SimClient {
                 if self.is_free_to_go {
                     self.pinned = None;
                 }
-                let pause_ms = self.dice.between(20, 300);
+                let pause_ms = self.rng.between(20, 300);
                 clock::sleep(Duration::from_millis(pause_ms)).await;
             }
         }

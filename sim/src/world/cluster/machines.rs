@@ -17,7 +17,7 @@ pub fn client_runtime(world: &Arc<World>, client: u64) -> Rt {
     let name = machine_name(machine);
     let address = IpAddr::V4(Ipv4Addr::new(10, 0, 1, client as u8));
     world.net.add_machine(machine, &name, address);
-    let disk = SimDisk::new(machine, world.dice(&format!("disk of {name}")), world.trace.clone());
+    let disk = SimDisk::new(machine, world.rng(&format!("disk of {name}")), world.trace.clone());
     let rt: Rt = Arc::new(SimRuntime { secures_all: world.has_tls(), ..SimRuntime::new(world, machine, &name, &disk) });
     if world.has_tls() {
         let is_root = world.has_client_certificates().then(|| world.is_certified_root(machine));

@@ -133,7 +133,7 @@ impl MemberMachine {
     /// The last entry that the files of the stopped member prove committed, and its term. They are read from a copy, so
     /// the member finds them as they are.
     pub(crate) fn committed_on_disk(&self, world: &World) -> Result<(u64, u64), String> {
-        let copy = SimDisk::new(self.machine, world.dice("copy of a disk"), Trace::default());
+        let copy = SimDisk::new(self.machine, world.rng("copy of a disk"), Trace::default());
         copy.put_back(self.disk.image());
         let rt: Rt = Arc::new(SimRuntime::new(world, self.machine, "reader of a copy", &copy));
         let found = StoppedMember::open(&rt, &self.limits.settings).map_err(|error| error.to_string())?;

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use crate::world::clock::{self, SimTime};
-use crate::world::dice::Dice;
 use crate::world::disk::image::{FileImage, SECTOR_BYTES};
 use crate::world::disk::pending::{self, CrashPattern, PendingChange, durable_by, take_durable};
+use crate::world::rng::Rng;
 
 /// A change to a file.
 #[derive(Clone, Debug)]
@@ -75,10 +75,10 @@ impl CachedFile {
 
     /// Lets a sync that begins at `start` fail. Each change that no earlier sync covers may be lost for good, although
     /// readers still see it in the cache.
-    pub(crate) fn fail_sync(&mut self, start: SimTime, dice: &mut Dice) {
+    pub(crate) fn fail_sync(&mut self, start: SimTime, rng: &mut Rng) {
         self.cache_lies = true;
         let mut safe = durable_by(&self.pending, start, |change| matches!(change, FileChange::Sync)).into_iter();
-        self.pending.retain(|_| safe.next() == Some(true) || dice.percent(50));
+        self.pending.retain(|_| safe.next() == Some(true) || rng.percent(50));
     }
 
     /// Flips a bit on the medium and in the cache.
@@ -117,7 +117,7 @@ impl CachedFile {
 
     /// Handles a power failure at `at`. Synced changes survive. Of the sectors with unsynced changes, any subset
     /// survives.
-    pub(crate) fn power_failed(&mut self, at: SimTime, dice: &mut Dice) -> CrashLoss {
+    pub(crate) fn power_failed(&mut self, at: SimTime, rng: &mut Rng) -> CrashLoss {
         self.settle(at);
         if self.pending.is_empty() && !self.cache_lies {
             return CrashLoss::default();
@@ -136,7 +136,7 @@ impl CachedFile {
         let loss = if begun.is_empty() {
             CrashLoss::default()
         } else {
-            let survived = survive(&self.durable, &begun, CrashPattern::draw(dice), dice);
+            let survived = survive(&self.durable, &begun, CrashPattern::draw(rng), rng);
             begun.iter().for_each(|change| apply(&mut wanted, change));
             let loss = survived.loss_against(&wanted);
             self.durable = survived.image;
@@ -187,7 +187,7 @@ impl SurvivingImage {
 /// The new length is the one after some prefix of the changes. Each sector independently holds the result of some
 /// prefix of the writes to it, and perhaps a part of the next write. A truncation takes effect on the sectors if and
 /// only if it takes effect on the length.
-fn survive(durable: &FileImage, begun: &[FileChange], pattern: CrashPattern, dice: &mut Dice) -> SurvivingImage {
+fn survive(durable: &FileImage, begun: &[FileChange], pattern: CrashPattern, rng: &mut Rng) -> SurvivingImage {
     let mut lens = vec![durable.len_bytes()];
     let mut touching: BTreeMap<u64, Vec<usize>> = BTreeMap::new();
     let mut cuts = Vec::new();
@@ -216,7 +216,7 @@ fn survive(durable: &FileImage, begun: &[FileChange], pattern: CrashPattern, dic
     let len_prefix = match pattern {
         CrashPattern::Keep => begun.len(),
         CrashPattern::Lose => 0,
-        CrashPattern::Mix { .. } => dice.between(0, begun.len() as u64) as usize,
+        CrashPattern::Mix { .. } => rng.between(0, begun.len() as u64) as usize,
     };
     let mut image = durable.clone();
     let mut torn_sectors = 0;
@@ -230,18 +230,18 @@ fn survive(durable: &FileImage, begun: &[FileChange], pattern: CrashPattern, dic
         let (kept, tear) = match pattern {
             CrashPattern::Keep => (high, false),
             CrashPattern::Lose => (low, false),
-            CrashPattern::Mix { lose, .. } if dice.percent(lose) => {
-                (low + dice.below((high - low) as u64) as usize, false)
+            CrashPattern::Mix { lose, .. } if rng.percent(lose) => {
+                (low + rng.below((high - low) as u64) as usize, false)
             }
-            CrashPattern::Mix { tear, .. } if high > low && dice.percent(tear) => {
-                (low + dice.below((high - low) as u64) as usize, true)
+            CrashPattern::Mix { tear, .. } if high > low && rng.percent(tear) => {
+                (low + rng.below((high - low) as u64) as usize, true)
             }
             CrashPattern::Mix { .. } => (high, false),
         };
         for &index in &changes[..kept] {
             apply_within(&mut image, &begun[index], *sector, None);
         }
-        if tear && apply_within(&mut image, &begun[changes[kept]], *sector, Some(dice)) {
+        if tear && apply_within(&mut image, &begun[changes[kept]], *sector, Some(rng)) {
             torn_sectors += u64::from(sector * SECTOR_BYTES < lens[len_prefix]);
         }
     }
@@ -251,19 +251,19 @@ fn survive(durable: &FileImage, begun: &[FileChange], pattern: CrashPattern, dic
 
 /// Applies the part of `change` that lies in `sector`. If `tear` is given, it applies only a random piece of that part.
 /// Returns true if it tore a write in this way.
-fn apply_within(image: &mut FileImage, change: &FileChange, sector: u64, tear: Option<&mut Dice>) -> bool {
+fn apply_within(image: &mut FileImage, change: &FileChange, sector: u64, tear: Option<&mut Rng>) -> bool {
     let (low, high) = (sector * SECTOR_BYTES, (sector + 1) * SECTOR_BYTES);
     match change {
         FileChange::Write { offset, data } => {
             let mut from = low.max(*offset);
             let mut to = high.min(offset + data.len() as u64);
             let mut torn = false;
-            if let Some(dice) = tear {
+            if let Some(rng) = tear {
                 if to - from < 2 {
                     return false;
                 }
-                let border = dice.between(from + 1, to - 1);
-                if dice.percent(50) {
+                let border = rng.between(from + 1, to - 1);
+                if rng.percent(50) {
                     to = border
                 } else {
                     from = border
@@ -309,7 +309,7 @@ mod tests {
             write(&mut file, 0, 10, 0, 1, 3000);
             file.change(T(10), T(50), FileChange::Sync);
             write(&mut file, 50, 60, 1000, 2, 3000);
-            file.power_failed(T(55), &mut Dice::new(seed, "crash"));
+            file.power_failed(T(55), &mut Rng::new(seed, "crash"));
             let bytes = contents(&file);
             assert!(bytes.len() >= 3000);
             assert!(bytes[..1000].iter().all(|&byte| byte == 1), "seed {seed}");
@@ -324,7 +324,7 @@ mod tests {
             let mut file = CachedFile::default();
             write(&mut file, 0, 10, 0, 7, 4096);
             file.change(T(10), T(50), FileChange::Sync);
-            let loss = file.power_failed(T(49), &mut Dice::new(seed, "crash"));
+            let loss = file.power_failed(T(49), &mut Rng::new(seed, "crash"));
             let arrived = contents(&file).iter().filter(|&&byte| byte == 7).count();
             assert_eq!(loss.bytes, 4096 - arrived as u64);
             torn += u32::from(loss.torn_sectors > 0);
@@ -343,7 +343,7 @@ mod tests {
             let mut file = CachedFile::default();
             write(&mut file, 0, 10, 0, 1, 100);
             write(&mut file, 100, 110, 0, 2, 100);
-            let loss = file.power_failed(T(99), &mut Dice::new(seed, "crash"));
+            let loss = file.power_failed(T(99), &mut Rng::new(seed, "crash"));
             assert!(contents(&file).iter().all(|&byte| byte != 2));
             assert!(loss.bytes <= 100, "the second write is not a loss");
         }
@@ -362,7 +362,7 @@ mod tests {
             write(&mut file, 0, 10, 0, 1, 100);
             file.process_died(T(20));
             assert_eq!(contents(&file), vec![1; 100]);
-            lost += u32::from(file.power_failed(T(30), &mut Dice::new(seed, "crash")).bytes > 0);
+            lost += u32::from(file.power_failed(T(30), &mut Rng::new(seed, "crash")).bytes > 0);
         }
         assert!(lost > 10);
     }
@@ -388,7 +388,7 @@ mod tests {
             file.change(T(2), T(3), FileChange::SetLen(700));
             file.change(T(3), T(4), FileChange::SetLen(5000));
             write(&mut file, 4, 5, 2000, 2, 100);
-            file.power_failed(T(10), &mut Dice::new(seed, "crash"));
+            file.power_failed(T(10), &mut Rng::new(seed, "crash"));
             let bytes = contents(&file);
             assert!(bytes[..700].iter().all(|&byte| byte == 1));
             assert!(bytes.len() == 700 || bytes.len() == 5000);
@@ -401,18 +401,18 @@ mod tests {
     fn after_a_failed_sync_the_cache_may_show_lost_data() {
         let mut vanished = 0;
         for seed in 0..50 {
-            let mut dice = Dice::new(seed, "crash");
+            let mut rng = Rng::new(seed, "crash");
             let mut file = CachedFile::default();
             // All three calls belong to one job, so their times lie ahead of the true time.
             write(&mut file, 0, 1, 0, 1, 10);
             file.change(T(1), T(2), FileChange::Sync);
             write(&mut file, 2, 3, 10, 2, 10);
-            file.fail_sync(T(3), &mut dice);
+            file.fail_sync(T(3), &mut rng);
             assert_eq!(contents(&file)[10..], [2; 10]);
             file.change(T(4), T(5), FileChange::Sync);
             file.settle(T(5));
             assert!(file.durable.len_bytes() >= 10, "what an earlier sync made durable is not harmed");
-            file.power_failed(T(6), &mut dice);
+            file.power_failed(T(6), &mut rng);
             assert_eq!(contents(&file).len(), file.durable.len_bytes() as usize, "without power the cache is gone");
             vanished += u32::from(file.durable.len_bytes() == 10);
         }

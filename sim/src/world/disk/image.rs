@@ -169,15 +169,15 @@ mod tests {
 
     #[test]
     fn an_image_behaves_as_a_plain_vector() {
-        let mut dice = crate::world::dice::Dice::new(3, "image");
+        let mut rng = crate::world::rng::Rng::new(3, "image");
         let (mut image, mut plain) = (FileImage::default(), Vec::new());
         for step in 0..2000_u32 {
-            let offset = dice.below(20_000) as usize;
-            if dice.percent(10) {
+            let offset = rng.below(20_000) as usize;
+            if rng.percent(10) {
                 image.set_len(offset as u64);
                 plain.resize(offset, 0);
             } else {
-                let data = vec![if dice.percent(30) { 0 } else { step as u8 }; dice.below(9000) as usize];
+                let data = vec![if rng.percent(30) { 0 } else { step as u8 }; rng.below(9000) as usize];
                 if plain.len() < offset + data.len() {
                     plain.resize(offset + data.len(), 0);
                 }

@@ -41,9 +41,9 @@ use quorate_runtime::disk::Disk;
 use quorate_runtime::sync::Notify;
 
 use crate::world::clock::{self, SimTime};
-use crate::world::dice::{Dice, Latency};
 use crate::world::disk::file::CachedFile;
 use crate::world::disk::names::{CachedDirectory, InodeId};
+use crate::world::rng::{Latency, Rng};
 use crate::world::trace::{Trace, TraceEvent};
 use crate::world::{lock, reactors};
 
@@ -173,7 +173,7 @@ struct DiskState {
     /// See [`SimDisk::limited`].
     limited: Range<SimTime>,
     knobs: DiskKnobs,
-    dice: Dice,
+    rng: Rng,
     trace: Trace,
     counters: DiskCounters,
 }
@@ -206,7 +206,7 @@ const ROOT: InodeId = 0;
 
 impl SimDisk {
     /// An empty disk of machine number `machine`, on which the directory `/var/lib` exists durably.
-    pub fn new(machine: u64, dice: Dice, trace: Trace) -> Arc<Self> {
+    pub fn new(machine: u64, rng: Rng, trace: Trace) -> Arc<Self> {
         let mut nodes = BTreeMap::new();
         nodes.insert(ROOT, Inode::Directory(CachedDirectory::default()));
         let disk = Arc::new(Self {
@@ -224,7 +224,7 @@ impl SimDisk {
                 sync_failed: false,
                 limited: SimTime::NEVER..SimTime::NEVER,
                 knobs: DiskKnobs::default(),
-                dice,
+                rng,
                 trace,
                 counters: DiskCounters::default(),
             }),
@@ -292,12 +292,12 @@ impl SimDisk {
                 (Inode::File(file), Death::Exit | Death::Kill) => file.process_died(at),
                 (Inode::Directory(directory), Death::Exit | Death::Kill) => directory.process_died(at),
                 (Inode::File(file), Death::PowerFailure) => {
-                    let loss = file.power_failed(at, &mut state.dice);
+                    let loss = file.power_failed(at, &mut state.rng);
                     loss_bytes += loss.bytes;
                     torn_sectors += loss.torn_sectors;
                 }
                 (Inode::Directory(directory), Death::PowerFailure) => {
-                    names_lost += directory.power_failed(at, &mut state.dice);
+                    names_lost += directory.power_failed(at, &mut state.rng);
                 }
             }
         }
@@ -473,7 +473,7 @@ impl DiskState {
         let start = self.cursor.unwrap_or_else(clock::now);
         let mut end = start;
         if self.cursor.is_some() || call == DiskCall::Read && reactors::current().is_some() {
-            let mut cost_ns = latency.draw(&mut self.dice) * self.knobs.slowness_percent / 100;
+            let mut cost_ns = latency.draw(&mut self.rng) * self.knobs.slowness_percent / 100;
             // The cache moves about 1 GB a second.
             cost_ns += words[2].min(1 << 40);
             if call == DiskCall::Read && self.cursor == Some(clock::now()) {
@@ -501,7 +501,7 @@ impl DiskState {
             }
             match &mut self.fuse {
                 Some(Fuse::Burning(0)) => {
-                    let at = start.plus_nanos(self.dice.below(end.since(start).as_nanos() as u64));
+                    let at = start.plus_nanos(self.rng.below(end.since(start).as_nanos() as u64));
                     self.fuse = Some(Fuse::Blown(at));
                     blown.notify_waiters();
                     if start == end {
@@ -516,7 +516,7 @@ impl DiskState {
     }
 
     fn injected(&mut self, per_million: u64) -> io::Result<()> {
-        if self.dice.per_million(per_million) {
+        if self.rng.per_million(per_million) {
             self.counters.errors += 1;
             self.trace.note(TraceEvent::Fault, &[self.machine], b"input/output error");
             return Err(io::Error::other("input/output error (injected by the simulator)"));

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::world::clock::{self, SimTime};
-use crate::world::dice::Dice;
 use crate::world::disk::pending::{self, CrashPattern, PendingChange, take_durable};
+use crate::world::rng::Rng;
 
 /// The number of a file or directory.
 pub type InodeId = u64;
@@ -100,11 +100,11 @@ impl CachedDirectory {
     }
 
     /// Handles a power failure at `at`. Any subset of the unsynced changes survives. Returns how many were lost.
-    pub(crate) fn power_failed(&mut self, at: SimTime, dice: &mut Dice) -> u64 {
+    pub(crate) fn power_failed(&mut self, at: SimTime, rng: &mut Rng) -> u64 {
         self.settle(at);
         let mut lost = 0;
         if !self.pending.is_empty() {
-            let pattern = CrashPattern::draw(dice);
+            let pattern = CrashPattern::draw(rng);
             for item in std::mem::take(&mut self.pending) {
                 if item.start > at || matches!(item.change, NameChange::Sync | NameChange::MoveAway { .. }) {
                     continue;
@@ -112,7 +112,7 @@ impl CachedDirectory {
                 let keep = match pattern {
                     CrashPattern::Keep => true,
                     CrashPattern::Lose => false,
-                    CrashPattern::Mix { lose, .. } => !dice.percent(lose),
+                    CrashPattern::Mix { lose, .. } => !rng.percent(lose),
                 };
                 if keep {
                     apply(&mut self.durable, &item.change);

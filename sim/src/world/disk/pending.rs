@@ -2,7 +2,7 @@
 //! after it has ended. Files (`file`) and directories (`names`) share these rules.
 
 use crate::world::clock::SimTime;
-use crate::world::dice::Dice;
+use crate::world::rng::Rng;
 
 /// A change with the duration of its call. It has not begun before `start`, and is complete from `end` on.
 #[derive(Clone, Debug)]
@@ -84,12 +84,12 @@ pub enum CrashPattern {
 
 impl CrashPattern {
     /// Draws a pattern.
-    pub fn draw(dice: &mut Dice) -> Self {
-        match dice.below(10) {
+    pub fn draw(rng: &mut Rng) -> Self {
+        match rng.below(10) {
             0 => CrashPattern::Keep,
             1 | 2 => CrashPattern::Lose,
             3 => CrashPattern::Mix { lose: 50, tear: 0 },
-            _ => CrashPattern::Mix { lose: *dice.pick(&[5, 30, 70]), tear: *dice.pick(&[0, 10, 60]) },
+            _ => CrashPattern::Mix { lose: *rng.pick(&[5, 30, 70]), tear: *rng.pick(&[0, 10, 60]) },
         }
     }
 }

@@ -254,9 +254,9 @@ impl OpenFile {
                 let per_million = state.knobs.sync_errors_per_million;
                 if let Err(error) = state.injected(per_million) {
                     state.sync_failed = true;
-                    let mut dice = state.dice.clone();
-                    state.file(self.node)?.fail_sync(start, &mut dice);
-                    state.dice = dice;
+                    let mut rng = state.rng.clone();
+                    state.file(self.node)?.fail_sync(start, &mut rng);
+                    state.rng = rng;
                     return Err(error);
                 }
             }
@@ -299,7 +299,7 @@ impl File for OpenFile {
 
     fn read_cached_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let mut state = self.owner.enter()?;
-        let is_cached = state.dice.percent(CACHED_PERCENT) && state.knobs.misses_until <= crate::world::clock::now();
+        let is_cached = state.rng.percent(CACHED_PERCENT) && state.knobs.misses_until <= crate::world::clock::now();
         let image = state.file(self.node)?.cache();
         if !is_cached || offset + buffer.len() as u64 > image.len_bytes() {
             return Err(io::ErrorKind::WouldBlock.into());

@@ -5,7 +5,7 @@ use quorate_runtime::disk::{File, OpenMode};
 use super::*;
 
 fn disk(seed: u64) -> Arc<SimDisk> {
-    SimDisk::new(1, Dice::new(seed, "disk"), Trace::default())
+    SimDisk::new(1, Rng::new(seed, "disk"), Trace::default())
 }
 
 fn create(process: &ProcessDisk, path: &str, contents: &[u8]) -> Box<dyn File> {

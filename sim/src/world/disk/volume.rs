@@ -59,15 +59,15 @@ impl SimDisk {
     /// Flips a bit of a byte that is not zero. Returns its offset.
     pub(crate) fn rot_anywhere(&self, path: &Path) -> Option<u64> {
         let mut state = self.state();
-        let (node, mut dice) = (state.resolve(path).ok()?, state.dice.fork("rot"));
+        let (node, mut rng) = (state.resolve(path).ok()?, state.rng.fork("rot"));
         let file = state.file(node).ok()?;
         let len_bytes = Some(file.cache().len_bytes()).filter(|len_bytes| *len_bytes > 0)?;
-        let offset = (0..TRIES).map(|_| dice.below(len_bytes)).find(|offset| {
+        let offset = (0..TRIES).map(|_| rng.below(len_bytes)).find(|offset| {
             let mut byte = [0];
             file.cache().read(&mut byte, *offset);
             byte != [0]
         })?;
-        file.rot(offset, dice.below(8) as u8);
+        file.rot(offset, rng.below(8) as u8);
         Some(offset)
     }
 }

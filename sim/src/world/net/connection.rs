@@ -287,8 +287,8 @@ impl NetState {
 
     /// Draws how many of the `offered` bytes are taken: mostly all.
     fn portion(&mut self, offered: usize) -> usize {
-        if offered > 1 && self.dice.percent(self.knobs.partial_percent) {
-            self.dice.between(1, offered as u64) as usize
+        if offered > 1 && self.rng.percent(self.knobs.partial_percent) {
+            self.rng.between(1, offered as u64) as usize
         } else {
             offered
         }
@@ -368,7 +368,7 @@ impl AsyncWrite for SimStream {
         }
         let room = window_bytes - pipe.bytes_under_way;
         let take = state.portion(data.len().min(room));
-        if state.dice.per_million(state.knobs.reset_per_million) {
+        if state.rng.per_million(state.knobs.reset_per_million) {
             state.counters.resets += 1;
             state.trace.note(TraceEvent::Connection, &[self.id], b"reset");
             state.connections.get_mut(&self.id).expect("found above").reset(clock::now());

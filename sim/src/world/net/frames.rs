@@ -98,7 +98,7 @@ impl NetState {
             let held = (clock::now(), parcel);
             return self.frames.links.entry(link).or_default().held.push(held);
         }
-        if self.dice.per_million(self.knobs.reset_per_million) {
+        if self.rng.per_million(self.knobs.reset_per_million) {
             self.counters.resets += 1;
             self.lose_under_way(from, to);
             return self.tell_lost(from, parcel);
@@ -135,7 +135,7 @@ impl NetState {
     fn tell_lost(&mut self, sender: MachineId, parcel: Parcel) {
         let Parcel::Frame { frame, .. } = parcel else { return };
         if self.frames.offices.contains_key(&sender) {
-            let at = clock::now().plus_nanos(self.knobs.latency.draw(&mut self.dice));
+            let at = clock::now().plus_nanos(self.knobs.latency.draw(&mut self.rng));
             self.arrive((sender, sender), at, Parcel::Lost { to: frame.to });
         }
     }

@@ -34,10 +34,10 @@ use quorate_runtime::net::{Address, BoxStream, ListenOptions, Listener};
 use quorate_runtime::sync::Notify;
 
 use crate::world::clock::{self, SimTime};
-use crate::world::dice::{Dice, Latency};
 use crate::world::lock;
 use crate::world::net::connection::{End, SimStream, TcpConnection};
 use crate::world::net::listener::SimListener;
+use crate::world::rng::{Latency, Rng};
 use crate::world::trace::{Trace, TraceEvent};
 
 /// The number of a machine.
@@ -100,7 +100,7 @@ pub struct SimNet {
 
 struct NetState {
     knobs: NetKnobs,
-    dice: Dice,
+    rng: Rng,
     trace: Trace,
     counters: NetCounters,
     machines: BTreeMap<MachineId, NetHost>,
@@ -167,11 +167,11 @@ fn keepalive_ns(end: End) -> u64 {
 
 impl SimNet {
     /// Makes a network without machines.
-    pub fn new(dice: Dice, trace: Trace) -> Arc<Self> {
+    pub fn new(rng: Rng, trace: Trace) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::new(NetState {
                 knobs: NetKnobs::default(),
-                dice,
+                rng,
                 trace,
                 counters: NetCounters::default(),
                 machines: BTreeMap::new(),
@@ -263,11 +263,11 @@ impl SimNet {
         state.past_cuts.push(since..clock::now().plus_nanos(pause_ns));
         for connection in state.connections.values_mut() {
             if let Some(end) = connection.end_towards(from, to) {
-                let resume = clock::now().plus_nanos(state.dice.below(pause_ns));
+                let resume = clock::now().plus_nanos(state.rng.below(pause_ns));
                 connection.resume(end, resume);
             }
         }
-        let resume = clock::now().plus_nanos(state.dice.below(pause_ns));
+        let resume = clock::now().plus_nanos(state.rng.below(pause_ns));
         state.release_frames(from, to, resume);
         self.mended.notify_waiters();
     }
@@ -301,7 +301,7 @@ impl SimNet {
         if open.is_empty() {
             return false;
         }
-        let id = *state.dice.pick(&open);
+        let id = *state.rng.pick(&open);
         state.counters.resets += 1;
         state.trace.note(TraceEvent::Connection, &[id], b"reset");
         state.connections.get_mut(&id).expect("it is in the list").reset(clock::now());
@@ -315,9 +315,9 @@ impl SimNet {
         state.listeners.retain(|_, backlog| backlog.machine != machine);
         for (&id, connection) in &mut state.connections {
             for end in connection.ends_on(machine) {
-                let travel_ns = state.knobs.latency.draw(&mut state.dice);
+                let travel_ns = state.knobs.latency.draw(&mut state.rng);
                 let arrives = news_arrive(&state.cut, machine, connection.machine_of(end.other()), travel_ns);
-                let abruptly = state.dice.percent(50);
+                let abruptly = state.rng.percent(50);
                 state.trace.note(TraceEvent::Connection, &[id, end as u64, u64::from(abruptly)], b"died");
                 connection.owner_died(end, Some((arrives, abruptly)));
             }
@@ -352,7 +352,7 @@ impl SimNet {
                 if connection.is_silent(end) {
                     let asks =
                         if connection.has_unheard_bytes(end) { 2 * RETRANSMIT_NS } else { keepalive_ns(end.other()) };
-                    let travel_ns = state.dice.below(asks);
+                    let travel_ns = state.rng.below(asks);
                     let arrives = news_arrive(&state.cut, machine, connection.machine_of(end.other()), travel_ns);
                     connection.reset_end(end.other(), arrives);
                 }
@@ -454,7 +454,7 @@ impl SimNet {
             let mut state = self.state();
             let state = &mut *state;
             let latency = Duration::from_nanos(state.travel_ns(from, to));
-            let breaks = state.dice.per_million(state.knobs.reset_per_million);
+            let breaks = state.rng.per_million(state.knobs.reset_per_million);
             state.counters.resets += u64::from(breaks);
             (latency, breaks)
         };
@@ -496,7 +496,7 @@ enum ConnectAttempt {
 
 impl NetState {
     fn latency(&mut self) -> Duration {
-        Duration::from_nanos(self.knobs.latency.draw(&mut self.dice))
+        Duration::from_nanos(self.knobs.latency.draw(&mut self.rng))
     }
 
     /// Draws how long a segment travels on a link that works, including retransmissions.
@@ -505,9 +505,9 @@ impl NetState {
             // From the whole time down to a sixteenth of it.
             most_ns >> (crc32c::crc32c([seed, from, to].map(u64::to_le_bytes).as_flattened()) % 5)
         });
-        let mut travel_ns = distance_ns + self.knobs.latency.draw(&mut self.dice);
+        let mut travel_ns = distance_ns + self.knobs.latency.draw(&mut self.rng);
         let mut again_ns = RETRANSMIT_NS;
-        while self.dice.per_million(self.knobs.loss_per_million) && again_ns < 20 * RETRANSMIT_NS {
+        while self.rng.per_million(self.knobs.loss_per_million) && again_ns < 20 * RETRANSMIT_NS {
             self.counters.retransmissions += 1;
             travel_ns += again_ns;
             again_ns *= 2;

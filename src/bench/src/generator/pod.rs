@@ -36,8 +36,8 @@ impl Identity<'_> {
 }
 
 /// Makes `count` random characters of `alphabet`.
-pub fn random_text(dice: &mut ChaCha8Rng, alphabet: &[u8], count: usize) -> String {
-    (0..count).map(|_| char::from(alphabet[dice.next_u32() as usize % alphabet.len()])).collect()
+pub fn random_text(rng: &mut ChaCha8Rng, alphabet: &[u8], count: usize) -> String {
+    (0..count).map(|_| char::from(alphabet[rng.next_u32() as usize % alphabet.len()])).collect()
 }
 
 /// The hexadecimal digits.
@@ -46,24 +46,24 @@ pub const HEX: &[u8; 16] = b"0123456789abcdef";
 /// A pod of deployment number `deployment`, with its status and without `managedFields`. Its three containers have
 /// `variables` environment variables together.
 pub fn pod(deployment: u64, variables: usize, identity: &mut Identity<'_>) -> Value {
-    let dice = &mut ChaCha8Rng::seed_from_u64(deployment);
-    let app = format!("{}-{}", word(dice), word(dice));
-    let hash = random_text(dice, HEX, 10);
+    let rng = &mut ChaCha8Rng::seed_from_u64(deployment);
+    let app = format!("{}-{}", word(rng), word(rng));
+    let hash = random_text(rng, HEX, 10);
     let (mut containers, mut statuses) = (Vec::new(), Vec::new());
     for (place, name) in CONTAINERS.into_iter().enumerate() {
         let image = format!("registry.example/{app}/{name}");
-        let tagged = format!("{image}:v{}.{}", dice.next_u32() % 9, dice.next_u32() % 40);
+        let tagged = format!("{image}:v{}.{}", rng.next_u32() % 9, rng.next_u32() % 40);
         statuses.push(json!({
             "name": name, "ready": true, "started": true, "restartCount": 0, "image": tagged,
-            "imageID": format!("{image}@sha256:{}", random_text(dice, HEX, 64)),
+            "imageID": format!("{image}@sha256:{}", random_text(rng, HEX, 64)),
             "containerID": format!("containerd://{}", (identity.id)(64)),
             "state": {"running": {"startedAt": identity.time()}},
         }));
-        let env: Vec<_> = (place..variables).step_by(CONTAINERS.len()).map(|number| variable(dice, number)).collect();
+        let env: Vec<_> = (place..variables).step_by(CONTAINERS.len()).map(|number| variable(rng, number)).collect();
         let probe = |path| json!({"httpGet": {"path": path, "port": 8080 + place}, "periodSeconds": 10});
         containers.push(json!({
             "name": name, "image": tagged, "env": env,
-            "args": [format!("--{}={}", word(dice), word(dice)), format!("--config=/etc/{name}/{}.yaml", word(dice))],
+            "args": [format!("--{}={}", word(rng), word(rng)), format!("--config=/etc/{name}/{}.yaml", word(rng))],
             "ports": [{"name": name, "containerPort": 8080 + place, "protocol": "TCP"}],
             "resources": {"requests": {"cpu": "100m", "memory": "128Mi"}, "limits": {"cpu": "1", "memory": "512Mi"}},
             "livenessProbe": probe("/healthz"), "readinessProbe": probe("/readyz"),
@@ -78,11 +78,11 @@ pub fn pod(deployment: u64, variables: usize, identity: &mut Identity<'_>) -> Va
         "metadata": {
             "name": format!("{app}-{hash}-{}", (identity.id)(10)), "namespace": "default",
             "uid": uid(identity.id), "creationTimestamp": identity.time(),
-            "labels": {"app.kubernetes.io/name": app, "pod-template-hash": hash, "team": word(dice)},
-            "annotations": {"checksum/config": random_text(dice, HEX, 64), "prometheus.io/scrape": "true"},
+            "labels": {"app.kubernetes.io/name": app, "pod-template-hash": hash, "team": word(rng)},
+            "annotations": {"checksum/config": random_text(rng, HEX, 64), "prometheus.io/scrape": "true"},
             "ownerReferences": [{
                 "apiVersion": "apps/v1", "kind": "ReplicaSet", "name": format!("{app}-{hash}"), "controller": true,
-                "uid": uid(&mut |count| random_text(dice, HEX, count)),
+                "uid": uid(&mut |count| random_text(rng, HEX, count)),
             }],
         },
         "spec": {
@@ -121,21 +121,21 @@ fn fields(value: &Value) -> Value {
     named.into()
 }
 
-fn word(dice: &mut ChaCha8Rng) -> &'static str {
-    WORDS[dice.next_u32() as usize % WORDS.len()]
+fn word(rng: &mut ChaCha8Rng) -> &'static str {
+    WORDS[rng.next_u32() as usize % WORDS.len()]
 }
 
 fn uid(hex: &mut dyn FnMut(usize) -> String) -> String {
     [8, 4, 4, 4, 12].map(hex).join("-")
 }
 
-fn variable(dice: &mut ChaCha8Rng, number: usize) -> Value {
-    let name = format!("{}_{}_{number}", word(dice), word(dice)).to_uppercase();
-    let value = match dice.next_u32() % 4 {
-        0 => format!("http://{}-{}.{}.svc.cluster.local:8080", word(dice), word(dice), word(dice)),
-        1 => random_text(dice, HEX, 32),
-        2 => format!("/var/lib/{}/{}", word(dice), word(dice)),
-        _ => (dice.next_u32() % 10_000).to_string(),
+fn variable(rng: &mut ChaCha8Rng, number: usize) -> Value {
+    let name = format!("{}_{}_{number}", word(rng), word(rng)).to_uppercase();
+    let value = match rng.next_u32() % 4 {
+        0 => format!("http://{}-{}.{}.svc.cluster.local:8080", word(rng), word(rng), word(rng)),
+        1 => random_text(rng, HEX, 32),
+        2 => format!("/var/lib/{}/{}", word(rng), word(rng)),
+        _ => (rng.next_u32() % 10_000).to_string(),
     };
     json!({"name": name, "value": value})
 }

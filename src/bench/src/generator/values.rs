@@ -56,15 +56,15 @@ impl Values {
     }
 
     /// Makes a new value for key number `key`.
-    pub fn make(&self, key: u64, dice: &mut ChaCha8Rng) -> Bytes {
+    pub fn make(&self, key: u64, rng: &mut ChaCha8Rng) -> Bytes {
         let Some(template) = self.templates.get((key % DEPLOYMENTS) as usize) else {
             let mut value = vec![0; self.bytes];
-            dice.fill_bytes(&mut value);
+            rng.fill_bytes(&mut value);
             return value.into();
         };
         let mut value = template.text.clone();
         fill(&mut value, &template.ids, &mut ChaCha8Rng::seed_from_u64(key), |byte| HEX[usize::from(byte % 16)]);
-        fill(&mut value, &template.digits, dice, |byte| b'0' + byte % 10);
+        fill(&mut value, &template.digits, rng, |byte| b'0' + byte % 10);
         value.into()
     }
 }
@@ -99,10 +99,10 @@ fn runs_of(mark: u8, text: &[u8]) -> Vec<Range<usize>> {
     runs
 }
 
-fn fill(value: &mut [u8], places: &[Range<usize>], dice: &mut ChaCha8Rng, to_digit: impl Fn(u8) -> u8) {
+fn fill(value: &mut [u8], places: &[Range<usize>], rng: &mut ChaCha8Rng, to_digit: impl Fn(u8) -> u8) {
     for place in places {
         let part = &mut value[place.clone()];
-        dice.fill_bytes(part);
+        rng.fill_bytes(part);
         part.iter_mut().for_each(|byte| *byte = to_digit(*byte));
     }
 }
@@ -117,9 +117,9 @@ mod tests {
 
     #[test]
     fn values_have_their_length_and_do_not_repeat() {
-        let dice = &mut ChaCha8Rng::seed_from_u64(1);
+        let rng = &mut ChaCha8Rng::seed_from_u64(1);
         for values in [Values::random(256), Values::pods(256), Values::pods(2000)] {
-            let (first, second) = (values.make(7, dice), values.make(7, dice));
+            let (first, second) = (values.make(7, rng), values.make(7, rng));
             assert_eq!((first.len(), second.len()), (values.bytes(), values.bytes()));
             assert_ne!(first, second);
         }
@@ -127,10 +127,10 @@ mod tests {
 
     #[test]
     fn revisions_of_a_pod_differ_less_than_pods_and_those_less_than_deployments() {
-        let (values, dice) = (Values::pods(16_000), &mut ChaCha8Rng::seed_from_u64(1));
-        let pod = values.make(7, dice);
+        let (values, rng) = (Values::pods(16_000), &mut ChaCha8Rng::seed_from_u64(1));
+        let pod = values.make(7, rng);
         assert!(!pod.contains(&ID_MARK) && !pod.contains(&DIGIT_MARK));
-        let [revision, sibling, other] = [7, 7 + DEPLOYMENTS, 8].map(|key| differing(&pod, &values.make(key, dice)));
+        let [revision, sibling, other] = [7, 7 + DEPLOYMENTS, 8].map(|key| differing(&pod, &values.make(key, rng)));
         assert!((20..100).contains(&revision), "{revision}");
         assert!((200..400).contains(&sibling), "{sibling}");
         assert!(other > 8000, "{other}");

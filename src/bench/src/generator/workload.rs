@@ -201,7 +201,7 @@ pub struct LoadClient {
     workload: Workload,
     keys: KeySpace,
     values: Values,
-    dice: ChaCha8Rng,
+    rng: ChaCha8Rng,
     channel: Channel,
     /// The connection for HTTP/1.1, once it was needed.
     http: Option<HttpClient>,
@@ -228,13 +228,13 @@ impl LoadClient {
     ) -> anyhow::Result<Self> {
         // Two runs on one server must not put the same values, which a store could compress.
         let run = crc32c::crc32c(format!("{workload:?} {keys:?}").as_bytes());
-        let mut dice = ChaCha8Rng::seed_from_u64(seed ^ (u64::from(run) << 32));
-        dice.set_stream(number);
+        let mut rng = ChaCha8Rng::seed_from_u64(seed ^ (u64::from(run) << 32));
+        rng.set_stream(number);
         let mut client = Self {
             workload,
             keys: keys.clone(),
             values: values.clone(),
-            dice,
+            rng,
             channel,
             http: None,
             lease: 0,
@@ -303,7 +303,7 @@ impl LoadClient {
             }
             Workload::JsonPut | Workload::JsonGet => {
                 let number = self.random_number();
-                let value = (self.workload == Workload::JsonPut).then(|| self.values.make(number, &mut self.dice));
+                let value = (self.workload == Workload::JsonPut).then(|| self.values.make(number, &mut self.rng));
                 let key = self.keys.key(number);
                 self.http().await?.json(&key, value.as_deref()).await
             }
@@ -349,7 +349,7 @@ impl LoadClient {
                 return if response.kvs.is_empty() { Err(missing(&key_of_node(prefix))) } else { Ok(()) };
             }
         };
-        let put = PutRequest { key: key.clone(), value: values.make(node, &mut self.dice), ..Default::default() };
+        let put = PutRequest { key: key.clone(), value: values.make(node, &mut self.rng), ..Default::default() };
         let get = RangeRequest { key: key.clone(), ..Default::default() };
         let request = TxnRequest {
             compare: vec![compare_mod_revision(key.clone(), result, 0)],
@@ -361,7 +361,7 @@ impl LoadClient {
 
     async fn v2_put(&mut self, number: u64) -> Result<(), CallError> {
         let key = self.keys.name(number);
-        let value = self.values.make(number, &mut self.dice);
+        let value = self.values.make(number, &mut self.rng);
         self.http().await?.v2_put(&key, &value).await
     }
 
@@ -464,7 +464,7 @@ impl LoadClient {
     }
 
     fn put_request(&mut self, number: u64) -> PutRequest {
-        PutRequest { key: self.keys.key(number), value: self.values.make(number, &mut self.dice), ..Default::default() }
+        PutRequest { key: self.keys.key(number), value: self.values.make(number, &mut self.rng), ..Default::default() }
     }
 
     fn put_op(&mut self, number: u64) -> RequestOp {
@@ -478,7 +478,7 @@ impl LoadClient {
 
     fn random_number(&mut self) -> u64 {
         // The high half of the product is uniform up to a bias of `count` / 2^64.
-        let wide = u128::from(self.dice.next_u64()) * u128::from(self.keys.count);
+        let wide = u128::from(self.rng.next_u64()) * u128::from(self.keys.count);
         u64::try_from(wide >> 64).expect("the high half of a product of two u64")
     }
 }

@@ -8,7 +8,7 @@ use quorate_proto::etcdserverpb::{InternalRaftRequest, PutRequest, RangeRequest}
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::raftpb::{self, ConfChangeType};
 use quorate_raft::node::{Committed, Payload};
-use quorate_raft::wal::test_disk::{Dice, TestDisk, Torn};
+use quorate_raft::wal::test_disk::{Rng, TestDisk, Torn};
 use quorate_raft::wal::{Batch, Recovered, Wal, read_all};
 use quorate_runtime::clock::MonoTime;
 use quorate_store::{ApplyProgress, Command, Store};
@@ -254,7 +254,7 @@ fn a_founding_interrupted_by_a_crash_is_finished_by_the_next_start() {
         let disk = TestDisk::default();
         disk.fail_after(after);
         drop(boot_alone(&disk, &config(3)));
-        disk.crash(&mut Dice::new(after), Torn::Garbage);
+        disk.crash(&mut Rng::new(after), Torn::Garbage);
         refounded += u64::from(!data_dir::has_member(&disk.rt(), &config(3)).unwrap());
         let mut data = boot_alone(&disk, &config(3)).unwrap_or_else(|error| panic!("crash {after}: {error}"));
         let log = log(&disk);
@@ -274,7 +274,7 @@ fn a_join_interrupted_by_a_crash_is_finished_by_the_next_start_and_founds_nothin
         let disk = TestDisk::default();
         disk.fail_after(after);
         drop(boot_joiner(&disk));
-        disk.crash(&mut Dice::new(after), Torn::Garbage);
+        disk.crash(&mut Rng::new(after), Torn::Garbage);
         joined_again += u64::from(!data_dir::has_member(&disk.rt(), &config(3)).unwrap());
         let mut data = boot_joiner(&disk).unwrap_or_else(|error| panic!("crash {after}: {error}"));
         assert_eq!((data.id, data.cluster_id), (JOINER, ClusterId(0x2d02_5cca_6233_67cb)));
@@ -477,7 +477,7 @@ fn after_a_crash_of_a_forced_start_the_member_has_the_old_cluster_or_the_new_one
         let (disk, _) = survivor(7, 0);
         disk.fail_after(after);
         drop(boot_alone(&disk, &forced(3)));
-        disk.crash(&mut Dice::new(after), Torn::Garbage);
+        disk.crash(&mut Rng::new(after), Torn::Garbage);
         match boot_alone(&disk, &config(3)) {
             Ok(mut data) => {
                 run(&mut data);

@@ -22,9 +22,9 @@ const SECTOR_BYTES: usize = 512;
 
 /// A generator of random numbers from a seed (SplitMix64).
 #[derive(Clone, Debug)]
-pub struct Dice(u64);
+pub struct Rng(u64);
 
-impl Dice {
+impl Rng {
     /// Creates a generator. The same seed gives the same numbers.
     pub fn new(seed: u64) -> Self {
         Self(seed)
@@ -145,8 +145,8 @@ impl Inode {
         self.len_versions.clear();
     }
 
-    fn crash(&mut self, dice: &mut Dice, torn: Torn) {
-        let len = match dice.below(self.len_versions.len() + 1) {
+    fn crash(&mut self, rng: &mut Rng, torn: Torn) {
+        let len = match rng.below(self.len_versions.len() + 1) {
             0 => self.durable.len(),
             version => self.len_versions[version - 1],
         };
@@ -157,12 +157,12 @@ impl Inode {
             let place = &mut after[sector * SECTOR_BYTES..];
             let place_bytes = place.len().min(SECTOR_BYTES);
             let place = &mut place[..place_bytes];
-            match dice.below(versions.len() + 2) {
+            match rng.below(versions.len() + 2) {
                 0 => {}
                 1 => {
                     let written = place.get_mut(*first..).unwrap_or_default();
                     if torn == Torn::Garbage && written.iter().all(|byte| *byte == 0) {
-                        written.fill_with(|| dice.next_u64() as u8);
+                        written.fill_with(|| rng.next_u64() as u8);
                     }
                 }
                 version => place.copy_from_slice(&versions[version - 2][..place_bytes]),
@@ -272,16 +272,16 @@ impl TestDisk {
     }
 
     /// Starts the machine again, with what a power failure has left on the disk.
-    pub fn crash(&self, dice: &mut Dice, torn: Torn) {
+    pub fn crash(&self, rng: &mut Rng, torn: Torn) {
         let mut state = self.state();
         for (path, versions) in std::mem::take(&mut state.name_versions) {
-            match versions[dice.below(versions.len())] {
+            match versions[rng.below(versions.len())] {
                 Some(inode) => state.names.insert(path, inode),
                 None => state.names.remove(&path),
             };
         }
         for inode in state.inodes.values_mut() {
-            inode.crash(dice, torn);
+            inode.crash(rng, torn);
         }
         state.locks.clear();
         state.reports.clear();
@@ -546,8 +546,8 @@ impl Clock for TestDisk {
 
 impl Random for TestDisk {
     fn fill_random(&self, buffer: &mut [u8]) {
-        let mut dice = Dice::new(self.0.random.fetch_add(1, Ordering::Relaxed));
-        buffer.fill_with(|| dice.next_u64() as u8);
+        let mut rng = Rng::new(self.0.random.fetch_add(1, Ordering::Relaxed));
+        buffer.fill_with(|| rng.next_u64() as u8);
     }
 }
 

@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb::{AuthRoleAddRequest, RangeRequest};
 use quorate_types::Revision;
 
 use super::defragment::defragment;
-use super::disk::Dice;
+use super::disk::Rng;
 use super::large_rows::{compact, delete, object, put, random, uncached, values, verified};
 use super::{TestBench, entry};
 use crate::StoreOptions;
@@ -26,10 +26,10 @@ fn bases(bench: &TestBench) -> Vec<Option<RowRevision>> {
 
 #[test]
 fn only_a_range_that_fits_or_a_first_page_goes_to_the_cache() {
-    let (mut bench, dice) =
-        (TestBench::new(StoreOptions { cache_bytes: 4 << 20, ..StoreOptions::default() }), &mut Dice(1));
-    (0..10).for_each(|number| put(&mut bench, &format!("few/{number}"), random(dice, 2000)));
-    (0..4000).for_each(|number| put(&mut bench, &format!("many/{number}"), random(dice, 2000)));
+    let (mut bench, rng) =
+        (TestBench::new(StoreOptions { cache_bytes: 4 << 20, ..StoreOptions::default() }), &mut Rng(1));
+    (0..10).for_each(|number| put(&mut bench, &format!("few/{number}"), random(rng, 2000)));
+    (0..4000).for_each(|number| put(&mut bench, &format!("many/{number}"), random(rng, 2000)));
     bench.run_jobs().unwrap();
     let view = bench.store.reader().view();
     let first_page = RangeRequest { limit: 1, ..below("many") };
@@ -44,8 +44,8 @@ fn only_a_range_that_fits_or_a_first_page_goes_to_the_cache() {
 #[test]
 fn a_flush_and_a_hash_take_many_pages_in_each_call() {
     const PAGES: usize = 500;
-    let (mut bench, dice) = (TestBench::new(StoreOptions::default()), &mut Dice(1));
-    (0..4 * PAGES).for_each(|number| put(&mut bench, &format!("a/{number}"), random(dice, 1000)));
+    let (mut bench, rng) = (TestBench::new(StoreOptions::default()), &mut Rng(1));
+    (0..4 * PAGES).for_each(|number| put(&mut bench, &format!("a/{number}"), random(rng, 1000)));
     let [_, writes] = bench.disk.clone().calls_of(|| drop(bench.run_jobs().unwrap()));
     let bench = bench.reopen().unwrap();
     let [reads, _] = bench.disk.calls_of(|| _ = bench.store.reader().view().hash_kv(Revision(0)).unwrap());
@@ -65,10 +65,10 @@ fn a_failed_write_of_pages_is_not_taken_for_a_failed_sync() {
 
 #[test]
 fn a_list_has_its_rows_also_if_they_were_compressed_after_they_were_measured() {
-    let (mut bench, dice) = (uncached(), &mut Dice(1));
-    (0..10).for_each(|number| put(&mut bench, &format!("a/raw/{number}"), random(dice, 1000 + 500 * number)));
+    let (mut bench, rng) = (uncached(), &mut Rng(1));
+    (0..10).for_each(|number| put(&mut bench, &format!("a/raw/{number}"), random(rng, 1000 + 500 * number)));
     bench.run_jobs().unwrap();
-    (0..10).for_each(|number| put(&mut bench, &format!("a/similar/{number}"), object(dice, 4000)));
+    (0..10).for_each(|number| put(&mut bench, &format!("a/similar/{number}"), object(rng, 4000)));
     let view = bench.store.reader().view();
     let (expected, (_, mut list)) = (view.range(&below("a")).unwrap().kvs, view.list_range(&below("a")).unwrap());
     bench.run_jobs().unwrap();
@@ -78,9 +78,9 @@ fn a_list_has_its_rows_also_if_they_were_compressed_after_they_were_measured() {
 
 #[test]
 fn a_defragmentation_keeps_large_groups_unless_their_base_is_compacted() {
-    let (mut bench, dice) = (uncached(), &mut Dice(1));
+    let (mut bench, rng) = (uncached(), &mut Rng(1));
     for kind in ["kept", "repacked"] {
-        (0..30).for_each(|number| put(&mut bench, &format!("{kind}/{number}"), object(dice, 4000)));
+        (0..30).for_each(|number| put(&mut bench, &format!("{kind}/{number}"), object(rng, 4000)));
     }
     ["kept/7", "repacked/0"].into_iter().for_each(|key| delete(&mut bench, key));
     compact(&mut bench);
@@ -116,8 +116,8 @@ fn a_compaction_of_neighbours_pauses_less_than_one_of_scattered_or_large_rows() 
 
 #[test]
 fn scans_for_watchers_share_large_rows() {
-    let (mut bench, dice) = (TestBench::new(StoreOptions::default()), &mut Dice(1));
-    put(&mut bench, "a", random(dice, 5000));
+    let (mut bench, rng) = (TestBench::new(StoreOptions::default()), &mut Rng(1));
+    put(&mut bench, "a", random(rng, 5000));
     bench.run_jobs().unwrap();
     let view = bench.store.reader().view();
     let read =

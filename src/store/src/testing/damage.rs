@@ -8,7 +8,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_runtime::disk::Disk;
 use quorate_types::{LogIndex, Revision};
 
-use super::disk::{Dice, MemoryDisk};
+use super::disk::{MemoryDisk, Rng};
 use super::{FILE, TestBench, entry};
 use crate::{Finished, ReadError, Store, StoreError, StoreOptions};
 
@@ -84,12 +84,12 @@ fn a_flipped_bit_never_leads_to_wrong_data() {
         .filter(|(_, sector)| sector.iter().any(|byte| *byte != 0))
         .flat_map(|(sector, _)| sector * 512..(sector + 1) * 512)
         .collect();
-    let mut dice = Dice(11);
+    let mut rng = Rng(11);
     let (mut refused_open, mut refused_read, mut harmless) = (0, 0, 0);
     for _ in 0..1500 {
         disk.set_contents(Path::new(FILE), image.clone());
-        let offset = interesting[dice.below(interesting.len() as u64) as usize];
-        disk.flip(Path::new(FILE), offset, 1 << dice.below(8));
+        let offset = interesting[rng.below(interesting.len() as u64) as usize];
+        disk.flip(Path::new(FILE), offset, 1 << rng.below(8));
         match Store::open_on(&disk, Path::new(FILE), options.clone()) {
             Err(error) => {
                 assert!(error.to_string().starts_with(FILE), "{error}");
@@ -341,7 +341,7 @@ fn a_crash_while_creating_leaves_a_complete_file_or_none() {
             let whole = created.is_ok();
             disk.fail_after(0);
             drop(created);
-            disk.power_cycle(&mut Dice(seed));
+            disk.power_cycle(&mut Rng(seed));
             let exists = disk.exists(Path::new(FILE)).expect("power is back");
             assert!(exists || !whole, "created, and lost");
             seen[usize::from(exists)] = true;

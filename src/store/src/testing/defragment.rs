@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb::{CompactionRequest, LeaseGrantRequest, PutReque
 use quorate_runtime::disk::{Disk as _, OpenMode};
 use quorate_types::LeaseId;
 
-use super::disk::{Dice, MemoryDisk};
+use super::disk::{MemoryDisk, Rng};
 use super::{FILE, TestBench, entry};
 use crate::{Defragmented, Finished, Job, Store, StoreError, StoreOptions, View};
 
@@ -169,7 +169,7 @@ fn a_power_failure_at_any_point_leaves_one_complete_file() {
         let TestBench { disk, options, store, .. } = bench;
         disk.fail_after(0);
         drop(store);
-        disk.power_cycle(&mut Dice(operations));
+        disk.power_cycle(&mut Rng(operations));
         let store = Store::open_on(&disk, Path::new(FILE), options).expect("a crash damages nothing");
         let view = store.reader().view();
         assert_eq!(all(&view), expected, "after {operations} operations");

@@ -13,9 +13,9 @@ use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode};
 const SECTOR_BYTES: usize = 512;
 
 /// A random number generator with a seed.
-pub(super) struct Dice(pub(super) u64);
+pub(super) struct Rng(pub(super) u64);
 
-impl Dice {
+impl Rng {
     pub(super) fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.0;
@@ -107,8 +107,8 @@ impl MemoryDisk {
         self.world().operations_left = Some(operations);
     }
 
-    /// Applies a power failure and switches the power on again. `dice` decide which unsynced sectors and names survive.
-    pub(super) fn power_cycle(&self, dice: &mut Dice) {
+    /// Applies a power failure and switches the power on again. `rng` decides which unsynced sectors and names survive.
+    pub(super) fn power_cycle(&self, rng: &mut Rng) {
         let mut world = self.world();
         world.epoch += 1;
         world.operations_left = None;
@@ -116,12 +116,12 @@ impl MemoryDisk {
             let mut after = std::mem::take(&mut contents.synced);
             for change in contents.since_sync.drain(..) {
                 match change {
-                    UnsyncedChange::Length(len) if dice.below(2) == 0 => after.resize(len, 0),
+                    UnsyncedChange::Length(len) if rng.below(2) == 0 => after.resize(len, 0),
                     UnsyncedChange::Length(_) => {}
                     UnsyncedChange::Write { offset, data } => {
-                        let keep_of_8 = dice.below(9);
+                        let keep_of_8 = rng.below(9);
                         for (number, sector) in data.chunks(SECTOR_BYTES).enumerate() {
-                            if dice.below(8) < keep_of_8 {
+                            if rng.below(8) < keep_of_8 {
                                 write(&mut after, offset + number * SECTOR_BYTES, sector);
                             }
                         }
@@ -131,7 +131,7 @@ impl MemoryDisk {
             contents.synced.clone_from(&after);
             contents.live = after;
         }
-        if dice.below(2) == 0 {
+        if rng.below(2) == 0 {
             world.names = world.synced_names.clone();
         } else {
             world.synced_names = world.names.clone();

@@ -15,7 +15,7 @@ use quorate_runtime::disk::Disk as _;
 use quorate_types::lineage::Lineage;
 use quorate_types::{Error, Revision};
 
-use super::disk::{Dice, MemoryDisk};
+use super::disk::{MemoryDisk, Rng};
 use super::large_rows::{verified, with_large_rows};
 use super::snapshots::{filled, put_file, with_users};
 use super::v2::with_v2_keys;
@@ -145,7 +145,7 @@ fn large_rows_of_an_older_format_are_carried_over_whenever_the_power_fails() {
         let after_bytes = bench.store.file_bytes();
         let TestBench { disk, options, store, now } = bench;
         drop(store);
-        disk.power_cycle(&mut Dice(operations));
+        disk.power_cycle(&mut Rng(operations));
         let store = Store::open_on(&disk, Path::new(FILE), options.clone()).unwrap();
         let mut bench = TestBench { disk, options, store, now };
         assert_eq!(hash(&bench), 2_363_189_612, "after {operations} operations");

@@ -10,7 +10,7 @@ use quorate_proto::etcdserverpb::*;
 use quorate_runtime::clock::MonoTime;
 use quorate_types::{Error, LeaseId, LogIndex, Revision};
 
-use super::disk::Dice;
+use super::disk::Rng;
 use super::model::Model;
 use super::{FILE, TestBench, entry};
 use crate::{
@@ -375,7 +375,7 @@ impl ComparedStore {
         // The power goes now at the latest, so that closing the store writes nothing.
         disk.fail_after(0);
         drop(store);
-        disk.power_cycle(&mut Dice(seed));
+        disk.power_cycle(&mut Rng(seed));
         let store = Store::open_on(&disk, Path::new(FILE), options.clone()).expect("a crash damages nothing");
         self.recover(TestBench { disk, options, store, now });
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use quorate_proto::etcdserverpb::{CompactionRequest, DeleteRangeRequest, PutRequest, RangeRequest};
 use quorate_types::Revision;
 
-use super::disk::{Dice, MemoryDisk};
+use super::disk::{MemoryDisk, Rng};
 use super::snapshots::{bench_of, contents, exported, file_from, file_of, import};
 use super::{FILE, TestBench, entry};
 use crate::mvcc::encode::KeyValueRef;
@@ -14,15 +14,15 @@ use crate::mvcc::revision::RowRevision;
 use crate::verify::verify_on;
 use crate::{ReadError, Store, StoreOptions};
 
-pub(super) fn random(dice: &mut Dice, len: usize) -> Vec<u8> {
-    (0..len.div_ceil(8)).flat_map(|_| dice.next().to_le_bytes()).take(len).collect()
+pub(super) fn random(rng: &mut Rng, len: usize) -> Vec<u8> {
+    (0..len.div_ceil(8)).flat_map(|_| rng.next().to_le_bytes()).take(len).collect()
 }
 
 /// A value that can be compressed a little by itself, and much with another one of its kind.
-pub(super) fn object(dice: &mut Dice, len: usize) -> Vec<u8> {
-    let words = &mut Dice(1);
-    let mut value: Vec<u8> = (0..len / 16).flat_map(|_| random(&mut Dice(words.below(200)), 16)).collect();
-    value.extend(random(dice, len / 50));
+pub(super) fn object(rng: &mut Rng, len: usize) -> Vec<u8> {
+    let words = &mut Rng(1);
+    let mut value: Vec<u8> = (0..len / 16).flat_map(|_| random(&mut Rng(words.below(200)), 16)).collect();
+    value.extend(random(rng, len / 50));
     value
 }
 
@@ -65,15 +65,15 @@ pub(super) fn verified(bench: TestBench) -> TestBench {
 
 /// Rows of each form: plain, inline, with a base, in parts and in blocks. The first base is compacted.
 pub(super) fn with_large_rows() -> TestBench {
-    let (mut bench, dice) = (uncached(), &mut Dice(5));
+    let (mut bench, rng) = (uncached(), &mut Rng(5));
     for number in 0..20 {
-        put(&mut bench, &format!("/registry/pods/{}", number % 18), object(dice, 16_000));
+        put(&mut bench, &format!("/registry/pods/{}", number % 18), object(rng, 16_000));
     }
     for number in 0..2 {
-        put(&mut bench, &format!("/registry/nodes/{number}"), object(dice, 6000));
+        put(&mut bench, &format!("/registry/nodes/{number}"), object(rng, 6000));
     }
     for len in [10, 1500, 4000, 9000] {
-        put(&mut bench, &format!("/registry/secrets/{len}"), random(dice, len));
+        put(&mut bench, &format!("/registry/secrets/{len}"), random(rng, len));
     }
     compact(&mut bench);
     bench.run_jobs().unwrap();
@@ -87,8 +87,8 @@ fn space_per_byte(bench: &TestBench) -> f64 {
 
 #[test]
 fn similar_objects_take_a_tenth_of_their_size() {
-    let (mut bench, dice) = (uncached(), &mut Dice(1));
-    (0..300).for_each(|number| put(&mut bench, &format!("/registry/pods/{number}"), object(dice, 16_000)));
+    let (mut bench, rng) = (uncached(), &mut Rng(1));
+    (0..300).for_each(|number| put(&mut bench, &format!("/registry/pods/{number}"), object(rng, 16_000)));
     let pending = values(&bench.store).unwrap();
     bench.run_jobs().unwrap();
     assert!(space_per_byte(&bench) < 0.1, "{}", space_per_byte(&bench));
@@ -98,12 +98,12 @@ fn similar_objects_take_a_tenth_of_their_size() {
 #[test]
 fn a_compacted_value_does_not_stay_as_a_dictionary() {
     for len in [1200, 3000, 20_000] {
-        let (mut bench, dice) = (uncached(), &mut Dice(1));
+        let (mut bench, rng) = (uncached(), &mut Rng(1));
         // Only a row that can be compressed becomes a base.
-        let (head, own, shared) = ([random(dice, len), vec![1; len / 2]].concat(), random(dice, 64), random(dice, 64));
+        let (head, own, shared) = ([random(rng, len), vec![1; len / 2]].concat(), random(rng, 64), random(rng, 64));
         put(&mut bench, "/a/base", [&own[..], &head, &shared].concat());
-        put(&mut bench, "/a/twin", [&random(dice, 64)[..], &head, &shared].concat());
-        (0..20).for_each(|number| put(&mut bench, &format!("/a/{number}"), [&head[..], &random(dice, 64)].concat()));
+        put(&mut bench, "/a/twin", [&random(rng, 64)[..], &head, &shared].concat());
+        (0..20).for_each(|number| put(&mut bench, &format!("/a/{number}"), [&head[..], &random(rng, 64)].concat()));
         let mut left = values(&bench.store).unwrap();
         bench.run_jobs().unwrap();
         let (mut old_views, base) = (Vec::new(), RowRevision::new(2, 0));
@@ -129,13 +129,13 @@ fn a_compacted_value_does_not_stay_as_a_dictionary() {
 fn a_compacted_value_leaves_the_file() {
     let cases = [(10, false), (2000, false), (20_000, false), (10, true)];
     for ((len, restarts), has_holes) in cases.into_iter().flat_map(|case| [(case, true), (case, false)]) {
-        let (mut bench, dice) = (uncached(), &mut Dice(1));
+        let (mut bench, rng) = (uncached(), &mut Rng(1));
         if !has_holes {
             bench.disk.lack_holes();
         }
-        let (head, secret) = ([random(dice, len), vec![1; len / 2]].concat(), random(dice, 64));
+        let (head, secret) = ([random(rng, len), vec![1; len / 2]].concat(), random(rng, 64));
         put(&mut bench, "/a/secret", [&secret[..], &head].concat());
-        (0..3).for_each(|number| put(&mut bench, &format!("/a/{number}"), [&head[..], &random(dice, 64)].concat()));
+        (0..3).for_each(|number| put(&mut bench, &format!("/a/{number}"), [&head[..], &random(rng, 64)].concat()));
         bench.run_jobs().unwrap();
         let has_it = |bench: &TestBench| bench.disk.contents(Path::new(FILE)).windows(64).any(|bytes| bytes == secret);
         assert!(has_it(&bench), "{len}");
@@ -162,17 +162,17 @@ fn a_compacted_value_leaves_the_file() {
 
 #[test]
 fn an_urgent_trim_waits_for_no_read_and_spares_its_pages() {
-    let (mut bench, dice) = (uncached(), &mut Dice(1));
-    let secret = random(dice, 64);
+    let (mut bench, rng) = (uncached(), &mut Rng(1));
+    let secret = random(rng, 64);
     let has_it = |bench: &TestBench| bench.disk.contents(Path::new(FILE)).windows(64).any(|bytes| bytes == secret);
-    put(&mut bench, "/secret", [&secret[..], &random(dice, 20_000)].concat());
-    (0..40).for_each(|number| put(&mut bench, &format!("/a/{number}"), random(dice, 5000)));
+    put(&mut bench, "/secret", [&secret[..], &random(rng, 20_000)].concat());
+    (0..40).for_each(|number| put(&mut bench, &format!("/a/{number}"), random(rng, 5000)));
     bench.run_jobs().unwrap();
     let mut view = bench.store.reader().view();
     delete(&mut bench, "/secret");
     // Each read begins before the last one ends.
     for round in 0..3 {
-        (0..40).for_each(|number| put(&mut bench, &format!("/a/{number}"), random(dice, 5000)));
+        (0..40).for_each(|number| put(&mut bench, &format!("/a/{number}"), random(rng, 5000)));
         compact(&mut bench);
         bench.run_jobs().unwrap();
         view = if round < 2 { bench.store.reader().view() } else { view };
@@ -189,11 +189,11 @@ fn an_urgent_trim_waits_for_no_read_and_spares_its_pages() {
 
 /// A store with rows of each form, followers of living and of compacted bases, and pending rows; and its packed snapshot.
 fn packed_snapshot() -> (TestBench, Vec<u8>) {
-    let (mut bench, dice) = (with_large_rows(), &mut Dice(7));
-    (0..150).for_each(|number| put(&mut bench, &format!("/registry/jobs/{number}"), object(dice, 16_000)));
+    let (mut bench, rng) = (with_large_rows(), &mut Rng(7));
+    (0..150).for_each(|number| put(&mut bench, &format!("/registry/jobs/{number}"), object(rng, 16_000)));
     delete(&mut bench, "/registry/jobs/3");
     bench.run_jobs().unwrap();
-    put(&mut bench, "/registry/jobs/pending", object(dice, 16_000));
+    put(&mut bench, "/registry/jobs/pending", object(rng, 16_000));
     let view = bench.store.reader().view();
     let file = file_from(view.snapshot_source().export_packed().unwrap(), &view);
     (bench, file)
@@ -237,8 +237,8 @@ fn a_packed_snapshot_whose_rows_do_not_fit_together_is_refused() {
 #[test]
 fn space_comes_back_when_every_second_key_is_compacted() {
     for len in [300, 900, 1100, 2100, 5000, 17_000, 100_000] {
-        let (mut bench, dice, count) = (uncached(), &mut Dice(1), (4_000_000 / len).min(4000));
-        (0..count).for_each(|number| put(&mut bench, &format!("{number:04}"), random(dice, len)));
+        let (mut bench, rng, count) = (uncached(), &mut Rng(1), (4_000_000 / len).min(4000));
+        (0..count).for_each(|number| put(&mut bench, &format!("{number:04}"), random(rng, len)));
         bench.run_jobs().unwrap();
         assert!(space_per_byte(&bench) < 1.3, "{len} bytes, at first: {}", space_per_byte(&bench));
         (0..count).step_by(2).for_each(|number| delete(&mut bench, &format!("{number:04}")));
@@ -253,8 +253,8 @@ fn space_comes_back_when_every_second_key_is_compacted() {
 
 #[test]
 fn an_old_view_keeps_its_rows_and_delays_the_trim() {
-    let (mut bench, dice) = (uncached(), &mut Dice(1));
-    (0..50).for_each(|number| put(&mut bench, &format!("{number}"), random(dice, 17_000)));
+    let (mut bench, rng) = (uncached(), &mut Rng(1));
+    (0..50).for_each(|number| put(&mut bench, &format!("{number}"), random(rng, 17_000)));
     bench.run_jobs().unwrap();
     let old = bench.store.reader().view();
     let hash = old.hash_kv(Revision(0)).unwrap().hash;
@@ -269,10 +269,10 @@ fn an_old_view_keeps_its_rows_and_delays_the_trim() {
 
 #[test]
 fn pages_that_an_old_view_has_kept_come_back_without_a_compaction() {
-    let (mut bench, dice) = (uncached(), &mut Dice(1));
+    let (mut bench, rng) = (uncached(), &mut Rng(1));
     let old = bench.store.reader().view();
     for _ in 0..300 {
-        put(&mut bench, "key", random(dice, 10));
+        put(&mut bench, "key", random(rng, 10));
         bench.run_jobs().unwrap();
     }
     assert!(bench.store.file_bytes() > 2_000_000, "{}", bench.store.file_bytes());
@@ -285,24 +285,24 @@ fn pages_that_an_old_view_has_kept_come_back_without_a_compaction() {
 #[test]
 fn no_power_failure_and_no_trim_loses_a_flushed_row() {
     for seed in 0..12 {
-        let (mut bench, dice) = (uncached(), &mut Dice(seed));
+        let (mut bench, rng) = (uncached(), &mut Rng(seed));
         let mut at_index = BTreeMap::from([(0, BTreeMap::new())]);
         for _ in 0..4 {
-            bench.disk.fail_after(200 + dice.below(1500));
+            bench.disk.fail_after(200 + rng.below(1500));
             'powered: loop {
                 let mut now = at_index[&bench.store.applied().0.0].clone();
-                let (key, len) = (format!("/a/{}/{}", dice.below(2), dice.below(12)), 100 << dice.below(9));
-                match dice.below(12) {
+                let (key, len) = (format!("/a/{}/{}", rng.below(2), rng.below(12)), 100 << rng.below(9));
+                match rng.below(12) {
                     0 => compact(&mut bench),
                     1..4 => (delete(&mut bench, &key), now.remove(&key)).0,
                     _ => {
-                        let value = if key.starts_with("/a/0") { random(dice, len) } else { object(dice, len) };
+                        let value = if key.starts_with("/a/0") { random(rng, len) } else { object(rng, len) };
                         now.insert(key.clone(), value.clone());
                         put(&mut bench, &key, value);
                     }
                 }
                 at_index.insert(bench.store.applied().0.0, now);
-                for _ in 0..dice.below(8).saturating_sub(4) * 3 {
+                for _ in 0..rng.below(8).saturating_sub(4) * 3 {
                     let Some(at) = bench.store.next_job_at() else { break };
                     bench.now = bench.now.max(at);
                     let Some(job) = bench.store.take_job(bench.now) else { continue };
@@ -313,7 +313,7 @@ fn no_power_failure_and_no_trim_loses_a_flushed_row() {
             }
             let (durable, TestBench { disk, options, store, now }) = (bench.store.durable_index(), bench);
             drop(store);
-            disk.power_cycle(dice);
+            disk.power_cycle(rng);
             let store = Store::open_on(&disk, Path::new(FILE), options.clone()).unwrap();
             bench = verified(TestBench { disk, options, store, now });
             assert!(bench.store.applied().0 >= durable, "seed {seed}");
@@ -324,7 +324,7 @@ fn no_power_failure_and_no_trim_loses_a_flushed_row() {
 
 #[test]
 fn damage_in_a_block_is_reported_with_its_offset() {
-    let (mut bench, value) = (uncached(), random(&mut Dice(1), 17_000));
+    let (mut bench, value) = (uncached(), random(&mut Rng(1), 17_000));
     put(&mut bench, "key", value.clone());
     bench.run_jobs().unwrap();
     let image = bench.disk.contents(Path::new(FILE));
@@ -352,11 +352,11 @@ fn a_flipped_bit_in_a_packed_row_never_leads_to_wrong_data() {
     let truth = values(&bench.store).unwrap();
     let TestBench { disk, options, store, .. } = bench;
     drop(store);
-    let (image, dice, mut refused) = (disk.contents(Path::new(FILE)), &mut Dice(3), 0);
+    let (image, rng, mut refused) = (disk.contents(Path::new(FILE)), &mut Rng(3), 0);
     let used: Vec<usize> = (0..image.len()).filter(|at| image[*at] != 0).collect();
     for _ in 0..300 {
         disk.set_contents(Path::new(FILE), image.clone());
-        disk.flip(Path::new(FILE), used[dice.below(used.len() as u64) as usize], 1 << dice.below(8));
+        disk.flip(Path::new(FILE), used[rng.below(used.len() as u64) as usize], 1 << rng.below(8));
         match Store::open_on(&disk, Path::new(FILE), options.clone()).map(|store| values(&store)) {
             Ok(Ok(found)) => assert!(found == truth),
             _ => refused += 1,

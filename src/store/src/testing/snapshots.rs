@@ -19,7 +19,7 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime::disk::{Disk, OpenMode};
 use quorate_types::{Error, LogIndex, Revision, Term};
 
-use super::disk::{Dice, MemoryDisk};
+use super::disk::{MemoryDisk, Rng};
 use super::histories::request;
 use super::{FILE, TestBench, entry};
 use crate::snapshot::import_on;
@@ -703,7 +703,7 @@ fn a_crash_while_importing_leaves_a_complete_database_or_none() {
         disk.fail_after(operations);
         let imported = import_on(&disk, Path::new(SNAPSHOT), Path::new(COPY), None, &options());
         disk.fail_after(0);
-        disk.power_cycle(&mut Dice(operations));
+        disk.power_cycle(&mut Rng(operations));
         let exists = disk.exists(Path::new(COPY)).expect("power is back");
         match &imported {
             Ok(_) => assert!(exists, "imported, and lost"),

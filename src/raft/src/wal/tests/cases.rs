@@ -4,7 +4,7 @@ use quorate_proto::raftpb;
 use quorate_types::LogIndex;
 
 use super::super::record::OVERHEAD_BYTES_MAX;
-use super::super::test_disk::{Dice, TestDisk, Torn};
+use super::super::test_disk::{Rng, TestDisk, Torn};
 use super::super::{WriteCost, newest_snapshot, read_all};
 use super::*;
 
@@ -68,7 +68,7 @@ fn the_first_segment_gets_its_zeros_as_it_is_used() {
     };
     assert_eq!([1..=1, 2..=100, 101..=10_000, 10_001..=10_001].map(&mut changes_of), [3, 2, 3, 2]);
     drop(wal);
-    disk.crash(&mut Dice::new(1), Torn::Garbage);
+    disk.crash(&mut Rng::new(1), Torn::Garbage);
     assert_eq!(indices(&open(&disk, options).unwrap().1), Vec::from_iter(1..=10_001));
 }
 
@@ -249,7 +249,7 @@ fn after_a_failed_change_every_call_fails_with_the_first_error() {
         let batch = Batch { hard_state: Some(hard_state(1, 1, 0)), entries: vec![entry(1, 1, "x")], sync: true };
         let first = wal.append(&batch).unwrap_err().to_string();
         assert!(first.contains(["append to", "sync"][changes as usize]), "{first}");
-        disk.crash(&mut Dice::new(1), Torn::OldOrNew);
+        disk.crash(&mut Rng::new(1), Torn::OldOrNew);
         let changes = disk.changes();
         assert_eq!(wal.append(&Batch::default()).unwrap_err().to_string(), first);
         assert_eq!(wal.record_snapshot(snapshot_record(1, 1)).unwrap_err().to_string(), first);
@@ -571,7 +571,7 @@ fn a_log_created_with_a_batch_never_exists_without_it() {
         let disk = TestDisk::default();
         disk.fail_after(after);
         let created = make(&disk).map(drop);
-        disk.crash(&mut Dice::new(after), Torn::Garbage);
+        disk.crash(&mut Rng::new(after), Torn::Garbage);
         if matches!(read_all(&disk.rt(), dir()), Err(WalError::NotFound { .. })) {
             let error = created.expect_err("a log that was made is gone").to_string();
             assert!(error.contains("the simulated machine is down"), "{error}");

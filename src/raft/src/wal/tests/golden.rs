@@ -9,7 +9,7 @@ use goldenscript::{Command, Context};
 use quorate_types::{LogIndex, Term};
 
 use super::super::read_all;
-use super::super::test_disk::{Dice, TestDisk, Torn};
+use super::super::test_disk::{Rng, TestDisk, Torn};
 use super::*;
 
 /// The state of one script: a disk with one log.
@@ -83,7 +83,7 @@ impl goldenscript::Runner for Script {
             "crash" => {
                 self.wal = None;
                 let seed = args.next_pos().ok_or("crash needs a seed")?.parse()?;
-                self.disk.crash(&mut Dice::new(seed), Torn::OldOrNew);
+                self.disk.crash(&mut Rng::new(seed), Torn::OldOrNew);
             }
             // flip FILE BYTE BIT
             "flip" => {

@@ -8,7 +8,7 @@ use std::fmt;
 use proptest::prelude::*;
 use quorate_types::LogIndex;
 
-use super::super::test_disk::{Dice, TestDisk, Torn};
+use super::super::test_disk::{Rng, TestDisk, Torn};
 use super::super::{newest_snapshot, read_all};
 use super::*;
 
@@ -110,7 +110,7 @@ struct TestedLog {
     possible: Vec<ExpectedLog>,
     snapshots: Vec<SnapshotPosition>,
     options: WalOptions,
-    dice: Dice,
+    rng: Rng,
     torn: Torn,
     committed: u64,
 }
@@ -126,7 +126,7 @@ impl TestedLog {
             possible: vec![ExpectedLog::default()],
             snapshots: vec![SnapshotPosition::START],
             options,
-            dice: Dice::new(seed),
+            rng: Rng::new(seed),
             torn,
             committed: 0,
         }
@@ -146,17 +146,17 @@ impl TestedLog {
             with_state = true;
         }
         let first = self.now.last() - rewind + 1;
-        let dice = &mut self.dice;
+        let rng = &mut self.rng;
         let entries: Vec<_> = (first..)
             .zip(sizes)
             .map(|(index, size)| {
                 // Some entries are all zeros, because a sector of them looks like one that was lost.
-                let zeros = dice.below(4) == 0;
-                let data: Vec<u8> = (0..*size).map(|_| if zeros { 0 } else { dice.next_u64() as u8 }).collect();
+                let zeros = rng.below(4) == 0;
+                let data: Vec<u8> = (0..*size).map(|_| if zeros { 0 } else { rng.next_u64() as u8 }).collect();
                 entry(index, term, data)
             })
             .collect();
-        let hard_state = with_state.then(|| hard_state(term, dice.next_u64() % 3, first - 1));
+        let hard_state = with_state.then(|| hard_state(term, rng.next_u64() % 3, first - 1));
         Batch { hard_state, entries, sync }
     }
 
@@ -252,10 +252,10 @@ impl TestedLog {
     fn crash(&mut self) {
         loop {
             self.wal = None;
-            self.disk.crash(&mut self.dice, self.torn);
+            self.disk.crash(&mut self.rng, self.torn);
             // A crash can also interrupt recovery.
-            if self.dice.below(3) == 0 {
-                let changes = self.dice.below(6) as u64;
+            if self.rng.below(3) == 0 {
+                let changes = self.rng.below(6) as u64;
                 self.disk.fail_after(changes);
             }
             match self.recover() {
@@ -309,10 +309,10 @@ proptest! {
         let end = world.wal.as_ref().unwrap().end();
         let segments: Vec<_> =
             world.disk.paths().into_iter().filter(|path| path.extension().is_some_and(|ext| ext == "wal")).collect();
-        let rotten = &segments[world.dice.below(segments.len())];
+        let rotten = &segments[world.rng.below(segments.len())];
         let is_tail = rotten == segments.last().unwrap();
         let bytes = if is_tail { end.offset_bytes as usize } else { world.disk.contents(rotten).unwrap().len() };
-        let byte = world.dice.below(bytes);
+        let byte = world.rng.below(bytes);
         world.disk.flip_bit(rotten, byte, (seed % 8) as u32);
         for action in after.iter().filter(runnable) {
             world.run(action).unwrap();

@@ -1,17 +1,17 @@
 //! Random numbers that follow from the seed, with an independent stream for each purpose. So one more draw in one place
 //! does not change any other decision of the run. The plan, the faults, the clients and the parts of the world each
-//! have streams of their own; most get them from `World::dice`.
+//! have streams of their own; most get them from `World::rng`.
 
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{Rng, SeedableRng};
+use rand_chacha::rand_core::{Rng as _, SeedableRng};
 
 /// A stream of random numbers.
 #[derive(Clone, Debug)]
-pub struct Dice {
+pub struct Rng {
     generator: ChaCha8Rng,
 }
 
-impl Dice {
+impl Rng {
     /// The stream named `stream` of a seed.
     pub fn new(seed: u64, stream: &str) -> Self {
         let mut key = [0; 32];
@@ -29,8 +29,8 @@ impl Dice {
     }
 
     /// A new stream that depends on this one and on a name.
-    pub(crate) fn fork(&mut self, stream: &str) -> Dice {
-        Dice::new(self.bits(), stream)
+    pub(crate) fn fork(&mut self, stream: &str) -> Rng {
+        Rng::new(self.bits(), stream)
     }
 
     /// 64 random bits.
@@ -96,10 +96,10 @@ pub struct Latency {
 
 impl Latency {
     /// Draws one duration.
-    pub fn draw(&self, dice: &mut Dice) -> u64 {
-        let mut total_ns = self.base_ns + dice.below(self.spread_ns + 1);
-        if dice.per_million(self.tail_per_million) {
-            total_ns += dice.below(self.tail_ns + 1);
+    pub fn draw(&self, rng: &mut Rng) -> u64 {
+        let mut total_ns = self.base_ns + rng.below(self.spread_ns + 1);
+        if rng.per_million(self.tail_per_million) {
+            total_ns += rng.below(self.tail_ns + 1);
         }
         total_ns
     }
@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn streams_are_stable_and_independent() {
-        let draw = |seed, name| Dice::new(seed, name).bits();
+        let draw = |seed, name| Rng::new(seed, name).bits();
         assert_eq!(draw(1, "net"), draw(1, "net"));
         assert_ne!(draw(1, "net"), draw(2, "net"));
         assert_ne!(draw(1, "net"), draw(1, "disk"));
@@ -119,15 +119,15 @@ mod tests {
 
     #[test]
     fn draws_stay_in_their_ranges() {
-        let mut dice = Dice::new(7, "ranges");
+        let mut rng = Rng::new(7, "ranges");
         let mut seen_small = false;
         for _ in 0..1000 {
-            assert!((3..=9).contains(&dice.between(3, 9)));
-            let drawn = dice.magnitude(5, 100_000);
+            assert!((3..=9).contains(&rng.between(3, 9)));
+            let drawn = rng.magnitude(5, 100_000);
             assert!((5..=100_000).contains(&drawn));
             seen_small |= drawn < 50;
         }
         assert!(seen_small, "magnitudes are drawn, not values");
-        assert!(!dice.percent(0) && dice.percent(100));
+        assert!(!rng.percent(0) && rng.percent(100));
     }
 }
