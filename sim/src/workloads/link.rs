@@ -32,7 +32,7 @@ use crate::workloads::connection::{Connection, SharedToken};
 use crate::workloads::{operate, users};
 use crate::world::clock;
 use crate::world::cluster::{Depth, MemberMachine, MemberServices};
-use crate::world::line::Place;
+use crate::world::line::PendingCall;
 use crate::world::net::{MachineId, SimNet};
 
 /// The error of a range stream that was refused as compacted after its first piece.
@@ -283,12 +283,12 @@ impl DirectLink {
         };
         let handling = move |api| -> BoxFuture<'static, _> {
             Box::pin(async move {
-                let place = kind.map(|kind| line.enter(net, to, from, kind));
+                let pending = kind.map(|kind| line.enter(net, to, from, kind));
                 let response = match limit {
                     Some(limit) => clock::by(clock::now().plus(limit), handle(api, request)).await,
                     None => Some(handle(api, request).await),
                 };
-                place.filter(|_| matches!(response, Some(Ok(_)))).into_iter().for_each(Place::served);
+                pending.filter(|_| matches!(response, Some(Ok(_)))).into_iter().for_each(PendingCall::served);
                 response.unwrap_or_else(|| Err(Status::deadline_exceeded("context deadline exceeded")))
             })
         };

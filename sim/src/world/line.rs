@@ -20,7 +20,7 @@ const STARVES_AFTER: (Duration, usize) = (Duration::from_secs(2), 10);
 pub struct Line(Mutex<Vec<(&'static str, SimTime)>>);
 
 /// A call in a process. It is judged when it is dropped.
-pub struct Place {
+pub struct PendingCall {
     line: Arc<Line>,
     net: Arc<SimNet>,
     machine: Arc<MemberMachine>,
@@ -45,20 +45,20 @@ impl Line {
         machine: Arc<MemberMachine>,
         caller: MachineId,
         kind: &'static str,
-    ) -> Place {
+    ) -> PendingCall {
         let (came, led_in, served_before) = (clock::now(), leads_in(&machine), lock(&self.0).len());
-        Place { line: self, net, machine, caller, kind, came, led_in, served_before }
+        PendingCall { line: self, net, machine, caller, kind, came, led_in, served_before }
     }
 }
 
-impl Place {
+impl PendingCall {
     /// The call has its response.
     pub fn served(self) {
         lock(&self.line.0).push((self.kind, self.came));
     }
 }
 
-impl Drop for Place {
+impl Drop for PendingCall {
     fn drop(&mut self) {
         let Self { caller, kind, came, .. } = *self;
         let served = lock(&self.line.0);

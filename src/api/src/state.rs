@@ -149,9 +149,9 @@ pub struct ApiState {
     pub(crate) elements_max: usize,
     pub(crate) has_gateway: bool,
     /// Limits the calls over JSON that are in flight.
-    pub(crate) gateway_places: Arc<Semaphore>,
+    pub(crate) gateway_permits: Arc<Semaphore>,
     /// Limits the keys of locks and elections that other members are being asked to delete.
-    pub(crate) leave_places: Semaphore,
+    pub(crate) leave_permits: Semaphore,
     pub(crate) has_v2: bool,
     pub(crate) v2_allows_anonymous: bool,
     /// The id of the cluster, as the header value for responses of the v2 API.
@@ -216,8 +216,8 @@ impl Api {
             watch_progress_interval: options.watch_progress_interval,
             message_bytes_max,
             has_gateway: options.has_gateway,
-            gateway_places: Arc::new(Semaphore::new(options.gateway_streams_max as usize)),
-            leave_places: Semaphore::new(LEAVES_AT_ONCE),
+            gateway_permits: Arc::new(Semaphore::new(options.gateway_streams_max as usize)),
+            leave_permits: Semaphore::new(LEAVES_AT_ONCE),
             has_v2: options.has_v2,
             v2_allows_anonymous: options.v2_allows_anonymous,
             v2_directories_made: AtomicBool::default(),

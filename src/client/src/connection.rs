@@ -28,7 +28,7 @@ use quorate_runtime::sync::watch;
 use quorate_runtime::{BoxFuture, Rt};
 use tonic::Status;
 
-use crate::endpoint::{Endpoint, Place};
+use crate::endpoint::{Endpoint, ServerAddress};
 use crate::late_end::{LateEnd, LateEnds};
 use crate::login::TOKEN;
 
@@ -173,11 +173,11 @@ impl Connection {
 
     /// Makes calls name the server as `endpoint` does, and not by its address. Proxies route by that name.
     pub fn named(mut self, endpoint: &Endpoint) -> Self {
-        self.name = match &endpoint.place {
-            Place::Tcp(host, port) if !host.contains(':') => format!("{host}:{port}").try_into().ok(),
-            Place::Tcp(..) => None,
+        self.name = match &endpoint.address {
+            ServerAddress::Tcp(host, port) if !host.contains(':') => format!("{host}:{port}").try_into().ok(),
+            ServerAddress::Tcp(..) => None,
             // As in etcd's client, if that is a valid name.
-            Place::Unix(path) => path.file_name().and_then(|name| name.to_str()?.parse().ok()),
+            ServerAddress::Unix(path) => path.file_name().and_then(|name| name.to_str()?.parse().ok()),
         };
         self
     }

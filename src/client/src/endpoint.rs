@@ -9,14 +9,14 @@ use quorate_runtime::net::{Address, BoxStream, TlsClient};
 
 /// Where a server listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum ServerAddress {
     /// A host name or an IP address, and a port.
     Tcp(String, u16),
     /// The path of a unix socket.
     Unix(PathBuf),
 }
 
-impl Place {
+impl ServerAddress {
     /// Opens a stream to the first address of the host that accepts a connection. `tls` is a TLS client and a server
     /// name. If it is given, the stream uses TLS, and the server's certificate must be valid for that name.
     pub async fn open(
@@ -25,8 +25,8 @@ impl Place {
         tls: Option<(&dyn TlsClient, String)>,
     ) -> Result<(BoxStream, Address), DialError> {
         let (stream, address) = match self {
-            Place::Tcp(host, port) => dial(rt, host, *port).await?,
-            Place::Unix(path) => {
+            ServerAddress::Tcp(host, port) => dial(rt, host, *port).await?,
+            ServerAddress::Unix(path) => {
                 let address = Address::Unix(path.clone());
                 let connected = rt.connect(address.clone()).await;
                 (connected.map_err(|source| DialError::Connect(address.clone(), source))?, address)
@@ -56,7 +56,7 @@ pub struct Endpoint {
     /// The text that the user has written.
     pub text: String,
     /// Where the server listens.
-    pub place: Place,
+    pub address: ServerAddress,
     /// Whether the server uses TLS.
     pub secure: Secure,
 }
@@ -77,10 +77,10 @@ impl Endpoint {
             "http" => Secure::Never,
             _ => Secure::IfSet,
         };
-        let place = match scheme.as_str() {
+        let address = match scheme.as_str() {
             // As in Go, `@name` is an abstract socket.
             "unix" | "unixs" => {
-                Place::Unix(rest.strip_prefix('@').map_or(rest.into(), |name| format!("\0{name}").into()))
+                ServerAddress::Unix(rest.strip_prefix('@').map_or(rest.into(), |name| format!("\0{name}").into()))
             }
             _ => {
                 let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
@@ -93,23 +93,23 @@ impl Endpoint {
                     host if !scheme.is_empty() => host.replace("%25", "%"),
                     host => host.to_owned(),
                 };
-                Place::Tcp(host, port)
+                ServerAddress::Tcp(host, port)
             }
         };
-        Ok(Self { text: text.to_owned(), place, secure })
+        Ok(Self { text: text.to_owned(), address, secure })
     }
 
-    /// Opens a stream to the endpoint, as [`Place::open`] does.
+    /// Opens a stream to the endpoint, as [`ServerAddress::open`] does.
     pub async fn open(&self, rt: &Rt, tls: Option<(&dyn TlsClient, String)>) -> io::Result<(BoxStream, Address)> {
-        self.place.open(rt, tls).await.map_err(io::Error::from)
+        self.address.open(rt, tls).await.map_err(io::Error::from)
     }
 
     /// The name for which the server's certificate must be valid.
     pub fn host(&self) -> String {
-        match &self.place {
-            Place::Tcp(host, _) => host.clone(),
+        match &self.address {
+            ServerAddress::Tcp(host, _) => host.clone(),
             // As in etcd, a socket called `localhost:2379` has the certificate of `localhost`.
-            Place::Unix(path) => {
+            ServerAddress::Unix(path) => {
                 let name = path.file_name().unwrap_or_default().to_string_lossy();
                 name.split(':').next().unwrap_or_default().to_owned()
             }
@@ -123,20 +123,20 @@ mod tests {
 
     #[test]
     fn endpoints_may_have_a_scheme() {
-        let tcp = |host: &str, port| Place::Tcp(host.into(), port);
-        for (text, place, secure) in [
+        let tcp = |host: &str, port| ServerAddress::Tcp(host.into(), port);
+        for (text, address, secure) in [
             ("127.0.0.1:2379", tcp("127.0.0.1", 2379), Secure::IfSet),
             ("http://etcd-1:2379", tcp("etcd-1", 2379), Secure::Never),
             ("https://[::1]:2379/", tcp("::1", 2379), Secure::Always),
-            ("unix:///run/etcd.sock", Place::Unix("/run/etcd.sock".into()), Secure::IfSet),
-            ("unixs:etcd.sock", Place::Unix("etcd.sock".into()), Secure::Always),
+            ("unix:///run/etcd.sock", ServerAddress::Unix("/run/etcd.sock".into()), Secure::IfSet),
+            ("unixs:etcd.sock", ServerAddress::Unix("etcd.sock".into()), Secure::Always),
             (":2379", tcp("localhost", 2379), Secure::IfSet),
             ("HTTPS://ann:a@host:1?x=a:b", tcp("host", 1), Secure::Always),
             ("http://[fe80::1%25eth0]:1#x", tcp("fe80::1%eth0", 1), Secure::Never),
-            ("unix:@etcd", Place::Unix("\0etcd".into()), Secure::IfSet),
+            ("unix:@etcd", ServerAddress::Unix("\0etcd".into()), Secure::IfSet),
         ] {
             let endpoint = Endpoint::parse(text).unwrap();
-            assert_eq!((endpoint.place, endpoint.secure), (place, secure), "{text}");
+            assert_eq!((endpoint.address, endpoint.secure), (address, secure), "{text}");
         }
         assert_eq!(Endpoint::parse("unixs://localhost:2379").unwrap().host(), "localhost");
         for (text, why) in

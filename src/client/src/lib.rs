@@ -26,6 +26,6 @@ pub mod reclaim;
 mod watch;
 
 pub use connection::{ConnectError, Connection, Pings, ResponseBody};
-pub use endpoint::{Endpoint, Place, Secure};
+pub use endpoint::{Endpoint, Secure, ServerAddress};
 pub use keep_alive::KeepAliveStream;
 pub use watch::WatchStream;

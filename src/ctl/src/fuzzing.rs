@@ -66,7 +66,7 @@ pub fn page_of_a_member(response: &[u8]) {
 /// Reads an endpoint of the v2 API.
 pub fn v2_endpoint(text: &str) {
     if let Ok(url) = ServerUrl::parse(text) {
-        let _ = (url.host(), url.place(), url.to_string(), url.target(b"/key", &[]));
+        let _ = (url.host(), url.address(), url.to_string(), url.target(b"/key", &[]));
     }
     let _ = ServerUrl::parse("host").map(|url| url.target(text.as_bytes(), &[]));
 }

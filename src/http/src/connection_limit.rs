@@ -17,7 +17,7 @@ use crate::write_through::write_through;
 /// A number of connections that several listeners share.
 #[derive(Clone, Debug)]
 pub struct ConnectionLimit {
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
     connections_max: usize,
 }
 
@@ -25,7 +25,7 @@ impl ConnectionLimit {
     /// A limit of `connections_max` open connections.
     pub fn new(connections_max: usize) -> Self {
         let connections_max = connections_max.min(Semaphore::MAX_PERMITS);
-        Self { places: Arc::new(Semaphore::new(connections_max)), connections_max }
+        Self { permits: Arc::new(Semaphore::new(connections_max)), connections_max }
     }
 
     /// The limits for the clients, the peers and the metrics of a member that has `free` descriptors.
@@ -51,15 +51,15 @@ fn shares(free: usize) -> [usize; 3] {
 struct LimitedListener {
     inner: Box<dyn Listener>,
     limit: ConnectionLimit,
-    /// True from a warning until a tenth of the places is free again.
+    /// True from a warning until a tenth of the permits is free again.
     has_warned: bool,
 }
 
 impl Listener for LimitedListener {
     fn accept(&mut self) -> BoxFuture<'_, io::Result<Box<dyn Incoming>>> {
         Box::pin(async move {
-            let ConnectionLimit { places, connections_max } = &self.limit;
-            let free = places.available_permits();
+            let ConnectionLimit { permits, connections_max } = &self.limit;
+            let free = permits.available_permits();
             if free == 0 && !self.has_warned {
                 tracing::warn!(
                     address = %self.inner.local_address(),
@@ -68,8 +68,8 @@ impl Listener for LimitedListener {
                 );
             }
             self.has_warned = free == 0 || (self.has_warned && free <= connections_max / 10);
-            let place = Arc::clone(places).acquire_owned().await.map_err(io::Error::other)?;
-            Ok(Box::new(Placed { inner: self.inner.accept().await?, place }) as Box<dyn Incoming>)
+            let permit = Arc::clone(permits).acquire_owned().await.map_err(io::Error::other)?;
+            Ok(Box::new(WithPermit { inner: self.inner.accept().await?, permit }) as Box<dyn Incoming>)
         })
     }
 
@@ -78,13 +78,13 @@ impl Listener for LimitedListener {
     }
 }
 
-/// A connection with its place.
-struct Placed<T> {
+/// A connection with its permit.
+struct WithPermit<T> {
     inner: T,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 }
 
-impl Incoming for Placed<Box<dyn Incoming>> {
+impl Incoming for WithPermit<Box<dyn Incoming>> {
     fn peer_address(&self) -> Address {
         self.inner.peer_address()
     }
@@ -94,15 +94,15 @@ impl Incoming for Placed<Box<dyn Incoming>> {
     }
 
     fn into_stream(self: Box<Self>) -> io::Result<BoxStream> {
-        Ok(Box::new(Placed { inner: self.inner.into_stream()?, place: self.place }))
+        Ok(Box::new(WithPermit { inner: self.inner.into_stream()?, permit: self.permit }))
     }
 }
 
-impl Placed<BoxStream> {
+impl WithPermit<BoxStream> {
     fn wrote(&mut self, _: &[io::IoSlice<'_>], _: usize) {}
 }
 
-impl AsyncRead for Placed<BoxStream> {
+impl AsyncRead for WithPermit<BoxStream> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -112,7 +112,7 @@ impl AsyncRead for Placed<BoxStream> {
     }
 }
 
-impl AsyncWrite for Placed<BoxStream> {
+impl AsyncWrite for WithPermit<BoxStream> {
     write_through!();
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -13,7 +13,7 @@
 //! So a delete of a million keys does not stop heartbeats, and causes no election.
 //!
 //! *Limits.* When too many rows wait for the database, the loop applies nothing until a flush has ended. Writes then
-//! keep their places in `admission`, and further ones wait there.
+//! keep their permits in `admission`, and further ones wait there.
 //!
 //! *The disk.* The loop reads no row from the file. A worker reads those that decide the effect of an entry, and the
 //! caller reads those that only its response needs. `jobs` writes to the database.

@@ -82,7 +82,7 @@ use quorate_store::{Auth, AuthInfo, HashKv, KeyAccess, Member as StoredMember, R
 use quorate_types::usage::{Usage, UsageQuery};
 use quorate_types::{ClusterId, Error, LeaseId, MemberId, Revision};
 
-pub use admission::queue::{Place, Queue, Ticket};
+pub use admission::queue::{Permit, Queue, Ticket};
 pub use admission::shares;
 pub use auth::Credentials;
 #[cfg(feature = "testing")]

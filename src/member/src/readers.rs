@@ -73,14 +73,14 @@ impl Readers {
 pub struct WorkerPool {
     rt: Rt,
     name: &'static str,
-    places: Queue,
+    permits: Queue,
     idle: Mutex<Vec<Arc<dyn Worker>>>,
 }
 
 impl WorkerPool {
     /// A pool of at most `count` threads with this name.
     pub fn new(rt: &Rt, name: &'static str, count: usize) -> Arc<Self> {
-        Arc::new(Self { rt: rt.clone(), name, places: Queue::new(count), idle: Mutex::default() })
+        Arc::new(Self { rt: rt.clone(), name, permits: Queue::new(count), idle: Mutex::default() })
     }
 
     /// Runs `job`. If the caller stops waiting after the job has begun, the job keeps its worker until it ends.
@@ -99,7 +99,7 @@ impl WorkerPool {
         ticket: Ticket,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let place = self.places.enter(ticket, 1).await;
+        let permit = self.permits.enter(ticket, 1).await;
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let worker = idle.unwrap_or_else(|| self.rt.worker(self.name));
         let (pool, own, (reply, response)) = (Arc::clone(self), Arc::clone(&worker), oneshot::channel());
@@ -108,9 +108,9 @@ impl WorkerPool {
             Box::new(move || {
                 pool.idle.lock().unwrap_or_else(PoisonError::into_inner).push(own);
                 if reply.is_closed() {
-                    return place.give_up();
+                    return permit.give_up();
                 }
-                drop(place);
+                drop(permit);
                 let _ = reply.send(result);
             })
         }));
@@ -126,12 +126,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cancelled_call_keeps_its_place_until_its_job_has_ended() {
+    fn a_cancelled_call_keeps_its_permit_until_its_job_has_ended() {
         let machine = TestDisk::default();
         let pool = WorkerPool::new(&machine.rt(), "test", 1);
         machine.hold_reports(true);
         assert_eq!(pool.run(|| 1).now_or_never(), None);
-        assert_eq!(pool.run(|| panic!("there is one place")).now_or_never(), None::<Result<(), _>>);
+        assert_eq!(pool.run(|| panic!("there is one permit")).now_or_never(), None::<Result<(), _>>);
 
         machine.hold_reports(false);
         machine.deliver_reports();

@@ -105,11 +105,11 @@ pub async fn handle(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: Re
     };
     let deadline = time_limit.map(|limit| api.deadline(method, limit));
     // If too many calls are in flight, this call waits, as a stream of a full gRPC connection would.
-    let place = Arc::clone(&api.gateway_places).acquire_owned();
-    let Some(place) = deadline::in_time(deadline.as_ref(), place).await else {
+    let permit = Arc::clone(&api.gateway_permits).acquire_owned();
+    let Some(permit) = deadline::in_time(deadline.as_ref(), permit).await else {
         return refuse(&deadline::time_is_over());
     };
-    let place = place.expect("the semaphore is never closed");
+    let permit = permit.expect("the semaphore is never closed");
     let types = MessageTypes::of(method, api.elements_max);
     let limit_bytes = api.message_bytes_max.saturating_mul(JSON_LENGTH_FACTOR);
     let mut request = Request::new(());
@@ -119,7 +119,7 @@ pub async fn handle(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: Re
         let (frames, failure) = streams::frames(body, types.clone(), limit_bytes);
         let request = request.map(|()| RequestBody::new(frames));
         let response = dispatch(GrpcCall { api: Arc::clone(&api), method, remote, deadline, request }).await;
-        return streams::handle(&api.streams, response, types, failure, place).await;
+        return streams::handle(&api.streams, response, types, failure, permit).await;
     }
     let framed = match receive(&api, body, limit_bytes).await.and_then(|(text, _reservation)| types.frame(&text)) {
         Ok(framed) => framed,
@@ -133,7 +133,7 @@ pub async fn handle(api: Arc<Api>, remote: ClientAddress, parts: Parts, body: Re
     let response = dispatch(GrpcCall { api: Arc::clone(&api), method, remote, deadline, request }).await;
     match method.kind() {
         CallKind::Unary => unary_response(&api, response, types).await,
-        _ => streams::handle(&api.streams, response, types, streams::RequestFailure::default(), place).await,
+        _ => streams::handle(&api.streams, response, types, streams::RequestFailure::default(), permit).await,
     }
 }
 

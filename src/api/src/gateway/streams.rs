@@ -143,17 +143,23 @@ impl ObjectScanner {
 }
 
 /// The HTTP response of a streaming call, one line for each gRPC response. The call counts against the limit for calls
-/// in flight (`place`) until the last line.
+/// in flight (`permit`) until the last line.
 pub async fn handle(
     budget: &MemoryBudget,
     response: Response<ApiBody>,
     types: MessageTypes,
     failure: RequestFailure,
-    place: OwnedSemaphorePermit,
+    permit: OwnedSemaphorePermit,
 ) -> Response<ApiBody> {
     let refused = Status::from_header_map(response.headers()).filter(|status| status.code() != Code::Ok);
-    let mut responses =
-        ResponseReader { body: response.into_body(), buffer: BytesMut::new(), types, failure, refused, _place: place };
+    let mut responses = ResponseReader {
+        body: response.into_body(),
+        buffer: BytesMut::new(),
+        types,
+        failure,
+        refused,
+        _permit: permit,
+    };
     let first = responses.next().await;
     if first.is_none() {
         // The call has succeeded without a message. grpc-gateway sends an empty response in this case, too.
@@ -198,7 +204,7 @@ struct ResponseReader {
     failure: RequestFailure,
     /// Set if the call failed before its first response.
     refused: Option<Status>,
-    _place: OwnedSemaphorePermit,
+    _permit: OwnedSemaphorePermit,
 }
 
 impl ResponseReader {

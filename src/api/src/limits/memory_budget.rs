@@ -1,7 +1,7 @@
 //! Limits the memory that large messages take while calls are in flight.
 //!
 //! A hundred clients may ask for all keys at once, or send a megabyte each. So each large message reserves its size in a
-//! [`MemoryBudget`], which is a fair [`Queue`] whose places are KiB. There is one for requests, one for responses and one
+//! [`MemoryBudget`], which is a fair [`Queue`] whose permits are KiB. There is one for requests, one for responses and one
 //! for streams. Small messages never wait.
 //!
 //! - *A request* reserves memory as its bytes come (`arrival`), and keeps it until the call gets a response.
@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_member::{Place, Queue, Ticket};
+use quorate_member::{Permit, Queue, Ticket};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, mark, select, tunable};
@@ -30,8 +30,8 @@ use crate::limits::unread::Listed;
 const SMALL_BYTES: usize = 64 << 10;
 const SMALL_PART: usize = 16;
 
-/// The bytes of one place in the queue.
-const PLACE_BYTES: usize = 1 << 10;
+/// The bytes of one permit in the queue.
+const PERMIT_BYTES: usize = 1 << 10;
 
 /// A worker reads so many pieces at a time. Fewer would cost more changes of the thread.
 const READ_PIECES: usize = 4;
@@ -66,7 +66,7 @@ impl Drop for Impatient {
 
 impl MemoryBudget {
     pub fn new(rt: Rt, bytes: usize, wait_max: Duration) -> Self {
-        let (queue, overdraft) = (Queue::new(bytes.div_ceil(PLACE_BYTES)), Queue::new(1));
+        let (queue, overdraft) = (Queue::new(bytes.div_ceil(PERMIT_BYTES)), Queue::new(1));
         Self { rt, bytes, wait_max, intake: None, queue, overdraft, impatient: watch::Sender::new(0) }
     }
 
@@ -77,7 +77,7 @@ impl MemoryBudget {
 
     /// Makes `reservation` fit a message of `bytes` without waiting. False if too little is free, or other calls wait.
     pub fn try_grow(&self, reservation: &mut Reservation, bytes: usize) -> bool {
-        let missing = self.missing_places(reservation, bytes);
+        let missing = self.missing_permits(reservation, bytes);
         missing == 0 || self.queue.try_enter(missing).map(|more| reservation.add(more)).is_some()
     }
 
@@ -87,7 +87,7 @@ impl MemoryBudget {
             return;
         }
         mark!("waited_for_room");
-        let (missing, holds_some) = (self.missing_places(reservation, ticket.size_bytes), reservation.bytes() > 0);
+        let (missing, holds_some) = (self.missing_permits(reservation, ticket.size_bytes), reservation.bytes() > 0);
         let losing_patience = async {
             self.rt.sleep(tunable!("budget-patience", PATIENCE, ms = 10..=1_000)).await;
             let _counted = self.impatient();
@@ -140,7 +140,7 @@ impl MemoryBudget {
 
     /// The size of the pieces in which a large message is sent.
     pub fn piece_bytes(&self) -> usize {
-        self.small_bytes().max(PLACE_BYTES)
+        self.small_bytes().max(PERMIT_BYTES)
     }
 
     /// The bytes of rows that a large response reads at a time.
@@ -150,11 +150,11 @@ impl MemoryBudget {
 
     /// A message counts as at most three quarters of the budget. So only one huge message exists at a time, and ordinary
     /// ones do not wait for its client.
-    fn missing_places(&self, reservation: &Reservation, bytes: usize) -> usize {
+    fn missing_permits(&self, reservation: &Reservation, bytes: usize) -> usize {
         if self.is_small(bytes) || reservation.overdraft.is_some() || reservation.wanting.is_some() {
             return 0;
         }
-        bytes.min(self.bytes - self.bytes / 4).saturating_sub(reservation.bytes()).div_ceil(PLACE_BYTES)
+        bytes.min(self.bytes - self.bytes / 4).saturating_sub(reservation.bytes()).div_ceil(PERMIT_BYTES)
     }
 
     /// Encodes a response with its prefix. It does not wait for memory, because it may belong to an applied write.
@@ -170,8 +170,8 @@ impl MemoryBudget {
 /// Reserved memory. It is free again when this is dropped.
 #[derive(Debug, Default)]
 pub struct Reservation {
-    place: Option<Place>,
-    overdraft: Option<Place>,
+    permit: Option<Permit>,
+    overdraft: Option<Permit>,
     wanting: Option<Impatient>,
     /// What the intake counts of a request.
     pub taken: Option<Taken>,
@@ -180,19 +180,19 @@ pub struct Reservation {
 impl Reservation {
     /// The memory that is reserved.
     pub fn bytes(&self) -> usize {
-        self.place.as_ref().map_or(0, Place::places) * PLACE_BYTES
+        self.permit.as_ref().map_or(0, Permit::permits) * PERMIT_BYTES
     }
 
-    fn add(&mut self, more: Place) {
-        match &mut self.place {
-            Some(place) => place.merge(more),
-            None => self.place = Some(more),
+    fn add(&mut self, more: Permit) {
+        match &mut self.permit {
+            Some(permit) => permit.merge(more),
+            None => self.permit = Some(more),
         }
     }
 
     /// Gives back the memory that a message of `bytes` does not need.
     pub fn shrink_to(&mut self, bytes: usize) {
-        self.place.iter_mut().for_each(|place| place.shrink_to(bytes.div_ceil(PLACE_BYTES)));
+        self.permit.iter_mut().for_each(|permit| permit.shrink_to(bytes.div_ceil(PERMIT_BYTES)));
     }
 }
 

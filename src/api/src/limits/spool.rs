@@ -127,13 +127,13 @@ impl Spool {
         }
         if self.file.is_none() {
             mark!("answer_spooled_to_a_file");
-            let place = select! {
+            let permit = select! {
                 biased;
-                place = Arc::clone(&holds.file_places).acquire_owned() => place.expect("it is never closed"),
+                permit = Arc::clone(&holds.file_permits).acquire_owned() => permit.expect("it is never closed"),
                 () = self.until_over_bound() => return Err(SpoolError::OverBound),
             };
             let opening = Arc::clone(&holds);
-            self.file = Some(on_worker(&holds, move || SpoolFile::open(opening, place)).await?);
+            self.file = Some(on_worker(&holds, move || SpoolFile::open(opening, permit)).await?);
         }
         let (file, len) = (self.file.clone().expect("opened above"), piece.len());
         let write = move || file.append(&piece, offset).map(|()| crc32c::crc32c(&piece));
@@ -201,10 +201,10 @@ struct SpoolFile {
 
 impl SpoolFile {
     /// Blocking. All spools use one worker, so they can use one name.
-    fn open(holds: Arc<Holds>, place: OwnedSemaphorePermit) -> io::Result<Arc<Self>> {
+    fn open(holds: Arc<Holds>, permit: OwnedSemaphorePermit) -> io::Result<Arc<Self>> {
         let file = holds.rt.open(&holds.spool_path, OpenMode::OpenOrCreate)?;
         holds.rt.remove_file(&holds.spool_path)?;
-        Ok(Arc::new(Self { holds, open: Some((file, place)), len_bytes: 0.into() }))
+        Ok(Arc::new(Self { holds, open: Some((file, permit)), len_bytes: 0.into() }))
     }
 
     fn file(&self) -> &dyn File {
@@ -226,7 +226,7 @@ impl Drop for SpoolFile {
         let (open, len_bytes, disk) = (self.open.take(), *self.len_bytes.get_mut(), Arc::clone(&self.holds.disk));
         self.holds.rt.background_worker("spool-free").submit(Box::new(move || {
             // After an error, closing the file frees it all the same.
-            open.into_iter().for_each(|(file, _place)| _ = disk::shrink_gently(&*file));
+            open.into_iter().for_each(|(file, _permit)| _ = disk::shrink_gently(&*file));
             disk.spooled_bytes.fetch_sub(len_bytes, Ordering::Relaxed);
             Box::new(|| {})
         }));

@@ -8,18 +8,18 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_member::{Place, Queue, Ticket};
+use quorate_member::{Permit, Queue, Ticket};
 use quorate_runtime::clock;
 use quorate_runtime::net::Address;
 use quorate_runtime::sync::watch;
 use quorate_runtime::{Rt, mark, tunable};
 
-/// A response takes a place for each time that it has this size. A smaller response needs no turn.
-const PLACE_BYTES: usize = 2 << 20;
-/// The most places of one response.
-const PLACES_EACH_MAX: usize = 16;
+/// A response takes a permit for each time that it has this size. A smaller response needs no turn.
+const PERMIT_BYTES: usize = 2 << 20;
+/// The most permits of one response.
+const PERMITS_EACH_MAX: usize = 16;
 /// Four of the largest responses fit, and some smaller ones beside them.
-const PLACES: usize = 4 * PLACES_EACH_MAX + 8;
+const PERMITS: usize = 4 * PERMITS_EACH_MAX + 8;
 
 /// A response loses its turn once it has waited this long for its client: at one time, or in all.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
@@ -47,20 +47,20 @@ impl Asker {
 #[derive(Clone)]
 pub struct Turns(Queue);
 
-/// The places that a response of `bytes` takes.
-pub fn places(bytes: usize) -> usize {
-    (bytes / tunable!("turn-bytes", PLACE_BYTES, 100..=64 << 10)).min(PLACES_EACH_MAX)
+/// The permits that a response of `bytes` takes.
+pub fn permits(bytes: usize) -> usize {
+    (bytes / tunable!("turn-bytes", PERMIT_BYTES, 100..=64 << 10)).min(PERMITS_EACH_MAX)
 }
 
 impl Turns {
     pub fn new() -> Self {
-        Self(Queue::new(PLACES))
+        Self(Queue::new(PERMITS))
     }
 
     /// Waits for the turn of a response that has at most `bytes_max`.
-    pub async fn take(&self, ticket: Ticket, bytes_max: usize) -> Place {
+    pub async fn take(&self, ticket: Ticket, bytes_max: usize) -> Permit {
         mark!("answer_takes_a_turn");
-        self.0.enter(ticket, places(bytes_max)).await
+        self.0.enter(ticket, permits(bytes_max)).await
     }
 }
 
@@ -76,9 +76,9 @@ enum Phase {
 pub struct Turn(watch::Sender<Phase>);
 
 impl Turn {
-    pub fn new(rt: &Rt, place: Place) -> Self {
+    pub fn new(rt: &Rt, permit: Permit) -> Self {
         let (phase, watched) = watch::channel(Phase::Member);
-        let keeping = keep(rt.clone(), place, watched);
+        let keeping = keep(rt.clone(), permit, watched);
         rt.spawn(Box::pin(async move { _ = keeping.await }));
         Self(phase)
     }
@@ -94,7 +94,7 @@ impl Turn {
     }
 }
 
-async fn keep(rt: Rt, place: Place, mut phase: watch::Receiver<Phase>) -> Option<()> {
+async fn keep(rt: Rt, permit: Permit, mut phase: watch::Receiver<Phase>) -> Option<()> {
     let mut left = tunable!("turn-pauses-limit", PAUSES_MAX, ms = 50..=2_000);
     let is_finished = loop {
         let (now, began) = (*phase.borrow_and_update(), rt.mono_now());
@@ -118,7 +118,7 @@ async fn keep(rt: Rt, place: Place, mut phase: watch::Receiver<Phase>) -> Option
         }
     };
     if !is_finished {
-        place.give_up();
+        permit.give_up();
     }
     Some(())
 }

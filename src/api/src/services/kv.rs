@@ -292,9 +292,9 @@ impl StreamedRange {
 
     /// The next piece, and the rest of the range if there is one.
     async fn next(mut self) -> Result<(Pieces, Option<Self>), Status> {
-        if self.turn.is_none() && turns::places(self.guessed_bytes) > 0 {
-            let place = self.api.turns.take(self.asker.ticket(self.guessed_bytes), self.guessed_bytes).await;
-            self.turn = Some(Turn::new(&self.api.rt, place));
+        if self.turn.is_none() && turns::permits(self.guessed_bytes) > 0 {
+            let permit = self.api.turns.take(self.asker.ticket(self.guessed_bytes), self.guessed_bytes).await;
+            self.turn = Some(Turn::new(&self.api.rt, permit));
         }
         self.turn.iter().for_each(|turn| turn.waits_for_client(false));
         let mut reservation = Reservation::default();

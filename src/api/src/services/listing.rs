@@ -13,7 +13,7 @@
 use std::sync::Arc;
 
 use prost::Message;
-use quorate_member::{Member, Place, ReadLength, shares};
+use quorate_member::{Member, Permit, ReadLength, shares};
 use quorate_runtime::{clock, select, tunable};
 use quorate_serve::grpc::status;
 use quorate_store::{KeyResponse, ListCost, ReadError, RowList};
@@ -46,7 +46,7 @@ pub struct Listing<'a> {
 /// The turn and the memory of a response.
 #[derive(Default)]
 struct Held {
-    place: Option<Place>,
+    permit: Option<Permit>,
     reservation: Reservation,
 }
 
@@ -128,8 +128,8 @@ impl Listing<'_> {
                     needs = Needs { size_bytes, memory_bytes: exact.memory_bytes.max(needs.memory_bytes) };
                     continue;
                 }
-                held.place.iter_mut().for_each(|place| place.shrink_to(turns::places(size_bytes)));
-                listed.turn = held.place.take().map(|place| Turn::new(&api.rt, place));
+                held.permit.iter_mut().for_each(|permit| permit.shrink_to(turns::permits(size_bytes)));
+                listed.turn = held.permit.take().map(|permit| Turn::new(&api.rt, permit));
             }
             held.reservation.shrink_to(exact.memory_bytes);
             return Ok(Reserved { response, reservation: held.reservation, listed });
@@ -138,7 +138,7 @@ impl Listing<'_> {
 
     /// True if `held` meets `needs`, perhaps with memory that was free.
     fn has(&self, held: &mut Held, needs: Needs) -> bool {
-        (held.place.is_some() || turns::places(needs.size_bytes) == 0)
+        (held.permit.is_some() || turns::permits(needs.size_bytes) == 0)
             && self.api.responses.try_grow(&mut held.reservation, needs.memory_bytes)
     }
 
@@ -149,8 +149,8 @@ impl Listing<'_> {
             return;
         }
         held.reservation = Reservation::default();
-        if held.place.is_none() && turns::places(needs.size_bytes) > 0 {
-            held.place = Some(api.turns.take(asker.ticket(cost_bytes), needs.size_bytes).await);
+        if held.permit.is_none() && turns::permits(needs.size_bytes) > 0 {
+            held.permit = Some(api.turns.take(asker.ticket(cost_bytes), needs.size_bytes).await);
         }
         let (budget, reserving) = (&api.responses, api.responses.reserve(asker.ticket(needs.memory_bytes)));
         held.reservation = match is_write {

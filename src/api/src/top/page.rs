@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::prefix::{self, Grouping};
 use super::standing::Standing;
-use super::tally::{Counts, KEY_BYTES_MAX, Label, Place};
+use super::tally::{Counts, KEY_BYTES_MAX, KeyScope, Label};
 use super::viewers::VIEWERS_MAX;
 use crate::body::ApiBody;
 use crate::state::Api;
@@ -112,11 +112,11 @@ pub fn parameters(uri: &Uri) -> Result<(Duration, Grouping), String> {
 }
 
 fn row(label: Label<'_>, counts: Counts) -> PageRow {
-    let prefix = if let Place::Prefix(prefix) = label.place { Some(prefix) } else { None };
+    let prefix = if let KeyScope::Prefix(prefix) = label.scope { Some(prefix) } else { None };
     let (resource, namespace) = prefix.and_then(prefix::kubernetes).unzip();
     PageRow {
         prefix: prefix.map(|prefix| STANDARD.encode(prefix)),
-        folded: label.place == Place::Folded,
+        folded: label.scope == KeyScope::Folded,
         resource,
         namespace: namespace.flatten(),
         operation: label.operation,

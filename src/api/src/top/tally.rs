@@ -90,7 +90,7 @@ impl AddAssign for Counts {
 
 /// The keys of a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place<T> {
+pub enum KeyScope<T> {
     /// The calls concern no keys.
     NoKey,
     Prefix(T),
@@ -101,7 +101,7 @@ pub enum Place<T> {
 /// Selects a row. The client's port does not: a client that connects for each call would fill the table.
 #[derive(Clone, Copy, Debug)]
 pub struct Label<'a> {
-    pub place: Place<&'a [u8]>,
+    pub scope: KeyScope<&'a [u8]>,
     pub operation: &'static str,
     pub client: Option<SocketAddr>,
     pub user: &'a [u8],
@@ -114,7 +114,7 @@ impl Label<'_> {
             Some(IpAddr::V6(ip)) => crc32c::crc32c(&ip.octets()),
             None => 0,
         };
-        if let Place::Prefix(prefix) = self.place {
+        if let KeyScope::Prefix(prefix) = self.scope {
             hash = crc32c::crc32c_append(hash, prefix);
         }
         if !self.user.is_empty() {
@@ -130,31 +130,31 @@ struct Row {
     /// With the port of the last call.
     client: Option<SocketAddr>,
     user: UserText,
-    place: Place<KeyText>,
+    scope: KeyScope<KeyText>,
 }
 
 impl Row {
     fn new(label: Label<'_>, counts: Counts) -> Self {
-        let place = match label.place {
-            Place::NoKey => Place::NoKey,
-            Place::Prefix(prefix) => Place::Prefix(KeyText::cut(prefix)),
-            Place::Folded => Place::Folded,
+        let scope = match label.scope {
+            KeyScope::NoKey => KeyScope::NoKey,
+            KeyScope::Prefix(prefix) => KeyScope::Prefix(KeyText::cut(prefix)),
+            KeyScope::Folded => KeyScope::Folded,
         };
-        Self { counts, operation: label.operation, client: label.client, user: UserText::cut(label.user), place }
+        Self { counts, operation: label.operation, client: label.client, user: UserText::cut(label.user), scope }
     }
 
     fn label(&self) -> Label<'_> {
-        let place = match &self.place {
-            Place::NoKey => Place::NoKey,
-            Place::Prefix(prefix) => Place::Prefix(&prefix[..]),
-            Place::Folded => Place::Folded,
+        let scope = match &self.scope {
+            KeyScope::NoKey => KeyScope::NoKey,
+            KeyScope::Prefix(prefix) => KeyScope::Prefix(&prefix[..]),
+            KeyScope::Folded => KeyScope::Folded,
         };
-        Label { place, operation: self.operation, client: self.client, user: &self.user }
+        Label { scope, operation: self.operation, client: self.client, user: &self.user }
     }
 
     fn has(&self, label: &Label<'_>) -> bool {
         let ip = |client: Option<SocketAddr>| client.map(|client| client.ip());
-        self.label().place == label.place
+        self.label().scope == label.scope
             && self.operation == label.operation
             && ip(self.client) == ip(label.client)
             && self.user.is_cut_from(label.user)
@@ -222,9 +222,9 @@ impl Tally {
     pub fn add(&mut self, label: Label<'_>, counts: Counts) {
         let Self { detailed, folded, rest } = self;
         let mut fold = |label: Label<'_>, counts| {
-            folded.add(Label { place: Place::Folded, ..label }, counts, |row| *rest += row.counts);
+            folded.add(Label { scope: KeyScope::Folded, ..label }, counts, |row| *rest += row.counts);
         };
-        if label.place == Place::Folded {
+        if label.scope == KeyScope::Folded {
             return fold(label, counts);
         }
         detailed.add(label, counts, |row| fold(row.label(), row.counts));
@@ -255,7 +255,7 @@ mod tests {
 
     fn call(tally: &mut Tally, prefix: &str, client: u32, port: u16) {
         let client = Some(SocketAddr::from((Ipv4Addr::from(client), port)));
-        let label = Label { place: Place::Prefix(prefix.as_bytes()), operation: "get", client, user: b"ann" };
+        let label = Label { scope: KeyScope::Prefix(prefix.as_bytes()), operation: "get", client, user: b"ann" };
         tally.add(label, Counts::call(10, 20, Duration::from_nanos(3)));
     }
 
@@ -283,7 +283,7 @@ mod tests {
                 call(&mut tally, "/hot/", 2, 1);
             }
         }
-        assert!(calls(&tally, |label| label.place == Place::Prefix(&b"/hot/"[..])) >= 490);
+        assert!(calls(&tally, |label| label.scope == KeyScope::Prefix(&b"/hot/"[..])) >= 490);
         assert_eq!(calls(&tally, |label| label.client.unwrap().ip() == Ipv4Addr::from(1)), 100_000);
     }
 

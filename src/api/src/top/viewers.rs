@@ -8,7 +8,7 @@ use quorate_runtime::Rt;
 use quorate_runtime::net::Address;
 
 use super::prefix::Grouping;
-use super::tally::{Counts, Label, Place, Tally};
+use super::tally::{Counts, KeyScope, Label, Tally};
 
 /// Each viewer adds to the cost of every call, and has a tally on each reactor.
 pub const VIEWERS_MAX: usize = 4;
@@ -99,12 +99,12 @@ impl ReactorTallies {
 
 impl ViewerTally {
     fn add(&mut self, usage: &Usage<'_>, counts: Counts) {
-        let place = match usage.keys.map(|keys| self.grouping.prefix_of(keys)) {
-            Some(Some(prefix)) => Place::Prefix(prefix),
-            None if self.grouping.below.is_empty() => Place::NoKey,
+        let scope = match usage.keys.map(|keys| self.grouping.prefix_of(keys)) {
+            Some(Some(prefix)) => KeyScope::Prefix(prefix),
+            None if self.grouping.below.is_empty() => KeyScope::NoKey,
             _ => return,
         };
-        self.tally.add(Label { place, operation: usage.operation, client: usage.client, user: usage.user }, counts);
+        self.tally.add(Label { scope, operation: usage.operation, client: usage.client, user: usage.user }, counts);
     }
 }
 

@@ -92,7 +92,7 @@ async fn send(
     loop {
         turn.iter().for_each(|turn| turn.waits_for_client(true));
         outlet.until_wanted(&mut hold, 0).await?;
-        if turn.is_none() && turns::places(sent_bytes) > 0 {
+        if turn.is_none() && turns::permits(sent_bytes) > 0 {
             turn = Some(Turn::new(member.runtime(), turns.take(ticket(GUESSED_BYTES), GUESSED_BYTES).await));
         }
         turn.iter().for_each(|turn| turn.waits_for_client(false));

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use quorate_client::{Connection, Endpoint, Place, Secure};
+use quorate_client::{Connection, Endpoint, Secure, ServerAddress};
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -160,7 +160,7 @@ impl Asker<'_> {
 
     /// True if only this machine can reach `url`.
     pub async fn is_local(&self, url: &str) -> bool {
-        let Ok(Endpoint { place: Place::Tcp(host, port), .. }) = Endpoint::parse(url) else { return true };
+        let Ok(Endpoint { address: ServerAddress::Tcp(host, port), .. }) = Endpoint::parse(url) else { return true };
         let found = timeout(&**self.rt, self.options.limits.dial, self.rt.lookup_host(host, port)).await;
         matches!(found, Ok(Ok(addresses)) if addresses.iter().all(|address| address.ip().is_loopback()))
     }

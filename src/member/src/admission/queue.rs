@@ -1,6 +1,6 @@
 //! The fair queue in front of everything that is scarce: workers, memory, and the room for writes that are not applied yet.
 //!
-//! A queue has a number of places, and each piece of work takes some of them. It reads no clock and estimates nothing:
+//! A queue has a number of permits, and each piece of work takes some of them. It reads no clock and estimates nothing:
 //!
 //! - **Callers take turns, by cost.** A caller stands in line once, with its next piece. Its rank is what each caller will
 //!   have been served when that piece is due, so all callers that wait get equal shares.
@@ -22,7 +22,7 @@ pub struct Ticket {
     pub caller: Option<u64>,
 }
 
-/// A queue for a number of places. Clones share them.
+/// A queue for a number of permits. Clones share them.
 #[derive(Clone, Debug)]
 pub struct Queue(Arc<Mutex<State>>);
 
@@ -46,16 +46,16 @@ struct State {
 struct Waiter {
     caller: u64,
     cost: u64,
-    places: usize,
+    permits: usize,
     has_passed: bool,
-    reply: oneshot::Sender<Place>,
+    reply: oneshot::Sender<Permit>,
 }
 
-/// Places of a [`Queue`]. They are free again when this is dropped.
+/// Permits of a [`Queue`]. They are free again when this is dropped.
 #[derive(Debug)]
-pub struct Place {
+pub struct Permit {
     queue: Queue,
-    places: usize,
+    permits: usize,
     /// True if it was given out of turn.
     has_passed: bool,
 }
@@ -64,38 +64,38 @@ pub struct Place {
 struct Leaving<'a>(&'a Queue, u64);
 
 impl Queue {
-    /// A queue whose `places` are all free.
-    pub fn new(places: usize) -> Self {
-        Self(Arc::new(Mutex::new(State { free: places, ..State::default() })))
+    /// A queue whose `permits` are all free.
+    pub fn new(permits: usize) -> Self {
+        Self(Arc::new(Mutex::new(State { free: permits, ..State::default() })))
     }
 
-    /// Takes `places` if they are free and nobody waits.
-    pub fn try_enter(&self, places: usize) -> Option<Place> {
+    /// Takes `permits` if they are free and nobody waits.
+    pub fn try_enter(&self, permits: usize) -> Option<Permit> {
         let mut state = self.lock();
-        state.free = state.free.checked_sub(places).filter(|_| state.waiting.is_empty())?;
-        Some(Place { queue: self.clone(), places, has_passed: false })
+        state.free = state.free.checked_sub(permits).filter(|_| state.waiting.is_empty())?;
+        Some(Permit { queue: self.clone(), permits, has_passed: false })
     }
 
-    /// Waits for `places`, which must not be more than the queue has.
-    pub async fn enter(&self, ticket: Ticket, places: usize) -> Place {
-        if let Some(place) = self.try_enter(places) {
-            return place;
+    /// Waits for `permits`, which must not be more than the queue has.
+    pub async fn enter(&self, ticket: Ticket, permits: usize) -> Permit {
+        if let Some(permit) = self.try_enter(permits) {
+            return permit;
         }
-        let (reply, place) = oneshot::channel();
-        let _leaving = Leaving(self, self.lock().add(ticket, places, reply));
+        let (reply, permit) = oneshot::channel();
+        let _leaving = Leaving(self, self.lock().add(ticket, permits, reply));
         self.change(|_| {});
-        place.await.expect("a waiter leaves the queue only with a place, or when this future is dropped")
+        permit.await.expect("a waiter leaves the queue only with a permit, or when this future is dropped")
     }
 
-    /// Changes the state, and gives out the places that this has made available.
+    /// Changes the state, and gives out the permits that this has made available.
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.lock();
         change(&mut state);
         let next = Vec::from_iter(std::iter::from_fn(|| state.take_next()));
-        // A place takes the lock when it is dropped.
+        // A permit takes the lock when it is dropped.
         drop(state);
-        for Waiter { places, has_passed, reply, .. } in next {
-            drop(reply.send(Place { queue: self.clone(), places, has_passed }));
+        for Waiter { permits, has_passed, reply, .. } in next {
+            drop(reply.send(Permit { queue: self.clone(), permits, has_passed }));
         }
     }
 
@@ -105,11 +105,11 @@ impl Queue {
 }
 
 impl State {
-    fn add(&mut self, ticket: Ticket, places: usize, reply: oneshot::Sender<Place>) -> u64 {
+    fn add(&mut self, ticket: Ticket, permits: usize, reply: oneshot::Sender<Permit>) -> u64 {
         self.last_number += 1;
         let (number, cost) = (self.last_number, ticket.size_bytes as u64);
         let caller = ticket.caller.unwrap_or(!number);
-        self.waiting.insert(number, Waiter { caller, cost, places, has_passed: false, reply });
+        self.waiting.insert(number, Waiter { caller, cost, permits, has_passed: false, reply });
         match self.callers.get_mut(&caller) {
             Some((_, work)) => work.push_back(number),
             None => self.stand(caller, (self.served + cost, number), [number].into()),
@@ -149,7 +149,7 @@ impl State {
 
     fn take_next(&mut self) -> Option<Waiter> {
         let (_, number) = self.first()?;
-        self.free = self.free.checked_sub(self.waiting[&number].places)?;
+        self.free = self.free.checked_sub(self.waiting[&number].permits)?;
         self.served += self.waiting[&number].cost.div_ceil(self.line.len() as u64);
         self.remove(number, true)
     }
@@ -171,22 +171,22 @@ impl State {
     }
 }
 
-impl Place {
-    /// The number of places.
-    pub fn places(&self) -> usize {
-        self.places
+impl Permit {
+    /// The number of permits.
+    pub fn permits(&self) -> usize {
+        self.permits
     }
 
-    /// Adds the places of `more`, which are of the same queue.
+    /// Adds the permits of `more`, which are of the same queue.
     pub fn merge(&mut self, mut more: Self) {
-        self.places += std::mem::take(&mut more.places);
+        self.permits += std::mem::take(&mut more.permits);
     }
 
-    /// Gives back all but `places`.
-    pub fn shrink_to(&mut self, places: usize) {
-        let spare = self.places.saturating_sub(places);
+    /// Gives back all but `permits`.
+    pub fn shrink_to(&mut self, permits: usize) {
+        let spare = self.permits.saturating_sub(permits);
         if spare > 0 {
-            self.places -= spare;
+            self.permits -= spare;
             self.queue.change(|state| state.free += spare);
         }
     }
@@ -200,7 +200,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Permit {
     fn drop(&mut self) {
         self.shrink_to(0);
     }
@@ -228,7 +228,7 @@ mod tests {
     }
 
     fn order(mut state: State) -> Vec<usize> {
-        let order = std::iter::from_fn(|| state.take_next()).map(|waiter| waiter.places).collect();
+        let order = std::iter::from_fn(|| state.take_next()).map(|waiter| waiter.permits).collect();
         assert!(state.waiting.is_empty() && state.callers.is_empty() && state.line.is_empty());
         order
     }
@@ -275,13 +275,13 @@ mod tests {
     }
 
     #[test]
-    fn places_come_back_from_work_that_is_dropped_just_after_its_turn() {
+    fn permits_come_back_from_work_that_is_dropped_just_after_its_turn() {
         let queue = Queue::new(3);
         let (mut held, mut late) = (queue.try_enter(2).unwrap(), Box::pin(queue.enter(Ticket::default(), 2)));
         assert!((&mut late).now_or_never().is_none() && queue.try_enter(1).is_none());
         held.shrink_to(1);
         drop(late);
         held.merge(queue.try_enter(2).unwrap());
-        assert_eq!((held.places(), queue.lock().free), (3, 0));
+        assert_eq!((held.permits(), queue.lock().free), (3, 0));
     }
 }

@@ -1,10 +1,10 @@
 //! The bound on the writes of keys that this member has proposed and not yet applied.
 //!
 //! An entry in the log must be applied, also if its caller has given up, and reads and renewals wait behind it. So each
-//! write takes places in a [`Queue`] for what it costs to apply. A write that is given up there costs nothing.
+//! write takes permits in a [`Queue`] for what it costs to apply. A write that is given up there costs nothing.
 //!
-//! Only the apply loop finds out how long it waits for a write's keys. So such a write takes many places at first. If others
-//! of its kind were just applied, it keeps only as many as the last of them needed.
+//! Only the apply loop finds out how long it waits for a write's keys. So such a write takes many permits at first. If
+//! others of its kind were just applied, it keeps only as many as the last of them needed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,21 +14,22 @@ use quorate_proto::etcdserverpb::InternalRaftRequest;
 use quorate_runtime::{bug, mark, tunable};
 use quorate_store::{ApplyCost, StoreReader};
 
-use super::queue::{Place, Queue, Ticket};
+use super::queue::{Permit, Queue, Ticket};
 
-/// A small put takes one place. So a member's own writes stay below etcd's limit of 5,000 unapplied entries.
-const PLACES: usize = 4096;
-/// The most places of one write. Four of these leave room for small writes. More would be too many if all members have them.
-const PLACES_EACH_MAX: usize = 960;
+/// A small put takes one permit. So a member's own writes stay below etcd's limit of 5,000 unapplied entries.
+const PERMITS: usize = 4096;
+/// The most permits of one write. Four of these leave room for small writes. More would be too many if all members have
+/// them.
+const PERMITS_EACH_MAX: usize = 960;
 
-/// What takes a further place.
-const PLACE_BYTES: usize = 16 << 10;
-const PLACE_KEYS: usize = 16;
-const PLACE_TIME: Duration = Duration::from_micros(50);
-/// The places for a key that the apply loop has to wait for.
-const AWAITED_KEY_PLACES: usize = 96;
+/// What takes a further permit.
+const PERMIT_BYTES: usize = 16 << 10;
+const PERMIT_KEYS: usize = 16;
+const PERMIT_TIME: Duration = Duration::from_micros(50);
+/// The permits for a key that the apply loop has to wait for.
+const AWAITED_KEY_PERMITS: usize = 96;
 
-/// The places of one write.
+/// The permits of one write.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WriteCost {
     known: usize,
@@ -38,8 +39,8 @@ pub struct WriteCost {
 impl WriteCost {
     /// The cost of a write of `bytes`.
     pub fn new(bytes: usize, ApplyCost { awaited_keys, written_keys }: ApplyCost) -> Self {
-        let known = tunable!("write-places", 1_usize, 64..=960) + bytes / PLACE_BYTES + written_keys / PLACE_KEYS;
-        Self { known, awaited: awaited_keys.min(PLACES) * AWAITED_KEY_PLACES }
+        let known = tunable!("write-places", 1_usize, 64..=960) + bytes / PERMIT_BYTES + written_keys / PERMIT_KEYS;
+        Self { known, awaited: awaited_keys.min(PERMITS) * AWAITED_KEY_PERMITS }
     }
 
     /// The cost of `request`, which has `bytes`. Only writes of keys have one: leases and alarms must work under overload.
@@ -51,23 +52,23 @@ impl WriteCost {
     }
 }
 
-/// The places for writes.
+/// The permits for writes.
 pub struct WriteBound {
     queue: Queue,
-    /// The places that the last write with awaited keys has needed for them.
+    /// The permits that the last write with awaited keys has needed for them.
     last_awaited: Arc<AtomicUsize>,
 }
 
-/// The places of a write that is under way. They are free again when this is dropped.
+/// The permits of a write that is under way. They are free again when this is dropped.
 #[derive(Debug)]
 pub struct Admitted {
-    _place: Place,
+    _permit: Permit,
     last_awaited: Option<Arc<AtomicUsize>>,
 }
 
 impl WriteBound {
     pub fn new() -> Self {
-        Self { queue: Queue::new(PLACES), last_awaited: Arc::default() }
+        Self { queue: Queue::new(PERMITS), last_awaited: Arc::default() }
     }
 
     /// Waits until a write of `caller` may be proposed. Keep the result until the write is applied or lost.
@@ -75,26 +76,27 @@ impl WriteBound {
         if known == 0 || bug!("writes-enter-the-log-at-any-lag") {
             return None;
         }
-        let places = (known + awaited).min(PLACES_EACH_MAX);
+        let permits = (known + awaited).min(PERMITS_EACH_MAX);
         let last_awaited = (awaited > 0).then(|| Arc::clone(&self.last_awaited));
-        if let Some(place) = self.queue.try_enter(places) {
+        if let Some(permit) = self.queue.try_enter(permits) {
             // An earlier write may have been of quite another kind.
-            last_awaited.iter().for_each(|last| last.store(PLACES, Ordering::Relaxed));
-            return Some(Admitted { _place: place, last_awaited });
+            last_awaited.iter().for_each(|last| last.store(PERMITS, Ordering::Relaxed));
+            return Some(Admitted { _permit: permit, last_awaited });
         }
         mark!("write_waits_for_places");
         // Boxed, because each proposal copies this future.
-        let mut place = Box::pin(self.queue.enter(Ticket { size_bytes: places * PLACE_BYTES, caller }, places)).await;
-        place.shrink_to(known + self.last_awaited.load(Ordering::Relaxed));
-        Some(Admitted { _place: place, last_awaited })
+        let mut permit =
+            Box::pin(self.queue.enter(Ticket { size_bytes: permits * PERMIT_BYTES, caller }, permits)).await;
+        permit.shrink_to(known + self.last_awaited.load(Ordering::Relaxed));
+        Some(Admitted { _permit: permit, last_awaited })
     }
 }
 
 impl Admitted {
     /// Notes how long the write took to apply.
     pub fn applied_in(self, took: Duration) {
-        let places = (took.div_duration_f64(PLACE_TIME) as usize).min(PLACES);
-        self.last_awaited.iter().for_each(|last| last.store(places, Ordering::Relaxed));
+        let permits = (took.div_duration_f64(PERMIT_TIME) as usize).min(PERMITS);
+        self.last_awaited.iter().for_each(|last| last.store(permits, Ordering::Relaxed));
     }
 }
 

@@ -38,7 +38,7 @@ const TICKS_MAX: u32 = 3;
 struct Conditions {
     only_in: Option<Term>,
     decision: Option<Box<LeaseDecision>>,
-    /// The client, and the places that its write takes in [`Proposer::bound`].
+    /// The client, and the permits that its write takes in [`Proposer::bound`].
     caller: Option<u64>,
     cost: WriteCost,
     /// True if it is proposed again after it was lost with its leader.

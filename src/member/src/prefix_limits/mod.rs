@@ -35,7 +35,7 @@ pub use crate::config::prefix_rules::{PrefixRules, PrefixRulesSource};
 use crate::maintenance::full_quotas::{FullQuotas, PrefixQuotas, QuotaUse};
 use crate::readers::WorkerPool;
 use crate::shared::Core;
-use crate::{Place, Queue, Ticket};
+use crate::{Permit, Queue, Ticket};
 
 /// A row takes less than this besides its key and its value.
 const ROW_OVERHEAD_BYTES_MAX: u64 = 100;
@@ -93,14 +93,14 @@ struct Books {
 
 struct Gate {
     rule: Arc<Rule>,
-    /// A place is a byte.
+    /// A permit is a byte.
     window: Arc<Queue>,
     /// The time at which the rate has paid for all admitted puts.
     paid_at: MonoTime,
 }
 
 /// A part of a window. It keeps the gate from being removed.
-type WindowPart = (Arc<Queue>, Place);
+type WindowPart = (Arc<Queue>, Permit);
 
 /// The most that a request may add to one prefix.
 struct Cost {
@@ -252,15 +252,15 @@ impl PrefixLimits {
         let mut held = Vec::new();
         // Children come first, so that a write that waits for its child does not hold the window of all siblings.
         for (window, size_bytes) in windows.into_iter().rev() {
-            let place = match window.try_enter(size_bytes) {
-                Some(place) => place,
+            let permit = match window.try_enter(size_bytes) {
+                Some(permit) => permit,
                 None => {
                     mark!("write_waits_for_its_prefix");
                     self.hurry.notify_one();
                     window.enter(Ticket { size_bytes, caller }, size_bytes).await
                 }
             };
-            held.push((window, place));
+            held.push((window, permit));
         }
         self.books().check_room(costs)?;
         if bug!("prefix-window-freed-before-the-count") {

@@ -133,7 +133,7 @@ pub fn facts<'a>(
         let member = own.members.iter().find(|member| member.id.0 != own.id && overlap(&member.peer_urls, urls));
         let name = others_in_flags(own).find(|(_, listed)| overlap(listed, urls)).map(|(name, _)| name);
         let before = urls.iter().find_map(|url| own.record.yielded_to.get(url));
-        let place = Place {
+        let address = KnownAddress {
             seat: member.map(|member| member.id.0),
             name,
             has_called: before.is_some() || overlap(urls, callers),
@@ -148,12 +148,12 @@ pub fn facts<'a>(
                     false if its.is_current => Activity::Serves,
                     false => Activity::Follows,
                 };
-                PeerResponse::Member(told(own, &place, its, activity))
+                PeerResponse::Member(told(own, &address, its, activity))
             }
             Ok(Standing::Joining { waits: Some(waits), .. }) => {
                 let activity =
                     if waits.would_vote { Activity::Waits { forces: waits.forces } } else { Activity::Stuck };
-                PeerResponse::Member(told(own, &place, &waits.with, activity))
+                PeerResponse::Member(told(own, &address, &waits.with, activity))
             }
             Ok(Standing::Joining { volume, founds: its, .. }) => {
                 // Two names in the flags may lead to one process.
@@ -184,7 +184,7 @@ fn others_in_flags<'a>(own: Own<'a>) -> impl Iterator<Item = &'a (String, Vec<St
 }
 
 /// What a member knows of an address.
-struct Place<'a> {
+struct KnownAddress<'a> {
     /// The ID that its files list there.
     seat: Option<u64>,
     /// The name that its flags give there.
@@ -192,28 +192,28 @@ struct Place<'a> {
     has_called: bool,
 }
 
-fn told(own: Own<'_>, place: &Place<'_>, its: &Running, activity: Activity) -> Told {
+fn told(own: Own<'_>, address: &KnownAddress<'_>, its: &Running, activity: Activity) -> Told {
     let theirs = its.lineage().unwrap_or_default();
     let lists =
         |name: &String, urls: &[String]| its.members.iter().any(|it| it.name == *name && overlap(&it.peer_urls, urls));
     let here = its.members.iter().find(|member| own.advertises(&member.peer_urls));
     let has_id = its.members.iter().any(|member| member.id.0 == own.id);
     // The cluster that this one was forced from goes on, and will differ with its next entry.
-    let is_parent = place.seat.is_none() && theirs.id() != 0 && theirs.id() == own.lineage.parent();
+    let is_parent = address.seat.is_none() && theirs.id() != 0 && theirs.id() == own.lineage.parent();
     let wish = own.desired.and_then(|state| state.continue_from.as_ref());
     let (used, continued) = (&its.intent.continued, &own.record.continued);
     Told {
         activity,
-        has_that_seat: place.seat == Some(its.id),
+        has_that_seat: address.seat == Some(its.id),
         conflicts: own.lineage.conflict(&theirs).is_some() || (is_parent && activity == Activity::Serves),
         is_related: !own.lineage.is_unrelated_to(&theirs),
         has_this_in_flags: its.flags.iter().any(|(name, urls)| *name == own.config.name && own.advertises(urls)),
         is_smaller: voters(&its.members) < voters(own.members),
         contains: theirs.contains(own.lineage) || bug!("replaced-without-a-proof"),
         lacks_data: false,
-        lists_id: its.id != own.id && here.map_or(has_id && place.has_called, |member| member.id.0 == own.id),
+        lists_id: its.id != own.id && here.map_or(has_id && address.has_called, |member| member.id.0 == own.id),
         lists_address: here.is_some(),
-        is_meant: place.name.is_some_and(|name| *name == its.name)
+        is_meant: address.name.is_some_and(|name| *name == its.name)
             || others_in_flags(own).any(|(name, urls)| lists(name, urls))
             || (others_in_flags(own).next().is_none() && here.is_some_and(|it| it.name == own.config.name)),
         knows_volume: own.record.volume.is_some_and(|volume| its.founders.contains(&volume)),

@@ -120,7 +120,7 @@ pub(super) async fn read_queue(api: &Arc<Api>, request: RangeRequest) -> Result<
 
 /// Asks the other members in turn to delete `key`. True if one has done it.
 async fn ask_others(api: &Api, key: LeaderKey) -> bool {
-    let _place = api.leave_places.acquire().await;
+    let _permit = api.leave_permits.acquire().await;
     let token = api.credentials.token.as_deref().and_then(|token| HeaderValue::from_str(token).ok());
     let headers: HeaderMap = token.map(|token| (AUTHORIZATION, token)).into_iter().collect();
     let body = Bytes::from(key.encode_to_vec());

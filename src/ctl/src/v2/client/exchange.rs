@@ -33,9 +33,9 @@ pub async fn connect(
     tls: Option<(&TlsDialer, String)>,
     endpoint: &ServerUrl,
 ) -> Result<Connection, FailedAttempt> {
-    let place = endpoint.place().map_err(FailedAttempt::other)?;
+    let address = endpoint.address().map_err(FailedAttempt::other)?;
     let tls = tls.map(|(tls, host)| (tls as &dyn TlsClient, host));
-    let (stream, _) = place.open(rt, tls).await?;
+    let (stream, _) = address.open(rt, tls).await?;
     Ok(Connection::open(stream).await?)
 }
 

@@ -4,7 +4,7 @@ use std::fmt::{self, Write};
 
 use quorate_types::Quoted;
 
-use quorate_client::Place;
+use quorate_client::ServerAddress;
 
 /// Characters besides letters and digits that no part of a URL escapes.
 const PLAIN: &[u8] = b"-_.~";
@@ -73,18 +73,18 @@ impl ServerUrl {
     }
 
     /// Where the server listens.
-    pub fn place(&self) -> Result<Place, String> {
+    pub fn address(&self) -> Result<ServerAddress, String> {
         let default = match self.scheme.as_str() {
             "http" => 80,
             "https" => 443,
-            "unix" | "unixs" => return Ok(Place::Unix(format!("{}{}", self.authority, self.path).into())),
+            "unix" | "unixs" => return Ok(ServerAddress::Unix(format!("{}{}", self.authority, self.path).into())),
             scheme => return Err(format!("unsupported protocol scheme {}", Quoted(scheme))),
         };
         let port = match self.host_and_port().1 {
             "" => default,
             port => port.parse().map_err(|_| format!("dial tcp: address {port}: invalid port"))?,
         };
-        Ok(Place::Tcp(self.host().to_owned(), port))
+        Ok(ServerAddress::Tcp(self.host().to_owned(), port))
     }
 
     /// Path and query for a request to this server.
@@ -147,16 +147,16 @@ mod tests {
 
     #[test]
     fn endpoints_need_no_scheme_and_no_port() {
-        for (text, shown, place) in [
-            ("http://127.0.0.1:2379", "http://127.0.0.1:2379", Ok(Place::Tcp("127.0.0.1".into(), 2379))),
-            ("127.0.0.1:4001", "http://127.0.0.1:4001", Ok(Place::Tcp("127.0.0.1".into(), 4001))),
-            ("https://ann:secret@[::1]/etcd", "https://[::1]/etcd", Ok(Place::Tcp("::1".into(), 443))),
-            ("unix://localhost:1", "unix://localhost:1", Ok(Place::Unix("localhost:1".into()))),
-            ("unix:///run/etcd.sock", "unix:///run/etcd.sock", Ok(Place::Unix("/run/etcd.sock".into()))),
+        for (text, shown, address) in [
+            ("http://127.0.0.1:2379", "http://127.0.0.1:2379", Ok(ServerAddress::Tcp("127.0.0.1".into(), 2379))),
+            ("127.0.0.1:4001", "http://127.0.0.1:4001", Ok(ServerAddress::Tcp("127.0.0.1".into(), 4001))),
+            ("https://ann:secret@[::1]/etcd", "https://[::1]/etcd", Ok(ServerAddress::Tcp("::1".into(), 443))),
+            ("unix://localhost:1", "unix://localhost:1", Ok(ServerAddress::Unix("localhost:1".into()))),
+            ("unix:///run/etcd.sock", "unix:///run/etcd.sock", Ok(ServerAddress::Unix("/run/etcd.sock".into()))),
             ("foo://a:1", "foo://a:1", Err("unsupported protocol scheme \"foo\"".to_owned())),
         ] {
             let endpoint = ServerUrl::parse(text).unwrap();
-            assert_eq!((endpoint.to_string().as_str(), endpoint.place()), (shown, place), "{text}");
+            assert_eq!((endpoint.to_string().as_str(), endpoint.address()), (shown, address), "{text}");
         }
         for (text, error) in [
             ("http://a:b", "parse \"http://a:b\": invalid port \":b\" after host"),
