@@ -1,13 +1,13 @@
 //! Plays each fault alone. It must strike, have the intended effect, and break nothing that it may not break.
 
 use quorate_sim::faults;
-use quorate_sim::run::{Options, Report, run};
+use quorate_sim::run::{Options, RunReport, run};
 
 /// A rare fault has this many seeds to strike in.
 const SEEDS_MAX: u64 = 40;
 
 /// True if the report shows the effect of this fault, which no run without it has.
-fn has_happened(fault: &str, report: &Report) -> bool {
+fn has_happened(fault: &str, report: &RunReport) -> bool {
     let told = |words: &str| report.story.iter().any(|(_, sentence)| sentence.contains(words));
     match fault {
         "kill" | "crash_in_call" => report.disk.crashes > 0,
@@ -58,7 +58,7 @@ fn a_survivor_that_cannot_go_on_alone_is_reported() {
     let with_bug = |options: &Options| run(&Options { bug: Some("forced-in-memory-only"), ..options.clone() });
     let reports: Vec<_> = struck.iter().map(with_bug).collect();
     let dropping = |seed| run(&Options { seed, bug: Some("forced-start-drops-committed-entries"), ..lost.clone() });
-    let is_noticed = |report: Report| report.violations.iter().any(|violation| violation.checker == "raft_safety");
+    let is_noticed = |report: RunReport| report.violations.iter().any(|violation| violation.checker == "raft_safety");
     assert!((0..SEEDS_MAX).map(dropping).any(is_noticed), "a survivor may discard committed entries");
     for report in reports {
         let complaint = report.violations.iter().find(|violation| violation.checker == "member_health");

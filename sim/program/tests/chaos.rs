@@ -8,7 +8,7 @@ use std::ops::ControlFlow;
 use std::process::Command;
 
 use quorate_sim::run::soak::{Tally, soak};
-use quorate_sim::run::{Options, Report, demands, run};
+use quorate_sim::run::{Options, RunReport, demands, run};
 use quorate_sim::world::cluster::Depth;
 
 fn number(name: &str) -> Option<u64> {
@@ -21,7 +21,7 @@ fn jobs() -> usize {
     std::thread::available_parallelism().map_or(1, usize::from)
 }
 
-fn must_be_good(report: &Report) {
+fn must_be_good(report: &RunReport) {
     assert!(report.is_good(), "{report}");
 }
 

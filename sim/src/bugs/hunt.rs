@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::Bug;
 use crate::checkers::{EXPECT, NO_PANIC, PROGRESS, Violation};
 use crate::exams::volumes::LAST_COPY;
-use crate::run::{Options, OtherWorld, Report, outages, service, soak};
+use crate::run::{Options, OtherWorld, RunReport, outages, service, soak};
 use crate::scenario::{Scenario, SeededBug};
 use crate::world::lock;
 
@@ -15,7 +15,7 @@ use crate::world::lock;
 #[derive(Clone, Debug)]
 pub struct Hunt {
     /// The run in which the named checker reported the bug.
-    pub caught: Option<Report>,
+    pub caught: Option<RunReport>,
     /// The number of seeds up to and including that run, or of all seeds if the bug was not caught.
     pub seeds: u64,
     /// How often the product reached the `bug!` of this bug, in all runs together.
@@ -24,7 +24,7 @@ pub struct Hunt {
 
 /// Runs the seeds 0, 1, … with the bug switched on, `jobs` at a time. Stops when the bug is caught, or after
 /// `seeds_max` seeds.
-pub fn hunt(bug: &Bug, seeds_max: u64, jobs: usize, on_report: impl Fn(&Report) + Sync) -> Hunt {
+pub fn hunt(bug: &Bug, seeds_max: u64, jobs: usize, on_report: impl Fn(&RunReport) + Sync) -> Hunt {
     hunt_with(&options_for(bug), Some(bug.checker), seeds_max, jobs, |report| {
         on_report(report);
         report.violations.iter().any(|violation| violation.checker == bug.checker)
@@ -33,7 +33,7 @@ pub fn hunt(bug: &Bug, seeds_max: u64, jobs: usize, on_report: impl Fn(&Report) 
 
 /// Hunts with the runs of a plain soak, which know nothing of the bug. Any checker or exam may catch it, in a run that has
 /// reached it.
-pub fn hunt_at_random(bug: &Bug, seeds_max: u64, jobs: usize, on_report: impl Fn(&Report) + Sync) -> Hunt {
+pub fn hunt_at_random(bug: &Bug, seeds_max: u64, jobs: usize, on_report: impl Fn(&RunReport) + Sync) -> Hunt {
     hunt_with(&Options { bug: Some(bug.name), ..Options::new(0) }, None, seeds_max, jobs, |report| {
         on_report(report);
         // A run that has panicked has lost its count.
@@ -58,7 +58,7 @@ pub fn hunt_in(
     bug: &SeededBug,
     seeds_max: u64,
     jobs: usize,
-    on_report: impl Fn(&Report) + Sync,
+    on_report: impl Fn(&RunReport) + Sync,
 ) -> Hunt {
     let options = Options { bug: Some(bug.name), world, ..Options::of_scenario(Arc::clone(scenario), scenario.seed) };
     hunt_with(&options, None, seeds_max, jobs, |report| {
@@ -77,10 +77,10 @@ fn hunt_with(
     check: Option<&str>,
     seeds_max: u64,
     jobs: usize,
-    is_caught: impl Fn(&Report) -> bool + Sync,
+    is_caught: impl Fn(&RunReport) -> bool + Sync,
 ) -> Hunt {
     let reached = AtomicU64::new(0);
-    let caught: Mutex<Option<Report>> = Mutex::default();
+    let caught: Mutex<Option<RunReport>> = Mutex::default();
     let first = options.seed;
     let suits = |seed: &u64| check.is_none_or(|check| crate::service::suits_a_hunt(*seed, check));
     soak::each((first..first + seeds_max).filter(suits), jobs, options, |report| {

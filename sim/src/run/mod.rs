@@ -3,7 +3,7 @@
 //! A run has these steps: draw a plan from the seed; start the members; let clients and faults work until enough time
 //! has passed and enough calls were served; stop the faults; heal a quorum, which must serve; repair everything; wait until every client was
 //! served; read the revisions that no recorded response explains, and the final state; let the checkers judge. The same
-//! binary, seed and options always give the same [`Report`], with the same trace hash.
+//! binary, seed and options always give the same [`RunReport`], with the same trace hash.
 //!
 //! [`soak`] plays many seeds, and [`shrink`] cuts a failing run down.
 
@@ -68,7 +68,7 @@ pub use observer::Observed;
 pub use options::{Options, OtherWorld};
 pub use plan::{Length, Plan};
 pub use presets::{outages, recovery, service, volumes};
-pub use report::Report;
+pub use report::RunReport;
 pub use start::examine;
 
 /// Once the healed cluster has served a client, the client must get a watch that requires a leader within this time.
@@ -95,12 +95,12 @@ const QUORUM_CLIENTS: u64 = 60;
 const OVERTIME: u64 = 10;
 
 /// Plays one seed. A panic inside the run becomes a violation in the report.
-pub fn run(options: &Options) -> Report {
+pub fn run(options: &Options) -> RunReport {
     options.world.as_ref().map_or_else(|| start::run(options, options.kind(), None), |world| (world.0)(options))
 }
 
 /// Plays one seed as [`run`] does, with the same trace hash, and also returns what its [`page`] shows.
-pub fn run_observed(options: &Options) -> (Report, Observed) {
+pub fn run_observed(options: &Options) -> (RunReport, Observed) {
     let observer = Observer::default();
     let report = start::run(options, options.kind(), Some(observer.clone()));
     (report, observer.finish())
@@ -113,7 +113,7 @@ async fn play(
     log: &LogCollector,
     notes: Notes,
     observer: Option<Observer>,
-) -> Report {
+) -> RunReport {
     let has_other_writers = preset.as_ref().is_some_and(|(setup, _)| setup.has_other_writers);
     let (plan, script) = match preset {
         Some((setup, script)) => (Plan::of_preset(setup, options.seed), Some(script)),
@@ -450,8 +450,8 @@ async fn play(
         disk += machine.disk.counters();
     }
     drop((clients, auditor, keeper));
-    let report = Report::of(&world, violations).await;
-    Report {
+    let report = RunReport::of(&world, violations).await;
+    RunReport {
         depth: Some(plan.limits.depth),
         seconds: healed_at.as_nanos() as f64 / 1e9,
         acked,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::kind::Kind;
-use super::report::Report;
+use super::report::RunReport;
 use crate::scenario::Scenario;
 use crate::world::cluster::Depth;
 
@@ -49,7 +49,7 @@ pub struct Options {
 
 /// A function that plays a run in the place of the simulator, such as on real processes.
 #[derive(Clone)]
-pub struct OtherWorld(pub Arc<dyn Fn(&Options) -> Report + Send + Sync>);
+pub struct OtherWorld(pub Arc<dyn Fn(&Options) -> RunReport + Send + Sync>);
 
 impl std::fmt::Debug for OtherWorld {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

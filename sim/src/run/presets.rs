@@ -1,24 +1,24 @@
 //! The worlds in which each seed plays only one kind of run.
 
-use super::{Kind, Options, Report, report, start};
+use super::{Kind, Options, RunReport, report, start};
 
 /// Lets `report` name the `command` that repeats its run.
-fn repeated_by(command: &str, options: &Options, report: Report) -> Report {
+fn repeated_by(command: &str, options: &Options, report: RunReport) -> RunReport {
     let bug = options.bug.map_or_else(String::new, |bug| format!(" --bug {bug}"));
     let replay_command = format!("{} {command} --from {} --seeds 1{bug}", report::program(), options.seed);
-    Report { replay_command, ..report }
+    RunReport { replay_command, ..report }
 }
 
-fn run(options: &Options, kind: Kind) -> Report {
+fn run(options: &Options, kind: Kind) -> RunReport {
     repeated_by(kind.name(), options, start::run(options, kind, None))
 }
 
 /// Service runs: see [`crate::service`].
 pub mod service {
-    use crate::run::{Options, OtherWorld, Report};
+    use crate::run::{Options, OtherWorld, RunReport};
 
     /// Plays only the service run of a seed.
-    pub fn run(options: &Options) -> Report {
+    pub fn run(options: &Options) -> RunReport {
         super::run(options, super::Kind::Service)
     }
 
@@ -30,10 +30,10 @@ pub mod service {
 
 /// Recovery runs: see [`crate::recovery`].
 pub mod recovery {
-    use crate::run::{Options, OtherWorld, Report};
+    use crate::run::{Options, OtherWorld, RunReport};
 
     /// Plays only the recovery run of a seed.
-    pub fn run(options: &Options) -> Report {
+    pub fn run(options: &Options) -> RunReport {
         super::run(options, super::Kind::Recovery)
     }
 
@@ -46,7 +46,7 @@ pub mod recovery {
 /// Failover runs, which measure outages over many seeds.
 pub mod outages {
     use crate::exams::failover::{self, Outcome};
-    use crate::run::{Kind, Options, OtherWorld, Report, play, thread};
+    use crate::run::{Kind, Options, OtherWorld, RunReport, play, thread};
 
     /// The names under which these runs report violations.
     pub(crate) const CHECKS: [&str; 3] = [failover::OUTAGE, failover::ELECTIONS, failover::APPLIED_ONCE];
@@ -59,16 +59,16 @@ pub mod outages {
                 let preset = failover::preset(&world, fast_failover, take);
                 Box::pin(play(options, Some(preset), world, log, notes, None)).await
             });
-            super::repeated_by(Kind::Outages.name(), options, Report { kind: Some(Kind::Outages), ..played })
+            super::repeated_by(Kind::Outages.name(), options, RunReport { kind: Some(Kind::Outages), ..played })
         }))
     }
 }
 
 /// Volumes runs, in which an operator's mishaps strike any number of members.
 pub mod volumes {
-    use crate::run::{Options, OtherWorld, Report};
+    use crate::run::{Options, OtherWorld, RunReport};
 
-    pub(crate) fn run(options: &Options) -> Report {
+    pub(crate) fn run(options: &Options) -> RunReport {
         super::run(options, super::Kind::Volumes)
     }
 

@@ -23,7 +23,7 @@ pub type FaultAndWorkload = (&'static str, &'static str);
 
 /// The outcome of a run.
 #[derive(Clone, Debug, Default)]
-pub struct Report {
+pub struct RunReport {
     /// The seed.
     pub seed: u64,
     /// What the seed has played. `None` for a scenario.
@@ -92,7 +92,7 @@ pub(super) fn program() -> String {
     }
 }
 
-impl Report {
+impl RunReport {
     /// Shuts the world down, and reports what every kind of run has.
     pub(super) async fn of(world: &World, violations: Vec<Violation>) -> Self {
         world.shut_down().await;
@@ -133,7 +133,7 @@ impl Report {
     }
 }
 
-impl fmt::Display for Report {
+impl fmt::Display for RunReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.summary())?;
         if self.is_good() {

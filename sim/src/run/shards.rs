@@ -8,7 +8,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::Report;
+use super::RunReport;
 use super::soak::Tally;
 use crate::checkers::Violation;
 
@@ -129,7 +129,7 @@ impl ShardResult {
         fn owned<V: Copy>(map: &BTreeMap<&str, V>) -> BTreeMap<String, V> {
             map.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect()
         }
-        let failed = |report: &Report| FailedRun {
+        let failed = |report: &RunReport| FailedRun {
             seed: report.seed,
             violations: report.violations.iter().map(|found| (found.checker.to_owned(), found.what.clone())).collect(),
             replay_command: report.replay_command.clone(),
@@ -186,7 +186,12 @@ impl ShardResult {
         for FailedRun { seed, violations, replay_command } in self.failed {
             let violations =
                 violations.into_iter().map(|(checker, what)| Violation { checker: lasting(checker), what });
-            tally.failed.push(Report { seed, violations: violations.collect(), replay_command, ..Report::default() });
+            tally.failed.push(RunReport {
+                seed,
+                violations: violations.collect(),
+                replay_command,
+                ..RunReport::default()
+            });
         }
         tally.hashes.extend(self.hashes);
     }

@@ -13,7 +13,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Options, Report, page, run};
+use super::{Options, RunReport, page, run};
 use crate::scenario::Scenario;
 use crate::timeline::{Deed, TimelineCall, TimelineLine, When};
 use crate::world::clock::SimTime;
@@ -32,7 +32,7 @@ pub struct ShrunkRun {
     /// The scenario, which fails like the run.
     pub scenario: Arc<Scenario>,
     /// The report of the scenario's failing run.
-    pub report: Report,
+    pub report: RunReport,
     /// The number of runs that were needed.
     pub tried: u64,
 }
@@ -40,7 +40,7 @@ pub struct ShrunkRun {
 /// Cuts down the run `failed`, which had these `options`, in at most `runs_max` runs. Returns `None` if the run no
 /// longer fails as a scenario: the failure then depends on timing that no line of a scenario can describe. Before each
 /// run, `on_run` is called with the number of lines that are left.
-pub fn shrink(options: &Options, failed: &Report, runs_max: u64, on_run: impl Fn(usize)) -> Option<ShrunkRun> {
+pub fn shrink(options: &Options, failed: &RunReport, runs_max: u64, on_run: impl Fn(usize)) -> Option<ShrunkRun> {
     let mut shrinker = Shrinker { options, wanted: failed, runs_left: runs_max, best: None, on_run };
     // No scenario can ask an exam's questions, or keep faults while a quorum is judged. Each run that stands still takes
     // minutes, and leaves a busy thread behind.
@@ -69,7 +69,7 @@ pub fn shrink(options: &Options, failed: &Report, runs_max: u64, on_run: impl Fn
 }
 
 /// Writes a run as a scenario. `None` if it had no plan.
-fn told(report: &Report) -> Option<Scenario> {
+fn told(report: &RunReport) -> Option<Scenario> {
     let mut lines: Vec<_> = report.deeds.iter().map(|(at, deed)| line_at(*at, deed.clone())).collect();
     lines.push(line_at(SimTime::from_nanos((report.seconds * 1e9) as u64), Deed::Wait));
     lines.sort_by_key(|line| match line.when {
@@ -117,9 +117,9 @@ fn numbered(scenario: Scenario) -> Scenario {
 
 struct Shrinker<'a, F> {
     options: &'a Options,
-    wanted: &'a Report,
+    wanted: &'a RunReport,
     runs_left: u64,
-    best: Option<(Arc<Scenario>, Report)>,
+    best: Option<(Arc<Scenario>, RunReport)>,
     on_run: F,
 }
 
@@ -141,7 +141,7 @@ impl<F: Fn(usize)> Shrinker<'_, F> {
             let options = Options { bug: self.options.bug, ..Options::of_scenario(Arc::clone(&scenario), seed) };
             let report = run(&options);
             let checkers =
-                |report: &Report| -> Vec<_> { report.violations.iter().map(|found| found.checker).collect() };
+                |report: &RunReport| -> Vec<_> { report.violations.iter().map(|found| found.checker).collect() };
             let wanted = checkers(self.wanted);
             if checkers(&report).iter().any(|checker| wanted.first() == Some(checker)) {
                 self.best = Some((scenario, report));

@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::coverage::{self, FaultAndWorkload};
-use super::{Options, Report, run};
+use super::{Options, RunReport, run};
 use crate::faults;
 use crate::workloads::fields;
 use crate::world::cluster::Depth;
@@ -50,14 +50,14 @@ pub struct Tally {
     /// How often members logged each message, by level and text.
     pub log_counts: BTreeMap<String, u64>,
     /// The reports of failed runs.
-    pub failed: Vec<Report>,
+    pub failed: Vec<RunReport>,
     /// The trace hash of each seed.
     pub hashes: BTreeMap<u64, u64>,
 }
 
 impl Tally {
     /// Adds the report of a run.
-    pub fn add(&mut self, report: Report) {
+    pub fn add(&mut self, report: RunReport) {
         self.runs += 1;
         self.seconds += report.seconds;
         let (simulated, real) = self.by_depth.entry(report.depth.map_or("?", Depth::name)).or_default();
@@ -211,7 +211,7 @@ pub fn each(
     seeds: impl Iterator<Item = u64> + Send,
     jobs: usize,
     options: &Options,
-    take: impl Fn(Report) -> ControlFlow<()> + Sync,
+    take: impl Fn(RunReport) -> ControlFlow<()> + Sync,
 ) {
     let (seeds, is_over) = (Mutex::new(seeds), AtomicBool::new(false));
     #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
@@ -235,7 +235,7 @@ pub fn soak(
     seeds: impl Iterator<Item = u64> + Send,
     jobs: usize,
     options: &Options,
-    on_report: impl Fn(&Report) -> ControlFlow<()> + Sync,
+    on_report: impl Fn(&RunReport) -> ControlFlow<()> + Sync,
 ) -> Tally {
     let tally = Mutex::new(Tally::default());
     each(seeds, jobs, options, |report| {

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use super::observer::Observer;
-use super::{Kind, Options, Report, play, thread};
+use super::{Kind, Options, RunReport, play, thread};
 use crate::world::settings;
 use crate::{exams, recovery, service};
 
-pub(super) fn run(options: &Options, kind: Kind, observer: Option<Observer>) -> Report {
+pub(super) fn run(options: &Options, kind: Kind, observer: Option<Observer>) -> RunReport {
     let mut report = thread::run(options, async move |options, world: Arc<_>, log, notes| {
         let preset = match kind {
             Kind::Short | Kind::Long => None,
@@ -23,10 +23,10 @@ pub(super) fn run(options: &Options, kind: Kind, observer: Option<Observer>) -> 
         // An exam reaches its marks on purpose. A soak demands them of runs with faults.
         report.marks.retain(|mark, _| mark.starts_with(settings::VARIED));
     }
-    Report { kind: options.scenario.is_none().then_some(kind), ..report }
+    RunReport { kind: options.scenario.is_none().then_some(kind), ..report }
 }
 
 /// Plays the exam of a seed, whatever its kind is.
-pub fn examine(options: &Options) -> Report {
+pub fn examine(options: &Options) -> RunReport {
     run(options, Kind::Exam, None)
 }

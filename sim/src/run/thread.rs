@@ -4,7 +4,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use super::{Options, Report, panics};
+use super::{Options, RunReport, panics};
 use crate::checkers::{NO_PANIC, PROGRESS, Violation};
 use crate::log::LogCollector;
 use crate::scenario::Scenario;
@@ -27,16 +27,16 @@ pub(super) struct Notes {
 /// Calls `play` in a new world.
 pub(super) fn run(
     options: &Options,
-    play: impl AsyncFnOnce(&Options, Arc<World>, &LogCollector, Notes) -> Report + Send + 'static,
-) -> Report {
+    play: impl AsyncFnOnce(&Options, Arc<World>, &LogCollector, Notes) -> RunReport + Send + 'static,
+) -> RunReport {
     run_watched(options, LOOK_INTERVAL, play)
 }
 
 fn run_watched(
     options: &Options,
     look_interval: Duration,
-    play: impl AsyncFnOnce(&Options, Arc<World>, &LogCollector, Notes) -> Report + Send + 'static,
-) -> Report {
+    play: impl AsyncFnOnce(&Options, Arc<World>, &LogCollector, Notes) -> RunReport + Send + 'static,
+) -> RunReport {
     #[expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "outside the simulated world")]
     let begin = std::time::Instant::now();
     let log = LogCollector::default();
@@ -62,16 +62,16 @@ fn run_watched(
                 world.trace.keep_lines();
             }
             let report = play(&thread_options, Arc::clone(&world), &log, thread_notes).await;
-            Report { panics: panics::collected(), trace_lines: world.trace.lines(), ..report }
+            RunReport { panics: panics::collected(), trace_lines: world.trace.lines(), ..report }
         })
     });
     let failed = |checker, what| {
         let story = lock(&world_slot).as_ref().map(|world| world.story()).unwrap_or_default();
-        Report {
+        RunReport {
             seconds: story.last().map_or(0.0, |(at, _)| at.as_nanos() as f64 / 1e9),
             violations: vec![Violation { checker, what }],
             story,
-            ..Report::default()
+            ..RunReport::default()
         }
     };
     let time_of_run = || lock(&world_slot).as_ref().map(|world| world.trace.last_at()).unwrap_or_default();
@@ -119,7 +119,7 @@ mod tests {
             while !seen.load(Ordering::Relaxed) {
                 std::hint::spin_loop();
             }
-            Report::default()
+            RunReport::default()
         });
         may_end.store(true, Ordering::Relaxed);
         assert_eq!(Vec::from_iter(report.violations.iter().map(|violation| violation.checker)), [PROGRESS]);

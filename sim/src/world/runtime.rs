@@ -20,7 +20,7 @@ use quorate_runtime::clock::{Clock, MonoTime, WallTime};
 use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode};
 use quorate_runtime::net::{Address, BoxStream, ListenOptions, Listener, Net, SrvRecord, TlsClient};
 use quorate_runtime::random::Random;
-use quorate_runtime::spawn::{Report, Spawn, Worker, yield_once};
+use quorate_runtime::spawn::{Completion, Spawn, Worker, yield_once};
 
 use crate::world::clock::{self, MachineClock, SimTime, Sleep};
 use crate::world::disk::{ProcessDisk, SimDisk};
@@ -156,7 +156,7 @@ impl Spawn for SimRuntime {
     }
 }
 
-type WorkerJob = Box<dyn FnOnce() -> Report + Send>;
+type WorkerJob = Box<dyn FnOnce() -> Completion + Send>;
 
 #[derive(Default)]
 struct JobQueue {

@@ -30,7 +30,7 @@ use crate::limits::elements;
 use crate::limits::hold::Holds;
 use crate::limits::intake::Intake;
 use crate::limits::memory_budget::MemoryBudget;
-use crate::limits::turns::{Asker, Turns};
+use crate::limits::turns::{Client, Turns};
 use crate::limits::windows::windows;
 use crate::metrics::Metrics;
 use crate::pages::recent_calls::RecentCalls;
@@ -122,7 +122,7 @@ pub struct Api {
     /// The caller's connection, unless it calls without HTTP.
     pub(crate) connection: Option<ClientConnection>,
     /// The caller's place in the queues, if it calls without HTTP.
-    pub(crate) asker: Asker,
+    pub(crate) client: Client,
     /// The span of the call, if it is traced.
     pub(crate) span: Option<Span>,
 }
@@ -244,7 +244,7 @@ impl Api {
             audited_user: OnceLock::new(),
             listener: None,
             connection: None,
-            asker: Asker::default(),
+            client: Client::default(),
             span: None,
         })
     }
@@ -256,7 +256,7 @@ impl Api {
 
     /// Returns the handlers for a client that calls without HTTP. Clients with different addresses take turns in the queues.
     pub fn with_caller(&self, address: Address) -> Arc<Self> {
-        Arc::new(Self { asker: Asker { remote: Some(Arc::new(address)) }, ..self.copy_for(self.credentials.clone()) })
+        Arc::new(Self { client: Client { remote: Some(Arc::new(address)) }, ..self.copy_for(self.credentials.clone()) })
     }
 
     /// Returns the handlers for the clients of the listener at `address`.
@@ -284,7 +284,7 @@ impl Api {
             audited_user: OnceLock::new(),
             listener: self.listener,
             connection: self.connection.clone(),
-            asker: self.asker.clone(),
+            client: self.client.clone(),
             span,
         }
     }

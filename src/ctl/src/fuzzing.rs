@@ -7,7 +7,7 @@ use crate::commands::{ROOT, top, txn};
 use crate::doctor::facts::{Facts, MemberFacts};
 use crate::doctor::look::Look;
 use crate::doctor::metrics::Metrics;
-use crate::doctor::report::Report;
+use crate::doctor::report::DoctorReport;
 use crate::no_files::NoFiles;
 use crate::v2::client::url::ServerUrl;
 use crate::{cli, doctor, text, v2};
@@ -59,7 +59,7 @@ pub fn page_of_a_member(response: &[u8]) {
     let (path, flags, arguments) = Default::default();
     let invocation =
         cli::Invocation { program: String::new(), files: &NoFiles, path, flags, arguments, before_dashes: None };
-    let report = Report { invocation: &invocation, facts: &facts, findings: &doctor::rules::judge(&facts) };
+    let report = DoctorReport { invocation: &invocation, facts: &facts, findings: &doctor::rules::judge(&facts) };
     assert!(!report.text().contains(|letter: char| letter.is_control() && letter != '\n'));
 }
 

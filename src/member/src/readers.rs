@@ -5,7 +5,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use quorate_runtime::spawn::{Report, Worker};
+use quorate_runtime::spawn::{Completion, Worker};
 use quorate_runtime::sync::oneshot;
 use quorate_runtime::{Rt, tunable};
 use quorate_types::Error;
@@ -103,7 +103,7 @@ impl WorkerPool {
         let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
         let worker = idle.unwrap_or_else(|| self.rt.worker(self.name));
         let (pool, own, (reply, response)) = (Arc::clone(self), Arc::clone(&worker), oneshot::channel());
-        worker.submit(Box::new(move || -> Report {
+        worker.submit(Box::new(move || -> Completion {
             let result = job();
             Box::new(move || {
                 pool.idle.lock().unwrap_or_else(PoisonError::into_inner).push(own);

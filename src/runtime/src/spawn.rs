@@ -16,7 +16,7 @@ use tokio::sync::oneshot;
 use crate::BoxFuture;
 
 /// The second part of a job, which delivers its result. It runs after the simulated duration of the job.
-pub type Report = Box<dyn FnOnce() + Send>;
+pub type Completion = Box<dyn FnOnce() + Send>;
 
 /// Makes a task on the thread that runs it.
 pub type MakeTask = Box<dyn FnOnce() -> Pin<Box<dyn Future<Output = ()>>> + Send>;
@@ -61,11 +61,11 @@ pub trait Spawn {
 /// A thread that runs blocking jobs in order.
 pub trait Worker: Send + Sync {
     /// Queues `job`. The report that it returns is called when the job's simulated duration is over.
-    fn submit(&self, job: Box<dyn FnOnce() -> Report + Send>);
+    fn submit(&self, job: Box<dyn FnOnce() -> Completion + Send>);
 
     /// Runs a job that takes less time than passing it to another thread. The job may run on the calling thread, and
     /// block it. So the caller must ensure that no other job is queued or running on this worker.
-    fn submit_short(&self, job: Box<dyn FnOnce() -> Report + Send>) {
+    fn submit_short(&self, job: Box<dyn FnOnce() -> Completion + Send>) {
         self.submit(job);
     }
 }
@@ -94,11 +94,11 @@ pub async fn run_short_on<T: Send + 'static>(
     receiver.await.map_err(|_| WorkerGone)
 }
 
-type ReportingJob = Box<dyn FnOnce() -> Report + Send>;
+type ReportingJob = Box<dyn FnOnce() -> Completion + Send>;
 
 fn reporting<T: Send + 'static>(job: impl FnOnce() -> T + Send + 'static) -> (ReportingJob, oneshot::Receiver<T>) {
     let (sender, receiver) = oneshot::channel();
-    let job = Box::new(move || -> Report {
+    let job = Box::new(move || -> Completion {
         let result = job();
         Box::new(move || {
             // Fails if the caller no longer waits for the result.

@@ -13,12 +13,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 
 use quorate_runtime::BoxFuture;
-use quorate_runtime::spawn::{MakeTask, Report, Spawn, Worker};
+use quorate_runtime::spawn::{Completion, MakeTask, Spawn, Worker};
 use tokio::runtime::Handle;
 
 use crate::TokioRuntime;
 
-type Job = Box<dyn FnOnce() -> Report + Send>;
+type Job = Box<dyn FnOnce() -> Completion + Send>;
 
 impl Spawn for TokioRuntime {
     /// A caller that is not on a reactor, such as a worker's job, uses reactor 0.

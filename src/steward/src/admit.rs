@@ -16,13 +16,13 @@ use crate::parts::Parts;
 /// Responds to the request in `body`.
 pub async fn handle(parts: &Parts, body: &[u8]) -> Result<Admission, Refusal> {
     let request = wire::decode::<JoinRequest>(body);
-    let asker = request.as_ref().map_or_else(
+    let caller = request.as_ref().map_or_else(
         |_| String::new(),
         |it| format!("name:{:?} peerURLs:{:?} isTrial:{}", it.name, it.peer_urls, it.is_trial),
     );
     let admitted = admit(parts, request).await;
     let refused = admitted.as_ref().err().map(|refusal| ("Failed", refusal));
-    parts.core.config.audit_outcome(&parts.core.rt, "PeerJoin", format_args!("{asker}"), refused);
+    parts.core.config.audit_outcome(&parts.core.rt, "PeerJoin", format_args!("{caller}"), refused);
     admitted
 }
 

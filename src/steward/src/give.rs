@@ -104,14 +104,14 @@ async fn prepare(parts: &Parts, request: RepairRequest, barrier: Option<Barrier>
         core.barriers.was_compared.fetch_or(request.is_routine, Ordering::Relaxed);
         return Ok((own, None));
     }
-    let find_asker = || core.reader.view().members().iter().find(|member| member.id.0 == request.id).cloned();
-    if find_asker().is_none() {
+    let find_caller = || core.reader.view().members().iter().find(|member| member.id.0 == request.id).cloned();
+    if find_caller().is_none() {
         parts.linearizer.linearize().await.map_err(Refusal::no_majority)?;
     }
-    let asker = find_asker().ok_or(Refusal::Removed)?;
+    let caller = find_caller().ok_or(Refusal::Removed)?;
     if request.wants_state {
         let is_it = |standing: &Standing| *standing == Standing::Repairing { id: request.id };
-        wire::call_back(&core.rt, &asker.peer_urls, core.config.peer_dial_timeout(), is_it).await?;
+        wire::call_back(&core.rt, &caller.peer_urls, core.config.peer_dial_timeout(), is_it).await?;
     }
     let (view, mut confirmation) = agreed_state(parts, request).await?;
     trust::check(parts, request.proof)?;
@@ -123,7 +123,7 @@ async fn prepare(parts: &Parts, request: RepairRequest, barrier: Option<Barrier>
     let saved = save::save_with(&core.rt, view, export, &core.metrics.database, &core.stopping).await;
     let saved = saved.map_err(|error| unreadable(parts, error))?;
     core.metrics.mending.count("state_given");
-    tracing::info!(to = %asker.id, size = %HumanBytes(saved.len_bytes), "giving this member's state to a peer for its repair");
+    tracing::info!(to = %caller.id, size = %HumanBytes(saved.len_bytes), "giving this member's state to a peer for its repair");
     Ok((Confirmation { len_bytes: saved.len_bytes, ..confirmation }, Some(saved)))
 }
 

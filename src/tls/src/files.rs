@@ -151,7 +151,7 @@ fn read_all(rt: &Rt, paths: &[PathBuf]) -> Result<Vec<Vec<u8>>, String> {
 mod tests {
     use std::task::{Context, Poll, Waker};
 
-    use quorate_runtime::spawn::Report;
+    use quorate_runtime::spawn::Completion;
     use quorate_runtime_tokio::TokioRuntime;
 
     use super::*;
@@ -159,16 +159,16 @@ mod tests {
 
     /// A worker whose jobs the test runs.
     #[derive(Default)]
-    struct Held(Mutex<Vec<Box<dyn FnOnce() -> Report + Send>>>);
+    struct Held(Mutex<Vec<Box<dyn FnOnce() -> Completion + Send>>>);
 
     impl Worker for Held {
-        fn submit(&self, job: Box<dyn FnOnce() -> Report + Send>) {
+        fn submit(&self, job: Box<dyn FnOnce() -> Completion + Send>) {
             self.0.lock().unwrap().push(job);
         }
     }
 
     impl Held {
-        fn begin_the_only_job(&self) -> Report {
+        fn begin_the_only_job(&self) -> Completion {
             let mut jobs = std::mem::take(&mut *self.0.lock().unwrap());
             assert_eq!(jobs.len(), 1);
             jobs.remove(0)()

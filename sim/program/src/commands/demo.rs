@@ -5,7 +5,7 @@ use indicatif::ProgressBar;
 use quorate_report::Page;
 use quorate_sim::bugs::{self, Bug};
 use quorate_sim::faults;
-use quorate_sim::run::{Options, Report, page, run, run_observed};
+use quorate_sim::run::{Options, RunReport, page, run, run_observed};
 use quorate_sim::world::cluster::Depth;
 
 use super::output::{self, path, path_of};
@@ -71,7 +71,7 @@ fn short_run(seed: u64, bug: &Bug) -> Options {
 }
 
 /// Puts the violation first that the bug is known for. The first one is kept while a run is cut down, and heads its page.
-fn by_its_checker(mut report: Report, bug: &Bug) -> Report {
+fn by_its_checker(mut report: RunReport, bug: &Bug) -> RunReport {
     report.violations.sort_by_key(|found| found.checker != bug.checker);
     report
 }

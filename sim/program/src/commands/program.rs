@@ -11,7 +11,7 @@ use clap::{Arg, ArgMatches, value_parser};
 use quorate_explain::count;
 use quorate_report::{Body, Event, Kind, Lane, Page, Section, Timeline, Verdict};
 use quorate_sim::history::shown::cut;
-use quorate_sim::run::{Options, Report};
+use quorate_sim::run::{Options, RunReport};
 use quorate_sim::scenario::Scenario;
 use quorate_sim::world::units::Span;
 
@@ -107,7 +107,7 @@ pub fn play_all(scenarios: Vec<Scenario>, worlds: &Worlds, matches: &ArgMatches)
 }
 
 /// The reasons why a run fails, and its page.
-fn judge(scenario: &Scenario, report: &Report, visit: &Visit, mistakes: &[Mistake]) -> (Vec<String>, Page) {
+fn judge(scenario: &Scenario, report: &RunReport, visit: &Visit, mistakes: &[Mistake]) -> (Vec<String>, Page) {
     let journal = &visit.journal;
     let mut complaints: Vec<_> =
         mistakes.iter().map(|it| format!("{}: {}\n  {}", it.kind, it.what, it.advice)).collect();
@@ -190,7 +190,7 @@ fn table(journal: &Journal) -> Vec<Vec<String>> {
     [["call", "result", "times"].map(str::to_owned).into()].into_iter().chain(rows).collect()
 }
 
-fn lanes(report: &Report, visit: &Visit, mistakes: &[Mistake]) -> Vec<Lane> {
+fn lanes(report: &RunReport, visit: &Visit, mistakes: &[Mistake]) -> Vec<Lane> {
     let micros = |time: Duration| time.as_micros() as i64;
     let lane = |name: &str, events| Lane { name: name.to_owned(), events, ..Lane::default() };
     let told = report.story.iter().filter(|(at, _)| at.as_nanos() > 0);

@@ -8,7 +8,7 @@ use clap::{ArgMatches, Command};
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_report::Page;
 use quorate_sim::run::shrink::{ShrunkRun, shrink};
-use quorate_sim::run::{Options, Report, page, run};
+use quorate_sim::run::{Options, RunReport, page, run};
 use quorate_sim::scenario::Scenario;
 
 use super::arguments::{number, number_of};
@@ -21,7 +21,7 @@ pub fn with_reducing(command: Command) -> Command {
 }
 
 /// Shrinks a failing run to a short scenario that still fails, prints that scenario, and saves it if that is asked for.
-pub fn reduce(options: &Options, report: &Report, matches: &ArgMatches) -> Result<Option<ShrunkRun>, String> {
+pub fn reduce(options: &Options, report: &RunReport, matches: &ArgMatches) -> Result<Option<ShrunkRun>, String> {
     let runs_max = number_of(matches, "reduce-runs");
     if runs_max == 0 {
         return Ok(None);
@@ -36,7 +36,7 @@ pub fn reduce(options: &Options, report: &Report, matches: &ArgMatches) -> Resul
     // The replay line must not name a file that nobody has written.
     let left = match path_of(matches, "save") {
         Some(file) => run(&options_of(&shrunk, options, Some(file))),
-        None => Report { replay_command: report.replay_command.clone(), ..left.clone() },
+        None => RunReport { replay_command: report.replay_command.clone(), ..left.clone() },
     };
     println!(
         "-- cut down in {tried} runs, from {} lines to {}\n{scenario}\n-- what happens then\n{left}",
@@ -54,7 +54,7 @@ pub fn reduce(options: &Options, report: &Report, matches: &ArgMatches) -> Resul
 }
 
 /// Shrinks a failing run, and shows the progress on a terminal.
-pub fn shrink_with_progress(options: &Options, report: &Report, runs_max: u64) -> Option<ShrunkRun> {
+pub fn shrink_with_progress(options: &Options, report: &RunReport, runs_max: u64) -> Option<ShrunkRun> {
     let style = ProgressStyle::with_template("{elapsed_precise} cutting it down: run {pos} of {len}, {msg} lines");
     let bar = ProgressBar::new(runs_max).with_style(style.expect("the template is right"));
     bar.enable_steady_tick(Duration::from_millis(250));

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use clap::{ArgMatches, Command};
 use quorate_report::{Body, Page, Section, Verdict, escaped};
-use quorate_sim::run::{Report, page};
+use quorate_sim::run::{RunReport, page};
 
 use super::output::{self, path, path_of};
 
@@ -61,7 +61,7 @@ pub struct Failure {
 
 impl Case {
     /// The test of one run.
-    pub fn of_run(group: &str, report: &Report) -> Self {
+    pub fn of_run(group: &str, report: &RunReport) -> Self {
         let failure = report.violations.first().map(|first| {
             let found: String =
                 report.violations.iter().map(|found| format!("{}: {}\n", found.checker, found.what)).collect();

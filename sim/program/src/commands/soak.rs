@@ -10,7 +10,7 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use indicatif::{ProgressBar, ProgressStyle};
 use quorate_sim::run::shards::{Shard, ShardResult, SoakIdentity};
 use quorate_sim::run::soak::{Tally, soak};
-use quorate_sim::run::{Report, demands, page};
+use quorate_sim::run::{RunReport, demands, page};
 
 use super::arguments::{amount, first_seed, jobs, number_of, options, with_choices};
 use super::output::{self, path_of};
@@ -160,7 +160,7 @@ pub fn page_name(seed: u64) -> String {
 pub fn results_of(tally: &Tally, is_whole: bool, has_page: impl Fn(u64) -> bool) -> Results {
     let case = |&seed: &u64| {
         let failed = tally.failed.iter().find(|report| report.seed == seed);
-        let mut case = Case::of_run(GROUP, failed.unwrap_or(&Report { seed, ..Report::default() }));
+        let mut case = Case::of_run(GROUP, failed.unwrap_or(&RunReport { seed, ..RunReport::default() }));
         if has_page(seed) {
             case.link(page_name(seed));
         }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use quorate_explain::count;
 use quorate_sim::run::soak::soak;
 use quorate_sim::run::what_if::with_settings;
-use quorate_sim::run::{Options, OtherWorld, Report};
+use quorate_sim::run::{Options, OtherWorld, RunReport};
 use quorate_sim::scenario::Scenario;
 use quorate_sim::scenario::budget::{BUDGET, Harm, Impact};
 use quorate_sim::world::settings::Setting;
@@ -44,7 +44,7 @@ pub struct Trial {
     /// The seed and the impact of each run, in the order of the seeds.
     pub impacts: Vec<(u64, Impact)>,
     /// A run that has failed for another reason than its budget.
-    pub failure: Option<Report>,
+    pub failure: Option<RunReport>,
 }
 
 impl Trial {

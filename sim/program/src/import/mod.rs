@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use quorate_explain::{ClusterLogs, Micros, SECOND, Trouble, count};
 use quorate_sim::checkers::EXPECT;
-use quorate_sim::run::Report;
+use quorate_sim::run::RunReport;
 use quorate_sim::scenario::budget::{Harm, Impact};
 use quorate_sim::scenario::{Scenario, parse};
 
@@ -40,7 +40,7 @@ pub struct Imported {
     /// What the incident costs, and which settings help.
     pub summary: String,
     /// A run in which a checker found something. That is a defect of Quorate, or of the import.
-    pub failure: Option<Report>,
+    pub failure: Option<RunReport>,
 }
 
 /// A scenario that has not been played yet.
@@ -166,7 +166,7 @@ impl<'a> Draft<'a> {
     }
 
     /// The step whose line has failed in this run, and why.
-    fn unmet_step(&self, report: &Report) -> Option<(usize, String)> {
+    fn unmet_step(&self, report: &RunReport) -> Option<(usize, String)> {
         let violation = report.violations.first().filter(|violation| violation.checker == EXPECT)?;
         let (number, rest) = violation.what.strip_prefix("line ")?.split_once(": ")?;
         let step = write(self, &[]).1.iter().position(|line| line.is_some_and(|line| line.to_string() == number))?;

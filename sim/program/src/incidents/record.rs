@@ -5,7 +5,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use quorate_explain::Micros;
-use quorate_sim::run::Report;
+use quorate_sim::run::RunReport;
 use quorate_sim::world::clock::SimTime;
 use serde::{Deserialize, Serialize};
 
@@ -36,7 +36,7 @@ pub struct Struck {
 
 impl Record {
     /// `None` if the run has ended before its last fault.
-    pub fn of(drawn: &Drawn, report: &Report) -> Option<Self> {
+    pub fn of(drawn: &Drawn, report: &RunReport) -> Option<Self> {
         let time = |at: SimTime| report.logs.began + (at.as_nanos() / 1000) as Micros;
         let named = |name: String| {
             let words = format!("{name} is ");

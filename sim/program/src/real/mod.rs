@@ -22,7 +22,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
-use quorate_sim::run::{Options, OtherWorld, Report};
+use quorate_sim::run::{Options, OtherWorld, RunReport};
 use quorate_sim::scenario::Scenario;
 use quorate_sim::world::settings::Setting;
 
@@ -124,7 +124,7 @@ impl Worlds {
     }
 
     /// Plays a run on real processes, with the user's program. There is no visit if the run could not be set up.
-    pub fn play_with(&self, invitation: &Invitation, options: &Options) -> (Report, Option<Visit>) {
+    pub fn play_with(&self, invitation: &Invitation, options: &Options) -> (RunReport, Option<Visit>) {
         run::run(self.real.as_ref().expect("a command needs --real"), options, Some(invitation))
     }
 

@@ -14,7 +14,7 @@ use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
 use quorate_sim::checkers::{self, EXPECT, Evidence, MemberHash, NO_PANIC, Violation};
 use quorate_sim::faults::Stage;
 use quorate_sim::history::{Outcome, Recorder, revision_of};
-use quorate_sim::run::{Options, Plan, RECOVERY_LIMIT, Report, audit, complained, farewell};
+use quorate_sim::run::{Options, Plan, RECOVERY_LIMIT, RunReport, audit, complained, farewell};
 use quorate_sim::scenario::budget::BUDGET;
 use quorate_sim::scenario::play::Player;
 use quorate_sim::scenario::{Scenario, TimelineCaller};
@@ -53,9 +53,10 @@ pub struct Setup {
 
 /// Plays the scenario of `options`. The logs stay in a new folder, and after a failure the data directories too.
 /// With an `invitation` the user's program runs meanwhile, and there is a visit unless the run could not be set up.
-pub fn run(setup: &Setup, options: &Options, invitation: Option<&Invitation>) -> (Report, Option<Visit>) {
+pub fn run(setup: &Setup, options: &Options, invitation: Option<&Invitation>) -> (RunReport, Option<Visit>) {
     let (begin, scenario) = (Instant::now(), options.scenario.as_ref().expect("only scenarios are played"));
-    let failed = |checker, what| (Report { violations: vec![Violation { checker, what }], ..Report::default() }, None);
+    let failed =
+        |checker, what| (RunReport { violations: vec![Violation { checker, what }], ..RunReport::default() }, None);
     let playing = || {
         let folder = new_folder(setup, scenario, options.seed)?;
         eprintln!("{}: seed {}: the logs are in {}", scenario.path, options.seed, folder.display());
@@ -81,7 +82,7 @@ pub fn run(setup: &Setup, options: &Options, invitation: Option<&Invitation>) ->
         replay_command
             .extend(command.iter().map(|word| format!(" '{}'", word.to_string_lossy().replace('\'', r"'\''"))));
     }
-    (Report { seed: options.seed, depth: Some(Depth::Full), took: begin.elapsed(), replay_command, ..report }, visit)
+    (RunReport { seed: options.seed, depth: Some(Depth::Full), took: begin.elapsed(), replay_command, ..report }, visit)
 }
 
 /// Makes a folder that did not exist, so that a run never changes a file of the user.
@@ -116,7 +117,7 @@ async fn play(
     options: &Options,
     invitation: Option<&Invitation>,
     folder: &Path,
-) -> io::Result<(Report, Option<Visit>)> {
+) -> io::Result<(RunReport, Option<Visit>)> {
     let (scenario, plan) = (options.scenario.as_ref().expect("only scenarios are played"), Plan::draw(options));
     let ports = addresses(&rt, plan.members + plan.spares)?;
     let advertised = |number: u64| {
@@ -177,7 +178,7 @@ async fn play(
         members.kill_all();
         let complaints = cluster.complaints().into_iter().map(|what| Violation { checker: "member_health", what });
         let violations = unmet_line.map(|what| Violation { checker: EXPECT, what }).into_iter().chain(complaints);
-        let report = Report { violations: violations.collect(), story: world.story(), ..Report::default() };
+        let report = RunReport { violations: violations.collect(), story: world.story(), ..RunReport::default() };
         write_story(folder, began, &report)?;
         return Ok((report, Some(visit)));
     }
@@ -239,7 +240,7 @@ async fn play(
     let over_budget = impact.as_ref().and_then(|impact| scenario.judge(impact));
     let violations: Vec<_> = unmet_line.into_iter().chain(checkers::judge(&evidence)).chain(over_budget).collect();
     let count = |is: fn(&Outcome) -> bool| evidence.operations.iter().filter(|call| is(&call.outcome)).count() as u64;
-    let report = Report {
+    let report = RunReport {
         seconds: healed_at.as_nanos() as f64 / 1e9,
         acked,
         unknown: count(|outcome| *outcome == Outcome::Unknown),
@@ -250,7 +251,7 @@ async fn play(
         violations,
         impact,
         logs,
-        ..Report::default()
+        ..RunReport::default()
     };
     write_story(folder, began, &report)?;
     Ok((report, None))
@@ -361,7 +362,7 @@ fn last_lines(machines: &[Machine]) -> Vec<String> {
 }
 
 /// Writes what was done and when, so that a reader can compare it with the logs.
-fn write_story(folder: &Path, began: SystemTime, report: &Report) -> io::Result<()> {
+fn write_story(folder: &Path, began: SystemTime, report: &RunReport) -> io::Result<()> {
     let began = jiff::Timestamp::try_from(began).map_err(io::Error::other)?;
     let line = |(at, sentence): &(clock::SimTime, String)| {
         format!("{:.3} {at} {sentence}\n", began + Duration::from_nanos(at.as_nanos()))

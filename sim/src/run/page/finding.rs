@@ -6,7 +6,7 @@ use super::clients::ClientNames;
 use super::times::{healed_at, micros};
 use crate::checkers::{EXPECT, NO_PANIC, PROGRESS, Violation};
 use crate::history::shown::cut;
-use crate::run::{Observed, Report};
+use crate::run::{Observed, RunReport};
 use crate::world::clock::SimTime;
 use crate::world::net::MachineId;
 
@@ -74,7 +74,7 @@ pub(super) struct Finding {
 }
 
 impl Finding {
-    pub fn of(violation: &Violation, report: &Report, observed: &Observed, names: &ClientNames) -> Self {
+    pub fn of(violation: &Violation, report: &RunReport, observed: &Observed, names: &ClientNames) -> Self {
         let (mut words, mut calls, mut times) = (violation.what.clone(), Vec::new(), Vec::new());
         for (index, call) in observed.calls.iter().enumerate() {
             if let Some(citation) = call.citation.as_ref().filter(|citation| violation.what.contains(*citation)) {
@@ -105,7 +105,7 @@ impl Finding {
 }
 
 /// The time and the machine of a violation whose text has no time.
-fn place(violation: &Violation, report: &Report, observed: &Observed) -> Option<(SimTime, Option<MachineId>)> {
+fn place(violation: &Violation, report: &RunReport, observed: &Observed) -> Option<(SimTime, Option<MachineId>)> {
     match violation.checker {
         "raft_safety" => observed.contradiction.map(|(at, machine)| (at, Some(machine))),
         "member_health" => {

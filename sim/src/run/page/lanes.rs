@@ -11,7 +11,7 @@ use super::{story, troubles};
 use crate::history::Outcome;
 use crate::history::shown::cut;
 use crate::run::observer::MemberCourse;
-use crate::run::{Observed, Report};
+use crate::run::{Observed, RunReport};
 use crate::world::clock::SimTime;
 use crate::world::cluster::{machine_name, machine_number};
 use crate::world::net::MachineId;
@@ -25,7 +25,12 @@ pub(super) fn member_in(sentence: &str, observed: &Observed) -> Option<MachineId
     named.find(|machine| observed.members.contains_key(machine))
 }
 
-pub(super) fn all(report: &Report, observed: &Observed, names: &ClientNames, finding: Option<&Finding>) -> Vec<Lane> {
+pub(super) fn all(
+    report: &RunReport,
+    observed: &Observed,
+    names: &ClientNames,
+    finding: Option<&Finding>,
+) -> Vec<Lane> {
     let ends = report.story.iter().map(|(at, _)| *at).chain(observed.calls.iter().map(|call| call.end));
     let end = ends.chain(observed.log.last().map(|line| line.at)).max().unwrap_or_default();
     // The key `None` is the lane of the world.
@@ -61,7 +66,7 @@ fn named(name: &str, detail: &str) -> Lane {
     Lane { name: name.to_owned(), detail: detail.to_owned(), ..Lane::default() }
 }
 
-fn of_member(machine: MachineId, course: &MemberCourse, report: &Report, end: SimTime) -> Lane {
+fn of_member(machine: MachineId, course: &MemberCourse, report: &RunReport, end: SimTime) -> Lane {
     let name = machine_name(machine);
     let dies = format!("{name} dies");
     let deaths = report.story.iter().filter(|(_, sentence)| sentence.starts_with(&dies));

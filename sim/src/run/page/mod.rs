@@ -12,7 +12,7 @@ use quorate_report::{Body, Clock, Page, Section, Timeline, Verdict};
 use self::clients::ClientNames;
 use self::finding::Finding;
 pub use self::finding::headline;
-use super::{Observed, Options, Report, run_observed};
+use super::{Observed, Options, RunReport, run_observed};
 use crate::bugs;
 
 /// Plays a run and returns its page. A seed always gives the same run, so a run that has failed can be played again for
@@ -23,7 +23,7 @@ pub fn play(options: &Options) -> Page {
 }
 
 /// The page of a run that had these `options`.
-pub fn of(options: &Options, report: &Report, observed: &Observed) -> Page {
+pub fn of(options: &Options, report: &RunReport, observed: &Observed) -> Page {
     let names = ClientNames::of(observed);
     let finding = report.violations.first().map(|violation| Finding::of(violation, report, observed, &names));
     let lanes = lanes::all(report, observed, &names, finding.as_ref());

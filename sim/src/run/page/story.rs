@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::clients::ClientNames;
 use crate::actions::{Action, DiskErrorRates};
-use crate::run::Report;
+use crate::run::RunReport;
 use crate::scenario::read_deed;
 use crate::timeline::{Deed, MachineSelector};
 use crate::world::clock::SimTime;
@@ -18,7 +18,7 @@ const DEATHS: [(&str, &str); 3] =
     [("dies: PowerFailure", "loses its power"), ("dies: Kill", "is killed"), ("dies: Exit", "exits")];
 
 /// The lines of the story, with a sentence in place of each command.
-pub(super) fn of(report: &Report, names: &ClientNames) -> impl Iterator<Item = (SimTime, String)> {
+pub(super) fn of(report: &RunReport, names: &ClientNames) -> impl Iterator<Item = (SimTime, String)> {
     report.story.iter().filter(|(_, line)| !line.starts_with("COMPLAINT")).map(|(at, line)| (*at, plain(line, names)))
 }
 

@@ -2,7 +2,7 @@
 
 use quorate_report::Micros;
 
-use crate::run::Report;
+use crate::run::RunReport;
 use crate::world::clock::SimTime;
 
 pub fn micros(time: SimTime) -> Micros {
@@ -10,6 +10,6 @@ pub fn micros(time: SimTime) -> Micros {
 }
 
 /// When the faults ended.
-pub fn healed_at(report: &Report) -> SimTime {
+pub fn healed_at(report: &RunReport) -> SimTime {
     SimTime::from_nanos((report.seconds * 1e9).round() as u64)
 }

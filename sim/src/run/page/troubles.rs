@@ -8,7 +8,7 @@ use super::clients::ClientNames;
 use super::story::name_of;
 use super::times::{healed_at, micros};
 use crate::actions::{Action, DiskErrorRates};
-use crate::run::{Observed, Report};
+use crate::run::{Observed, RunReport};
 use crate::timeline::{Deed, MachineSelector};
 use crate::world::clock::SimTime;
 use crate::world::cluster::machine_name;
@@ -35,7 +35,7 @@ struct Troubles {
 }
 
 /// The faults that lasted, each with its machine. A fault of the whole network has none.
-pub(super) fn all(report: &Report, observed: &Observed, names: &ClientNames) -> Vec<(Option<MachineId>, Span)> {
+pub(super) fn all(report: &RunReport, observed: &Observed, names: &ClientNames) -> Vec<(Option<MachineId>, Span)> {
     let mut troubles = Troubles::default();
     for (at, deed) in &report.deeds {
         let Deed::Act(action) = deed else { continue };

@@ -38,7 +38,7 @@ use crate::grpc::parts::{self, InParts};
 use crate::grpc::receive::receive;
 use crate::limits::large_response::Content;
 use crate::limits::memory_budget::{Reservation, Reserved};
-use crate::limits::turns::Asker;
+use crate::limits::turns::Client;
 use crate::limits::{elements, large_response};
 use crate::metrics::MeteredCall;
 use crate::state::{Api, ClientAddress};
@@ -58,8 +58,8 @@ pub struct GrpcCall {
 
 impl GrpcCall {
     /// The client, as the queues need it.
-    pub fn asker(&self) -> Asker {
-        Asker { remote: self.remote.clone() }
+    pub fn client(&self) -> Client {
+        Client { remote: self.remote.clone() }
     }
 }
 
@@ -186,15 +186,15 @@ fn run_unary(call: GrpcCall, decoder: Decoder<Reply>) -> ResponseFuture {
 pub fn of_keys<Q, M, F>(
     call: GrpcCall,
     learner_may: fn(&Q) -> bool,
-    handler: impl FnOnce(Arc<Api>, Asker, Q) -> F + Send + 'static,
+    handler: impl FnOnce(Arc<Api>, Client, Q) -> F + Send + 'static,
 ) -> ResponseFuture
 where
     Q: Message + Default + 'static,
     M: Message + 'static,
     F: Future<Output = Result<Reserved<M>, Status>> + Send + 'static,
 {
-    let asker = call.asker();
-    unary::<_, _, M, _>(call, learner_may, move |api, request| handler(api, asker, request))
+    let client = call.client();
+    unary::<_, _, M, _>(call, learner_may, move |api, request| handler(api, client, request))
 }
 
 /// Returns the size of the message, and the body.
@@ -320,8 +320,8 @@ async fn receive_and_admit<T>(
 ) -> Result<AdmittedCall<T>, Status> {
     let (parts, body) = request.into_parts();
     let encoding = Encoding::of(&parts.headers)?;
-    let asker = Asker { remote: remote.clone() };
-    let (message, reservation) = receive(body, encoding, api.message_bytes_max, &api.requests, &asker).await?;
+    let client = Client { remote: remote.clone() };
+    let (message, reservation) = receive(body, encoding, api.message_bytes_max, &api.requests, &client).await?;
     elements::check(method, &message, api.elements_max)?;
     let Decoded { learner_may, handled } = decoder(Arc::clone(api), message.clone())?;
     audited.iter_mut().for_each(|call| call.request = message.clone());

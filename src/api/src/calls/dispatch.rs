@@ -110,8 +110,8 @@ fn handle_method(mut call: GrpcCall) -> ResponseFuture {
             of_keys(call, if is_standby { always } else { |range: &RangeRequest| range.serializable }, Api::range_for)
         }
         Method::RangeStream => {
-            let asker = call.asker();
-            server_stream(call, never, |api, request| api.range_stream_for(asker, request))
+            let client = call.client();
+            server_stream(call, never, |api, request| api.range_stream_for(client, request))
         }
         Method::Put => of_keys(call, never, Api::put_for),
         Method::DeleteRange => of_keys(call, never, Api::delete_range_for),

@@ -16,7 +16,7 @@ use tonic::Status;
 
 use crate::limits::arrival::{Arrival, ArrivalError};
 use crate::limits::memory_budget::{MemoryBudget, Reservation};
-use crate::limits::turns::Asker;
+use crate::limits::turns::Client;
 
 /// Receives the only request of a call, without its prefix. Reserves memory for it. Data after the message is
 /// ignored.
@@ -25,14 +25,14 @@ pub async fn receive<B>(
     encoding: Encoding,
     limit_bytes: usize,
     budget: &MemoryBudget,
-    asker: &Asker,
+    client: &Client,
 ) -> Result<(Bytes, Reservation), Status>
 where
     B: Body<Data = Bytes, Error: Display>,
 {
-    let (is_packed, message, reservation) = receive_as_it_is(body, limit_bytes, budget, asker).await?;
+    let (is_packed, message, reservation) = receive_as_it_is(body, limit_bytes, budget, client).await?;
     if is_packed {
-        unpack_into(encoding, budget, asker, reservation, message, limit_bytes).await
+        unpack_into(encoding, budget, client, reservation, message, limit_bytes).await
     } else {
         Ok((message, reservation))
     }
@@ -43,7 +43,7 @@ async fn receive_as_it_is<B>(
     body: B,
     limit_bytes: usize,
     budget: &MemoryBudget,
-    asker: &Asker,
+    client: &Client,
 ) -> Result<(bool, Bytes, Reservation), Status>
 where
     B: Body<Data = Bytes, Error: Display>,
@@ -52,7 +52,7 @@ where
         false => total,
         true => packed_reservation_bytes(budget, total, limit_bytes),
     };
-    let (mut body, mut arrival) = (pin!(body), Arrival::new(budget, asker));
+    let (mut body, mut arrival) = (pin!(body), Arrival::new(budget, client));
     let missing =
         || Status::internal("cardinality violation: received no request message from non-client-streaming RPC");
     let first = arrival.next(&mut body).await?.ok_or_else(missing)?;
@@ -90,7 +90,7 @@ fn packed_reservation_bytes(budget: &MemoryBudget, packed_bytes: usize, limit_by
 async fn unpack_into(
     encoding: Encoding,
     budget: &MemoryBudget,
-    asker: &Asker,
+    client: &Client,
     mut reservation: Reservation,
     packed: Bytes,
     limit_bytes: usize,
@@ -102,7 +102,7 @@ async fn unpack_into(
             return Ok((message, reservation));
         }
         let growing =
-            clock::timeout(&*budget.rt, budget.wait_max, budget.grow(&mut reservation, asker.ticket(limit_bytes)));
+            clock::timeout(&*budget.rt, budget.wait_max, budget.grow(&mut reservation, client.ticket(limit_bytes)));
         Box::pin(growing).await.map_err(|_| ArrivalError::NoRoom)?;
     }
     let message = unpacking.all(limit_bytes).await?;
@@ -134,8 +134,8 @@ mod tests {
         let frames = pieces.into_iter().map(|piece| Ok::<_, Infallible>(Frame::data(Bytes::from(piece))));
         TokioRuntime::run(1, async |rt| {
             let budget = MemoryBudget::new(rt, LIMIT, Duration::ZERO);
-            let (body, asker) = (StreamBody::new(stream::iter(frames)), Asker::default());
-            let receiving = receive(body, Encoding::Identity, LIMIT, &budget, &asker);
+            let (body, client) = (StreamBody::new(stream::iter(frames)), Client::default());
+            let receiving = receive(body, Encoding::Identity, LIMIT, &budget, &client);
             receiving.now_or_never().expect("all frames are there").map(|(message, _reservation)| message)
         })
     }
@@ -237,8 +237,15 @@ mod tests {
             let message = vec![7; 700 << 10];
             let packed = gzip(&message).await;
             let unpack = async |packed: &Bytes| {
-                unpack_into(Encoding::Gzip, &budget, &Asker::default(), Reservation::default(), packed.clone(), 1 << 20)
-                    .await
+                unpack_into(
+                    Encoding::Gzip,
+                    &budget,
+                    &Client::default(),
+                    Reservation::default(),
+                    packed.clone(),
+                    1 << 20,
+                )
+                .await
             };
             let (unpacked, reservation) = unpack(&packed).await.unwrap();
             assert_eq!(unpacked, message);

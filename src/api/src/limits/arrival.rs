@@ -18,7 +18,7 @@ use tonic::Status;
 
 use crate::limits::memory_budget::{MemoryBudget, Reservation};
 use crate::limits::pace::Pace;
-use crate::limits::turns::Asker;
+use crate::limits::turns::Client;
 
 /// Why a body was not received.
 #[derive(Debug, PartialEq, Eq)]
@@ -58,15 +58,15 @@ impl From<ArrivalError> for Status {
 /// A body that is being received.
 pub struct Arrival<'a> {
     budget: &'a MemoryBudget,
-    asker: &'a Asker,
+    client: &'a Client,
     pub reservation: Reservation,
     /// The pace of every body, and the one for reserved memory.
     paces: [Pace; 2],
 }
 
 impl<'a> Arrival<'a> {
-    pub fn new(budget: &'a MemoryBudget, asker: &'a Asker) -> Self {
-        Self { budget, asker, reservation: Reservation::default(), paces: [Pace::LEAST, Pace::RESERVED] }
+    pub fn new(budget: &'a MemoryBudget, client: &'a Client) -> Self {
+        Self { budget, client, reservation: Reservation::default(), paces: [Pace::LEAST, Pace::RESERVED] }
     }
 
     /// The next data of the body. `None` at its end.
@@ -100,7 +100,7 @@ impl<'a> Arrival<'a> {
     /// If too little is free, it waits for the memory of the whole message. So freed memory lets some requests finish,
     /// instead of letting all of them grow a little.
     pub async fn reserve(&mut self, came_bytes: usize, total_bytes: usize) -> Result<(), ArrivalError> {
-        let Self { budget, asker, reservation, .. } = self;
+        let Self { budget, client, reservation, .. } = self;
         let waits = !budget.try_grow(reservation, came_bytes);
         if let Some(intake) = &budget.intake {
             let uncovered_bytes = match waits {
@@ -108,13 +108,13 @@ impl<'a> Arrival<'a> {
                 false if budget.is_small(came_bytes) => came_bytes,
                 false => 0,
             };
-            let caller = (asker.ticket(0).caller, !budget.is_small(total_bytes));
+            let caller = (client.ticket(0).caller, !budget.is_small(total_bytes));
             if !intake.take(&mut reservation.taken, caller, uncovered_bytes) {
                 return Err(ArrivalError::NoRoom);
             }
         }
         if waits {
-            let growing = budget.grow(reservation, asker.ticket(total_bytes));
+            let growing = budget.grow(reservation, client.ticket(total_bytes));
             Box::pin(clock::timeout(&*budget.rt, budget.wait_max, growing)).await.map_err(|_| ArrivalError::NoRoom)?;
             reservation.taken = None;
         }
@@ -129,8 +129,8 @@ where
 {
     let announced = body.size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
     let total_bytes = announced.map_or(limit_bytes, |bytes| bytes.min(limit_bytes));
-    let asker = Asker::default();
-    let (mut body, mut arrival, mut joined) = (pin!(body), Arrival::new(budget, &asker), BytesMut::new());
+    let client = Client::default();
+    let (mut body, mut arrival, mut joined) = (pin!(body), Arrival::new(budget, &client), BytesMut::new());
     while let Some(data) = arrival.next(&mut body).await? {
         if joined.len() + data.len() > limit_bytes {
             return Err(ArrivalError::TooLarge);

@@ -27,11 +27,11 @@ const PAUSES_MAX: Duration = Duration::from_secs(2);
 
 /// The client of a call, as the queues need it. The default is the member itself.
 #[derive(Clone, Default)]
-pub struct Asker {
+pub struct Client {
     pub remote: Option<Arc<Address>>,
 }
 
-impl Asker {
+impl Client {
     /// The ticket for work of this size. Each connection counts as a caller.
     pub fn ticket(&self, size_bytes: usize) -> Ticket {
         let caller = self.remote.as_ref().map(|remote| {

@@ -37,7 +37,7 @@ use crate::errors;
 use crate::limits::hold;
 use crate::limits::memory_budget::{Reservation, Reserved};
 use crate::limits::stream_pieces::Pieces;
-use crate::limits::turns::{self, Asker, Turn};
+use crate::limits::turns::{self, Client, Turn};
 use crate::limits::unread::Listed;
 use crate::services::Handled;
 use crate::services::check;
@@ -58,21 +58,21 @@ impl Api {
     /// KV.Range.
     pub fn range(self: Arc<Self>, request: RangeRequest) -> Handled<RangeResponse> {
         Box::pin(async move {
-            let asker = self.asker.clone();
-            self.range_for(asker, request).await?.whole().await
+            let client = self.client.clone();
+            self.range_for(client, request).await?.whole().await
         })
     }
 
     /// KV.Range, for a client to which the response is sent.
     pub(crate) async fn range_for(
         self: Arc<Self>,
-        asker: Asker,
+        client: Client,
         request: RangeRequest,
     ) -> Result<Reserved<RangeResponse>, Status> {
         check::range(&request).map_err(status)?;
         let _span = self.range_span(&request);
         let mut timed = TimedRead::begin(&self, Operation::Range, "range");
-        let read = timed.read(&asker, &request, request.serializable).await;
+        let read = timed.read(&client, &request, request.serializable).await;
         timed.end(read.is_ok(), || range_detail(&request, read.as_ref().ok()));
         let mut response = read?;
         self.member.metrics().keys.ranges_read(1);
@@ -82,17 +82,17 @@ impl Api {
 
     /// KV.RangeStream. Sends the response of a range in pieces.
     pub fn range_stream(self: Arc<Self>, request: RangeRequest) -> Result<Messages, Status> {
-        let asker = self.asker.clone();
-        self.range_stream_for(asker, request)
+        let client = self.client.clone();
+        self.range_stream_for(client, request)
     }
 
-    pub(crate) fn range_stream_for(self: Arc<Self>, asker: Asker, request: RangeRequest) -> Result<Messages, Status> {
+    pub(crate) fn range_stream_for(self: Arc<Self>, client: Client, request: RangeRequest) -> Result<Messages, Status> {
         check::range_stream(&request)?;
         let keys_left = if request.limit > 0 { request.limit } else { i64::MAX };
         let _span = self.range_stream_span(&request);
         let pieces = StreamedRange {
             api: self,
-            asker,
+            client,
             request,
             keys_left,
             keys_sent: 0,
@@ -113,70 +113,70 @@ impl Api {
     /// KV.Put.
     pub fn put(self: Arc<Self>, request: PutRequest) -> Handled<PutResponse> {
         Box::pin(async move {
-            let asker = self.asker.clone();
-            self.put_for(asker, request).await?.whole().await
+            let client = self.client.clone();
+            self.put_for(client, request).await?.whole().await
         })
     }
 
     pub(crate) async fn put_for(
         self: Arc<Self>,
-        asker: Asker,
+        client: Client,
         request: PutRequest,
     ) -> Result<Reserved<PutResponse>, Status> {
         let checked = check::put(&request);
         let request = Box::new(InternalRaftRequest { put: Some(request), ..Default::default() });
         self.member.admit_to_quota(&request).await.map_err(status)?;
         checked.map_err(status)?;
-        self.propose_keys(&asker, request).await
+        self.propose_keys(&client, request).await
     }
 
     /// KV.DeleteRange.
     pub fn delete_range(self: Arc<Self>, request: DeleteRangeRequest) -> Handled<DeleteRangeResponse> {
         Box::pin(async move {
-            let asker = self.asker.clone();
-            self.delete_range_for(asker, request).await?.whole().await
+            let client = self.client.clone();
+            self.delete_range_for(client, request).await?.whole().await
         })
     }
 
     pub(crate) async fn delete_range_for(
         self: Arc<Self>,
-        asker: Asker,
+        client: Client,
         request: DeleteRangeRequest,
     ) -> Result<Reserved<DeleteRangeResponse>, Status> {
         check::delete_range(&request).map_err(status)?;
         let request = Box::new(InternalRaftRequest { delete_range: Some(request), ..Default::default() });
-        self.propose_keys(&asker, request).await
+        self.propose_keys(&client, request).await
     }
 
     /// KV.Txn.
     pub fn txn(self: Arc<Self>, request: TxnRequest) -> Handled<TxnResponse> {
         Box::pin(async move {
-            let asker = self.asker.clone();
-            self.txn_for(asker, request).await?.whole().await
+            let client = self.client.clone();
+            self.txn_for(client, request).await?.whole().await
         })
     }
 
     pub(crate) async fn txn_for(
         self: Arc<Self>,
-        asker: Asker,
+        client: Client,
         request: TxnRequest,
     ) -> Result<Reserved<TxnResponse>, Status> {
         let checked = check::txn(&request, self.member.config().max_txn_ops);
         if is_read_only(&request) {
             checked.map_err(status)?;
-            return self.read_txn(&asker, request).await;
+            return self.read_txn(&client, request).await;
         }
         let request = Box::new(InternalRaftRequest { txn: Some(request), ..Default::default() });
         self.member.admit_to_quota(&request).await.map_err(status)?;
         checked.map_err(status)?;
-        self.propose_keys(&asker, request).await
+        self.propose_keys(&client, request).await
     }
 
-    async fn read_txn(&self, asker: &Asker, request: TxnRequest) -> Result<Reserved<TxnResponse>, Status> {
+    async fn read_txn(&self, client: &Client, request: TxnRequest) -> Result<Reserved<TxnResponse>, Status> {
         let _span = self.read_txn_span(&request);
         let mut timed = TimedRead::begin(self, Operation::ReadonlyTxn, "transaction");
         let serializable = check::is_serializable(&request);
-        let read = timed.read(asker, &request, serializable).await;
+        let read = timed.read(client, &request, serializable).await;
         timed.end(read.is_ok(), || {
             let (count, revision) = match &read {
                 Ok(response) => (response.responses.len(), response.header.map_or(0, |header| header.revision)),
@@ -225,7 +225,7 @@ fn range_detail(request: &RangeRequest, response: Option<&Reserved<RangeResponse
 /// A streamed range, before its next piece.
 struct StreamedRange {
     api: Arc<Api>,
-    asker: Asker,
+    client: Client,
     /// Taken when the pieces so far show that the range is very large.
     turn: Option<Turn>,
     /// The size of the rest, if its keys are like those of the last piece.
@@ -293,7 +293,7 @@ impl StreamedRange {
     /// The next piece, and the rest of the range if there is one.
     async fn next(mut self) -> Result<(Pieces, Option<Self>), Status> {
         if self.turn.is_none() && turns::permits(self.guessed_bytes) > 0 {
-            let permit = self.api.turns.take(self.asker.ticket(self.guessed_bytes), self.guessed_bytes).await;
+            let permit = self.api.turns.take(self.client.ticket(self.guessed_bytes), self.guessed_bytes).await;
             self.turn = Some(Turn::new(&self.api.rt, permit));
         }
         self.turn.iter().for_each(|turn| turn.waits_for_client(false));
@@ -305,7 +305,7 @@ impl StreamedRange {
                 // A piece that waits holds no keys, and is chosen again.
                 Err(bytes) => {
                     self.held = Some(held.park(&self.api));
-                    reservation = self.api.responses.reserve(self.asker.ticket(bytes)).await;
+                    reservation = self.api.responses.reserve(self.client.ticket(bytes)).await;
                 }
             }
         };
@@ -389,7 +389,7 @@ impl StreamedRange {
         if !self.api.responses.try_grow(&mut reservation, bytes) {
             return Ok(Err(bytes));
         }
-        let (member, caller) = (self.api.member.clone(), self.asker.ticket(bytes).caller);
+        let (member, caller) = (self.api.member.clone(), self.client.ticket(bytes).caller);
         let listed = Some(Box::new(Listed { rows, hold, member, caller, turn: None, failed: errors::read_failed }));
         Ok(Ok((Reserved { response: piece, reservation, listed }, last_row)))
     }
@@ -398,7 +398,7 @@ impl StreamedRange {
         &self,
         read: impl FnOnce() -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, Status> {
-        let ticket = self.asker.ticket(self.guessed_bytes.min(PIECE_BYTES_MAX));
+        let ticket = self.client.ticket(self.guessed_bytes.min(PIECE_BYTES_MAX));
         let read = self.api.member.on_reader_for(ticket, ReadLength::Long, read).await;
         read.map_err(status)?.map_err(|failure| self.api.read_failed(failure))
     }

@@ -23,7 +23,7 @@ use crate::errors;
 use crate::grpc::parts::field_bytes;
 use crate::limits::hold;
 use crate::limits::memory_budget::{Reservation, Reserved};
-use crate::limits::turns::{self, Asker, Turn};
+use crate::limits::turns::{self, Client, Turn};
 use crate::limits::unread::Listed;
 use crate::state::Api;
 
@@ -36,7 +36,7 @@ pub const GUESSED_ROW_BYTES: usize = 1 << 10;
 /// A response that is to be listed.
 pub struct Listing<'a> {
     pub api: &'a Api,
-    pub asker: &'a Asker,
+    pub client: &'a Client,
     pub cost: ListCost,
     pub length: ReadLength,
     /// The response is that of an applied write, so it is sent even if no memory becomes free.
@@ -66,8 +66,8 @@ impl Listing<'_> {
         key_bytes: impl Fn() -> usize + Send + Sync + 'static,
         list: impl Fn() -> Result<(A, RowList), ReadError> + Send + Sync + 'static,
     ) -> Result<Reserved<A>, Status> {
-        let Self { api, asker, cost, length, is_write } = self;
-        let (budget, ticket) = (&api.responses, asker.ticket(cost.keys.max(1) * GUESSED_ROW_BYTES));
+        let Self { api, client, cost, length, is_write } = self;
+        let (budget, ticket) = (&api.responses, client.ticket(cost.keys.max(1) * GUESSED_ROW_BYTES));
         let (small_bytes, read_bytes) = (budget.small_bytes(), budget.read_bytes());
         let failed: fn(&Member, ReadError) -> Status =
             if is_write { errors::read_after_write_failed } else { errors::read_failed };
@@ -144,15 +144,15 @@ impl Listing<'_> {
 
     /// Waits until `held` meets `needs`, and holds no memory meanwhile. A turn counts as `cost_bytes` in its queue.
     async fn wait_for(&self, held: &mut Held, needs: Needs, cost_bytes: usize) {
-        let Self { api, asker, is_write, .. } = self;
+        let Self { api, client, is_write, .. } = self;
         if self.has(held, needs) {
             return;
         }
         held.reservation = Reservation::default();
         if held.permit.is_none() && turns::permits(needs.size_bytes) > 0 {
-            held.permit = Some(api.turns.take(asker.ticket(cost_bytes), needs.size_bytes).await);
+            held.permit = Some(api.turns.take(client.ticket(cost_bytes), needs.size_bytes).await);
         }
-        let (budget, reserving) = (&api.responses, api.responses.reserve(asker.ticket(needs.memory_bytes)));
+        let (budget, reserving) = (&api.responses, api.responses.reserve(client.ticket(needs.memory_bytes)));
         held.reservation = match is_write {
             false => reserving.await,
             true => (clock::timeout(&*api.rt, budget.wait_max, reserving).await)

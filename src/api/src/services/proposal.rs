@@ -13,7 +13,7 @@ use quorate_store::{KeyResponse, Response};
 use tonic::Status;
 
 use crate::limits::memory_budget::Reserved;
-use crate::limits::turns::Asker;
+use crate::limits::turns::Client;
 use crate::services::listing::Listing;
 use crate::services::prefix_limits;
 use crate::state::Api;
@@ -80,18 +80,18 @@ impl Api {
     /// As [`Api::propose`], for a write of keys, which the limits of its prefixes must admit. Many or large rows of its response are only listed.
     pub(crate) async fn propose_keys<R: ProposalResponse + KeyResponse + Message + Clone + 'static>(
         &self,
-        asker: &Asker,
+        client: &Client,
         mut request: Box<InternalRaftRequest>,
     ) -> Result<Reserved<R>, Status> {
         self.sign(&mut request).await?;
         let admitted = match self.member.prefix_limits() {
             // Boxed, because each write copies this future.
             Some(limits) => {
-                Some(Box::pin(limits.admit(asker.ticket(0).caller, &request)).await.map_err(prefix_limits::refusal)?)
+                Some(Box::pin(limits.admit(client.ticket(0).caller, &request)).await.map_err(prefix_limits::refusal)?)
             }
             None => None,
         };
-        let propose = |request| self.member.propose_unread(asker.ticket(0).caller, request);
+        let propose = |request| self.member.propose_unread(client.ticket(0).caller, request);
         let (response, unread) = self.in_span(request, propose).await?;
         if let Some(admitted) = admitted {
             admitted.applied();
@@ -100,7 +100,7 @@ impl Api {
         self.fill(response.header_mut());
         let Some(unread) = unread else { return Ok(response.into()) };
         let length = if unread.is_small() { ReadLength::Short } else { ReadLength::Long };
-        let listing = Listing { api: self, asker, cost: unread.cost(), length, is_write: true };
+        let listing = Listing { api: self, client, cost: unread.cost(), length, is_write: true };
         let unread = Arc::new(unread);
         let measured = Arc::clone(&unread);
         let list = move || {

@@ -20,7 +20,7 @@ use quorate_types::Error;
 use tonic::Status;
 
 use crate::limits::memory_budget::Reserved;
-use crate::limits::turns::Asker;
+use crate::limits::turns::Client;
 use crate::services::listing::Listing;
 use crate::state::Api;
 
@@ -44,7 +44,7 @@ impl<'a> TimedRead<'a> {
     /// view contains every write that was acknowledged before.
     pub async fn read<Q: KeyRead>(
         &mut self,
-        asker: &Asker,
+        client: &Client,
         request: &Q,
         is_serializable: bool,
     ) -> Result<Reserved<Q::Response>, Status> {
@@ -60,7 +60,7 @@ impl<'a> TimedRead<'a> {
         let read = match at_once.map_err(|failure| api.read_failed(failure)).transpose() {
             Some(read) => read.map(Reserved::from),
             // Boxed, because each call copies this future.
-            None => Box::pin(read_on_a_worker(api, asker, caller, request)).await,
+            None => Box::pin(read_on_a_worker(api, client, caller, request)).await,
         };
         let took = self.step("read the keys");
         if self.operation == Operation::Range {
@@ -187,7 +187,7 @@ fn read_for<T>(
 /// Reads the view that is the newest when the worker begins, so a read that waits holds no view.
 async fn read_on_a_worker<Q: KeyRead>(
     api: &Api,
-    asker: &Asker,
+    client: &Client,
     caller: AuthInfo,
     request: &Q,
 ) -> Result<Reserved<Q::Response>, Status> {
@@ -197,7 +197,7 @@ async fn read_on_a_worker<Q: KeyRead>(
     let measured = Arc::clone(&read);
     let key_bytes = move || measured.1.key_bytes(&measured.0.view());
     let list = move || read_for(&caller, &read.0.view(), &read.1, |view| read.1.list(view));
-    Listing { api, asker, cost, length, is_write: false }.run(key_bytes, list).await
+    Listing { api, client, cost, length, is_write: false }.run(key_bytes, list).await
 }
 
 /// Returns an error if the caller's auth revision differs from the auth revision of `view`. If the view is behind the

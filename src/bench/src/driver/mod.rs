@@ -4,7 +4,8 @@
 //!    time, and its data is removed afterwards.
 //! 2. Absolute figures differ by a factor of two between machines, and between hours on one machine. Ratios hold if the servers
 //!    are measured within minutes. So the servers take turns, in an order that rotates from round to round.
-//! 3. The [`Report`] has the median of each figure, the verdict on each goal, and the figures that are worse than `--before`.
+//! 3. The [`BenchReport`] has the median of each figure, the verdict on each goal, and the figures that are worse than
+//!    `--before`.
 
 pub mod figure;
 mod report;
@@ -22,7 +23,7 @@ use anyhow::{Context as _, bail};
 use serde_json::json;
 
 use self::figure::Outcome;
-pub use self::report::Report;
+pub use self::report::BenchReport;
 use self::report::Sample;
 use self::server::MeasuredServer;
 pub use self::server_kind::ServerKind;
@@ -88,13 +89,13 @@ impl DriverOptions {
 }
 
 /// Measures the rows. A row that fails keeps the figures that it has, and does not stop the others. A signal does.
-pub fn measure(options: &DriverOptions, rows: &[Row<'_>]) -> anyhow::Result<Report> {
+pub fn measure(options: &DriverOptions, rows: &[Row<'_>]) -> anyhow::Result<BenchReport> {
     interrupt::note_signals()?;
     let dir = &options.setup.dir;
     let servers = options.servers.iter().filter(|kind| rows.iter().any(|row| (row.is_for)(**kind)));
     let versions = servers.map(|kind| Ok((*kind, kind.version(&options.setup)?))).collect::<anyhow::Result<_>>()?;
     fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-    let mut report = Report::new(versions, options.scale);
+    let mut report = BenchReport::new(versions, options.scale);
     for row in rows.iter().take_while(|_| interrupt::check().is_ok()) {
         if let Err(error) = measure_row(row, options, &mut report) {
             eprintln!("{}: {error:#}", row.name);
@@ -105,7 +106,7 @@ pub fn measure(options: &DriverOptions, rows: &[Row<'_>]) -> anyhow::Result<Repo
 }
 
 /// Runs the rounds of `row` until one fails. The report gets the lines of what was measured, also after an error.
-fn measure_row(row: &Row<'_>, options: &DriverOptions, report: &mut Report) -> anyhow::Result<()> {
+fn measure_row(row: &Row<'_>, options: &DriverOptions, report: &mut BenchReport) -> anyhow::Result<()> {
     let servers: Vec<_> = options.servers.iter().copied().filter(|kind| (row.is_for)(*kind)).collect();
     let mut turns = (0..row.rounds)
         .flat_map(|round| servers.iter().cycle().skip(round).take(servers.len()).map(move |kind| (round, *kind)));

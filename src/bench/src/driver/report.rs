@@ -25,7 +25,7 @@ pub struct Sample {
 
 /// All that a command has measured. This is also the JSON of `costs`.
 #[derive(Serialize)]
-pub struct Report {
+pub struct BenchReport {
     #[serde(skip)]
     started: Instant,
     cores: usize,
@@ -43,7 +43,7 @@ pub struct Report {
     pub(super) failures: Vec<String>,
 }
 
-impl Report {
+impl BenchReport {
     pub(super) fn new(versions: BTreeMap<ServerKind, String>, scale: f64) -> Self {
         Self {
             started: Instant::now(),

@@ -8,11 +8,11 @@ use quorate_types::{Error, GoDuration, Quoted};
 
 use crate::cli::{Body, Command, Invocation};
 use crate::client::{GrpcClient, with_runtime};
-use crate::doctor::ask::Asker;
+use crate::doctor::ask::Prober;
 use crate::doctor::examine::examine;
 use crate::doctor::finding::KINDS;
 use crate::doctor::hashes::{self, Compared};
-use crate::doctor::report::Report;
+use crate::doctor::report::DoctorReport;
 use crate::doctor::rules;
 use crate::failure::{Exit, Failure};
 use crate::layout::wants_json;
@@ -69,15 +69,15 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
     let is_json = wants_json(&options)?;
     let facts = with_runtime(async |rt| {
         let endpoints: Vec<String> = options.endpoints.iter().filter(|url| !url.is_empty()).cloned().collect();
-        let asker = Asker { rt: &rt, options: &options, token: log_in(&rt, &options).await? };
-        let mut facts = Box::pin(examine(&asker, &endpoints, sample)).await;
+        let prober = Prober { rt: &rt, options: &options, token: log_in(&rt, &options).await? };
+        let mut facts = Box::pin(examine(&prober, &endpoints, sample)).await;
         let limit = if options.has_command_timeout { options.limits.command } else { HASH_LIMIT };
-        Box::pin(hashes::compare(&asker, &mut facts, compared, limit)).await;
+        Box::pin(hashes::compare(&prober, &mut facts, compared, limit)).await;
         Ok(facts)
     })?;
     let mut findings = rules::judge(&facts);
     findings.retain(|finding| !ignored.iter().any(|kind| kind == finding.kind));
-    let report = Report { invocation, facts: &facts, findings: &findings };
+    let report = DoctorReport { invocation, facts: &facts, findings: &findings };
     if is_json {
         say!("{}", report.json())
     } else {

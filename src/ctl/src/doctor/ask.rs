@@ -23,7 +23,7 @@ use crate::client::page::{Page, PageRequest};
 use crate::options::{GlobalOptions, TlsOptions};
 
 /// Asks members with the user's settings.
-pub struct Asker<'a> {
+pub struct Prober<'a> {
     /// The runtime.
     pub rt: &'a Rt,
     /// The user's certificates and time limits.
@@ -42,7 +42,7 @@ pub struct Glance {
     pub lacks_login: bool,
 }
 
-impl Asker<'_> {
+impl Prober<'_> {
     fn dialer(&self, url: &str, security: &TlsOptions) -> Result<Dialer, String> {
         Dialer::new(self.rt, &[url.to_owned()], security, &self.options.limits).map_err(|failure| failure.text().into())
     }

@@ -8,16 +8,16 @@ use quorate_runtime::join;
 use quorate_tls::Validity;
 use quorate_types::secrets::shown_value;
 
-use super::ask::{Asker, Glance, members_in};
+use super::ask::{Glance, Prober, members_in};
 use super::facts::{Absence, Door, Facts, MemberFacts};
 use super::look::Look;
 
 /// Examines the cluster. `sample` is the time between the two looks.
-pub async fn examine(asker: &Asker<'_>, endpoints: &[String], sample: Duration) -> Facts {
-    let glances = join_all(endpoints.iter().map(|url| asker.glance(url))).await;
+pub async fn examine(prober: &Prober<'_>, endpoints: &[String], sample: Duration) -> Facts {
+    let glances = join_all(endpoints.iter().map(|url| prober.glance(url))).await;
     let mut given: Vec<(&String, Glance)> = endpoints.iter().zip(glances).collect();
     let mut lacks_login = given.iter().any(|(_, glance)| glance.lacks_login);
-    let (listed, cluster_id, peer_urls) = list_members(asker, &given).await;
+    let (listed, cluster_id, peer_urls) = list_members(prober, &given).await;
     given.retain(|(url, _)| !peer_urls.contains(url));
     let is_listed = !listed.is_empty();
     let is_member = |look: &Look, member: &Member| {
@@ -25,7 +25,9 @@ pub async fn examine(asker: &Asker<'_>, endpoints: &[String], sample: Duration) 
     };
 
     let mut members = match is_listed {
-        true => join_all(listed.iter().map(|member| find(asker, member, &given, |look| is_member(look, member)))).await,
+        true => {
+            join_all(listed.iter().map(|member| find(prober, member, &given, |look| is_member(look, member)))).await
+        }
         false => given.iter().map(|(url, glance)| unlisted(url, glance)).collect(),
     };
     members.sort_by_key(|member| (member.name(), member.listed.id));
@@ -43,12 +45,14 @@ pub async fn examine(asker: &Asker<'_>, endpoints: &[String], sample: Duration) 
 
     // A read that times out must not lengthen the sample.
     let second_glances = async {
-        asker.rt.sleep(sample).await;
-        join_all(members.iter().map(|member| OptionFuture::from(member.look().map(|_| asker.glance(&member.endpoint)))))
-            .await
+        prober.rt.sleep(sample).await;
+        join_all(
+            members.iter().map(|member| OptionFuture::from(member.look().map(|_| prober.glance(&member.endpoint)))),
+        )
+        .await
     };
     let (glances, tried) =
-        join!(second_glances, join_all(members.iter().map(|member| try_ports(asker, member.clone()))));
+        join!(second_glances, join_all(members.iter().map(|member| try_ports(prober, member.clone()))));
     let mut members = tried;
     for (member, glance) in members.iter_mut().zip(glances) {
         let (Ok([_, last]), Some(glance)) = (&mut member.looks, glance) else { continue };
@@ -61,13 +65,13 @@ pub async fn examine(asker: &Asker<'_>, endpoints: &[String], sample: Duration) 
         }
     }
 
-    let security = &asker.options.security;
+    let security = &prober.options.security;
     let own = [
-        ("cert", Validity::of_chain(asker.rt, &security.cert)),
-        ("cacert", Validity::of_authority(asker.rt, &security.cacert, &security.cert)),
+        ("cert", Validity::of_chain(prober.rt, &security.cert)),
+        ("cacert", Validity::of_authority(prober.rt, &security.cacert, &security.cert)),
     ];
     let own_certificates = own.into_iter().filter_map(|(flag, read)| Some((flag, read.ok()?))).collect();
-    let mut facts = Facts { now: asker.rt.wall_now(), members, is_listed, strays, lacks_login, own_certificates };
+    let mut facts = Facts { now: prober.rt.wall_now(), members, is_listed, strays, lacks_login, own_certificates };
     facts.doubt_learners();
     facts
 }
@@ -77,7 +81,7 @@ pub async fn examine(asker: &Asker<'_>, endpoints: &[String], sample: Duration) 
 /// The list is the newest one of the cluster that most endpoints belong to. If no endpoint tells one, they may be peer
 /// URLs: an etcd that has started without a quorum responds only there.
 async fn list_members<'a>(
-    asker: &Asker<'_>,
+    prober: &Prober<'_>,
     given: &[(&'a String, Glance)],
 ) -> (Vec<Member>, Option<u64>, Vec<&'a String>) {
     let looks = given.iter().filter_map(|(_, glance)| glance.look.as_ref().ok());
@@ -88,7 +92,7 @@ async fn list_members<'a>(
     }
     let unknown = given.iter().filter(|(_, glance)| matches!(glance.look, Err(Absence::Unreachable(_))));
     let asking =
-        unknown.map(|(url, _)| async move { Some((*url, members_in(&asker.peer_port(url).await.page.ok()?)?)) });
+        unknown.map(|(url, _)| async move { Some((*url, members_in(&prober.peer_port(url).await.page.ok()?)?)) });
     let (urls, lists): (Vec<_>, Vec<_>) = join_all(asking).await.into_iter().flatten().unzip();
     (lists.into_iter().next().unwrap_or_default(), None, urls)
 }
@@ -96,7 +100,7 @@ async fn list_members<'a>(
 /// Finds the responses of a listed member: at its own URLs, or else at one of the user's endpoints. Those may be load
 /// balancers, which mix the responses of several members.
 async fn find(
-    asker: &Asker<'_>,
+    prober: &Prober<'_>,
     listed: &Member,
     given: &[(&String, Glance)],
     is_it: impl Fn(&Look) -> bool,
@@ -115,7 +119,7 @@ async fn find(
     let tried = join_all(listed.client_ur_ls.iter().map(|url| async move {
         match given.iter().find(|(known, _)| *known == url) {
             Some((_, glance)) => facts(url, glance),
-            None => facts(url, &asker.glance(url).await),
+            None => facts(url, &prober.glance(url).await),
         }
     }));
     let best = tried.await.into_iter().chain(at_given).min_by_key(|member| member.looks.is_err());
@@ -140,12 +144,12 @@ fn with_certificate(mut member: MemberFacts, glance: &Glance) -> MemberFacts {
 }
 
 /// Makes a linearizable read, and tries the member's ports as a stranger.
-async fn try_ports(asker: &Asker<'_>, mut member: MemberFacts) -> MemberFacts {
+async fn try_ports(prober: &Prober<'_>, mut member: MemberFacts) -> MemberFacts {
     let Member { client_ur_ls, peer_ur_ls, is_learner, .. } = &member.listed;
     let should_read = member.has_leader() && !is_learner;
-    let doors = client_ur_ls.iter().filter(|_| member.looks.is_ok()).map(|url| asker.doors(url));
-    let peers = peer_ur_ls.iter().map(|url| async move { join!(asker.peer_port(url), asker.is_local(url)) });
-    let reading = async { !should_read || asker.serves_reads(&member.endpoint).await };
+    let doors = client_ur_ls.iter().filter(|_| member.looks.is_ok()).map(|url| prober.doors(url));
+    let peers = peer_ur_ls.iter().map(|url| async move { join!(prober.peer_port(url), prober.is_local(url)) });
+    let reading = async { !should_read || prober.serves_reads(&member.endpoint).await };
     let (serves_reads, doors, peers) = join!(reading, join_all(doors), join_all(peers));
     (member.serves_reads, member.doors) = (serves_reads, doors.concat());
     for (visit, is_local) in peers {

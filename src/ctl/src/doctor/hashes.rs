@@ -8,7 +8,7 @@ use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_types::Error;
 use serde_json::Value;
 
-use super::ask::Asker;
+use super::ask::Prober;
 use super::facts::{Facts, HashVerdict, MemberFacts};
 use super::look::Look;
 use crate::client::page::PageRequest;
@@ -35,7 +35,7 @@ struct Hash {
 const NEEDS_ROOT: &str = "hashes need the role root (--user)";
 
 /// Sets the verdict of the members that are compared. `limit` is the time for one hash.
-pub async fn compare(asker: &Asker<'_>, facts: &mut Facts, compared: Compared, limit: Duration) {
+pub async fn compare(prober: &Prober<'_>, facts: &mut Facts, compared: Compared, limit: Duration) {
     let responding = (0..facts.members.len()).filter(|at| facts.members[*at].look().is_some());
     let (learners, mut voters): (Vec<usize>, Vec<usize>) =
         responding.partition(|at| facts.members[*at].listed.is_learner);
@@ -54,7 +54,7 @@ pub async fn compare(asker: &Asker<'_>, facts: &mut Facts, compared: Compared, l
     let (mut hashes, mut have_differed) = (Vec::<Result<Hash, String>>::new(), false);
     // A compaction may be under way. If it was at the newest revision, only 0 names that revision for all members.
     for revision in [common, 0, common] {
-        let told = join_all(members.iter().map(|member| hash(asker, member, revision, limit))).await;
+        let told = join_all(members.iter().map(|member| hash(prober, member, revision, limit))).await;
         // A member that fails now does not take back a difference.
         if have_differed && told.iter().flatten().count() < hashes.iter().flatten().count() {
             break;
@@ -100,10 +100,10 @@ fn verdicts(hashes: &[Result<Hash, String>], voters: usize) -> Vec<HashVerdict> 
     hashes.iter().map(verdict).collect()
 }
 
-async fn hash(asker: &Asker<'_>, member: &MemberFacts, revision: i64, limit: Duration) -> Result<Hash, String> {
+async fn hash(prober: &Prober<'_>, member: &MemberFacts, revision: i64, limit: Duration) -> Result<Hash, String> {
     let hashed = |current: i64| if revision == 0 { current } else { revision };
     if !member.listed.is_learner {
-        let asking = asker.call(&member.endpoint, limit, async |it| {
+        let asking = prober.call(&member.endpoint, limit, async |it| {
             MaintenanceClient::with_origin(it.clone(), it.origin()).hash_kv(HashKvRequest { revision }).await
         });
         let response = asking.await.map_err(|status| {
@@ -121,9 +121,9 @@ async fn hash(asker: &Asker<'_>, member: &MemberFacts, revision: i64, limit: Dur
             let request = PageRequest { path: "/members/hashkv", token: None, body: &body };
             (peer_url, request, ". It tells its hash only at its peer port, which may need a peer's --cert")
         }
-        _ => (&member.endpoint, PageRequest { path: &path, token: asker.token.as_deref(), body: "" }, ""),
+        _ => (&member.endpoint, PageRequest { path: &path, token: prober.token.as_deref(), body: "" }, ""),
     };
-    let page = asker.page(url, request, limit).await.page.map_err(|why| why + hint)?;
+    let page = prober.page(url, request, limit).await.page.map_err(|why| why + hint)?;
     match (page.status(), serde_json::from_str::<Value>(&page.body)) {
         (200, Ok(json)) => {
             let current = json["hash_revision"].as_i64().or(json["header"]["revision"].as_i64()).unwrap_or(0);

@@ -14,7 +14,7 @@ use crate::layout::{self, NextCommand, paragraph, span};
 const NEXT_MAX: usize = 3;
 
 /// The facts with their findings, of which the worst is the first.
-pub struct Report<'a> {
+pub struct DoctorReport<'a> {
     /// The user's command line.
     pub invocation: &'a Invocation,
     /// What was seen.
@@ -23,7 +23,7 @@ pub struct Report<'a> {
     pub findings: &'a [Finding],
 }
 
-impl Report<'_> {
+impl DoctorReport<'_> {
     /// The exit status and its name, as Nagios and its successors have them.
     pub fn status(&self) -> (u8, &'static str) {
         match self.findings.first().map(|finding| finding.level) {

@@ -5,12 +5,12 @@ use quorate_types::MemberId;
 
 use crate::Member;
 use crate::maintenance::disk_room;
-use crate::peers::report::{AGE, Age, Office, Question, RecoveryReport, Reply, Report};
+use crate::peers::report::{AGE, Age, MemberReport, Office, Question, RecoveryReport, Reply};
 use crate::raise::Cause;
 
 /// The headers with which a process responds to `GET /version` at the peer port while it waits to join, or is repaired.
 pub fn report_without_data() -> HeaderMap {
-    Report { reads_v2: true, reply: Reply::NoRoom, ..Report::default() }.headers()
+    MemberReport { reads_v2: true, reply: Reply::NoRoom, ..MemberReport::default() }.headers()
 }
 
 impl Member {
@@ -18,7 +18,7 @@ impl Member {
     pub async fn report(&self, asked: &HeaderMap) -> HeaderMap {
         let report = match Question::of(asked) {
             None => return HeaderMap::new(),
-            Some(Question::Release) => Report { recovery: Some(self.recovery()), ..Report::default() },
+            Some(Question::Release) => MemberReport { recovery: Some(self.recovery()), ..MemberReport::default() },
             Some(question) => {
                 if let Question::PriorityOf(id, priority) = question
                     && self.view().members().iter().any(|member| member.id == id)
@@ -33,17 +33,23 @@ impl Member {
                 ))
                 .await;
                 let fitness = Some(self.parts.core.status.health.findings().own);
-                Report { reply, fitness, age: self.reported_age(), office: Some(self.office()), ..Report::default() }
+                MemberReport {
+                    reply,
+                    fitness,
+                    age: self.reported_age(),
+                    office: Some(self.office()),
+                    ..MemberReport::default()
+                }
             }
         };
-        Report { reads_v2: true, ..report }.headers()
+        MemberReport { reads_v2: true, ..report }.headers()
     }
 
     /// The header with which a client port responds to a `GET /version` that has the headers `asked`. Anyone may ask
     /// there, so the question has no effect, and the response has only the age.
     pub fn public_report(&self, asked: &HeaderMap) -> Option<(HeaderName, HeaderValue)> {
         Question::of(asked)?;
-        Some((AGE, Report { age: self.reported_age(), ..Report::default() }.headers().remove(AGE)?))
+        Some((AGE, MemberReport { age: self.reported_age(), ..MemberReport::default() }.headers().remove(AGE)?))
     }
 
     fn recovery(&self) -> RecoveryReport {

@@ -1,4 +1,4 @@
-//! The channel through which members learn of each other's state: a [`Question`] goes out, and a [`Report`] comes back.
+//! The channel through which members learn of each other's state: a [`Question`] goes out, and a [`MemberReport`] comes back.
 //!
 //! Both are headers of `GET /version`, which every member serves (`reporter`). etcd tells only its release, and a member
 //! that waits to join or repairs itself says that it has no room.
@@ -102,7 +102,7 @@ impl Reply {
 
 /// What a member tells of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct MemberReport {
     /// The release of etcd that it is, or claims to be.
     pub release: Option<String>,
     /// True if it can apply entries about v2 keys.
@@ -151,7 +151,7 @@ pub struct Age {
     pub compacted: Revision,
 }
 
-impl Report {
+impl MemberReport {
     fn of(headers: &HeaderMap, body: &[u8]) -> Self {
         let text = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let time = |ms: &str| ms.parse::<u32>().ok().map(|ms| Duration::from_millis(ms.into()));
@@ -188,16 +188,16 @@ impl Report {
 }
 
 /// Asks the member at `url`, which has `limit` to respond. The error says why there is no report.
-pub async fn ask_at(rt: &Rt, url: &str, question: &Question, limit: Duration) -> Result<Report, String> {
+pub async fn ask_at(rt: &Rt, url: &str, question: &Question, limit: Duration) -> Result<MemberReport, String> {
     match peer_http::call(rt, url, Method::GET, "/version", question.headers(), Bytes::new(), limit).await {
-        Ok((StatusCode::OK, headers, body)) => Ok(Report::of(&headers, &body)),
+        Ok((StatusCode::OK, headers, body)) => Ok(MemberReport::of(&headers, &body)),
         Ok((status, ..)) => Err(format!("it responds with status {status}")),
         Err(error) => Err(error.to_string()),
     }
 }
 
 /// Asks at one of a member's `urls` after the other, and returns the first report.
-pub async fn ask(rt: &Rt, urls: &[String], question: &Question, limit: Duration) -> Option<Report> {
+pub async fn ask(rt: &Rt, urls: &[String], question: &Question, limit: Duration) -> Option<MemberReport> {
     for url in urls {
         if let Ok(report) = ask_at(rt, url, question, limit).await {
             return Some(report);
@@ -233,8 +233,8 @@ mod tests {
     #[test]
     fn etcd_tells_only_its_release() {
         let body = br#"{"etcdserver":"3.7.3","etcdcluster":"3.7.0"}"#;
-        let of_etcd = Report { release: Some("3.7.3".to_owned()), ..Report::default() };
-        assert_eq!(Report::of(&HeaderMap::new(), body), of_etcd);
+        let of_etcd = MemberReport { release: Some("3.7.3".to_owned()), ..MemberReport::default() };
+        assert_eq!(MemberReport::of(&HeaderMap::new(), body), of_etcd);
     }
 
     #[test]
@@ -245,8 +245,8 @@ mod tests {
                 (Some(fitness), Some(Age { cluster: ClusterId(0xabc), age: time, compacted: Revision(7) }));
             let office = Some(Office { id: 7, priority: -1, is_standby: true, is_pausing: true, reaches: vec![2, 3] });
             let recovery = Some(RecoveryReport { is_open: true, is_copy: true, highest: 9, guard_secs: 60 });
-            let report = Report { release: None, reads_v2: true, reply, fitness, age, office, recovery };
-            assert_eq!(Report::of(&report.headers(), b""), report);
+            let report = MemberReport { release: None, reads_v2: true, reply, fitness, age, office, recovery };
+            assert_eq!(MemberReport::of(&report.headers(), b""), report);
         }
     }
 }

@@ -42,11 +42,11 @@ struct Wait {
 }
 
 /// The length of a delay, and whether it goes on.
-type Report = (Duration, bool);
+type Delay = (Duration, bool);
 
 impl Wait {
     /// `counter` is `None` if nothing is awaited. `limit` holds for a wait that begins now.
-    fn look(&mut self, now: MonoTime, pause: Duration, counter: Option<u64>, limit: Duration) -> Option<Report> {
+    fn look(&mut self, now: MonoTime, pause: Duration, counter: Option<u64>, limit: Duration) -> Option<Delay> {
         self.seen.iter_mut().for_each(|(_, since)| *since = (*since + pause).min(now));
         let age = self.seen.map(|(_, since)| now - since);
         if counter == self.seen.map(|(counter, _)| counter) {
@@ -80,7 +80,7 @@ impl Delays {
     pub fn log(&mut self, own: MemberId, limits: &RaftLimits, tick: Tick) {
         let Tick { now, wall, late, write, stalled_at, heard, leader } = tick;
         let limit = LIMIT_MAX.min(limits.election / 4);
-        let tell = |report: Option<Report>, peer: Option<MemberId>, what: &str| {
+        let tell = |report: Option<Delay>, peer: Option<MemberId>, what: &str| {
             let Some((took, ongoing)) = report else { return };
             let took = GoDuration::from_millis(took.as_millis() as u64);
             let remote_peer_id = peer.map(tracing::field::display);

@@ -432,7 +432,7 @@ mod tests {
         assert_eq!(wanted, EntryRange { low: LogIndex(2), high: LogIndex(5), terms });
         assert_eq!(log.next_wanted(), None, "it is under way");
         let read = (2..=4).map(|index| entry(index, 1 + index / 3)).collect();
-        assert_eq!(log.arrived(&wanted, Some(read)).len(), 2, "both askers are woken");
+        assert_eq!(log.arrived(&wanted, Some(read)).len(), 2, "both callers are woken");
         assert_eq!(ask(&log, 2, 6, Some(0)), Some(vec![2]));
         // The rest of the chunk is still there for the next message. Entries in memory need a request of their own.
         assert_eq!(ask(&log, 3, 6, None), Some(vec![3, 4]));

@@ -15,7 +15,7 @@ use quorate_runtime::clock::{Clock, MonoTime, WallTime};
 use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode, parent_dir};
 use quorate_runtime::net::{Address, BoxStream, ListenOptions, Listener, Net, SrvRecord};
 use quorate_runtime::random::Random;
-use quorate_runtime::spawn::{Report, Spawn, Worker};
+use quorate_runtime::spawn::{Completion, Spawn, Worker};
 use quorate_runtime::{BoxFuture, Rt};
 
 const SECTOR_BYTES: usize = 512;
@@ -82,7 +82,7 @@ struct MachineState {
     syncs: u64,
     /// True while the results of finished jobs are held back.
     hold_reports: bool,
-    reports: Vec<Report>,
+    reports: Vec<Completion>,
     free_bytes: Option<u64>,
     can_reserve: bool,
 }
@@ -494,7 +494,7 @@ impl Disk for TestDisk {
 }
 
 impl Worker for TestDisk {
-    fn submit(&self, job: Box<dyn FnOnce() -> Report + Send>) {
+    fn submit(&self, job: Box<dyn FnOnce() -> Completion + Send>) {
         let report = job();
         if self.state().hold_reports {
             self.state().reports.push(report);

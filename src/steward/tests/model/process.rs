@@ -21,8 +21,8 @@ fn local(world: &World, address: usize, side: u8) -> Local {
     Local { address, host, mode, wish: world.wish_of(address), leader, is_current: side != 0 }
 }
 
-fn responds(world: &World, asker: usize, host: usize) -> bool {
-    matches!(world.hosts[host].process, Process::Waiting(_) | Process::Running { .. }) && world.reaches(asker, host)
+fn responds(world: &World, caller: usize, host: usize) -> bool {
+    matches!(world.hosts[host].process, Process::Waiting(_) | Process::Running { .. }) && world.reaches(caller, host)
 }
 
 fn view(world: &World, host: usize) -> View {

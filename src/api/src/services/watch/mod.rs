@@ -45,7 +45,7 @@ use crate::calls::messages::{Chunk, Messages};
 use crate::calls::request_stream::RequestStream;
 use crate::errors;
 use crate::limits::stream_pieces::Pieces;
-use crate::limits::turns::Asker;
+use crate::limits::turns::Client;
 use crate::limits::unread::Listed;
 use crate::services::listing::GUESSED_ROW_BYTES;
 use crate::state::Api;
@@ -274,7 +274,7 @@ impl WatchCall {
     /// Lists the `count` previous values that the hub has left unread. Only this stream waits for them.
     async fn list_previous(&mut self, count: usize) -> Result<Box<Listed>, Status> {
         let (member, responses) = (self.api.member.clone(), self.taken.clone());
-        let ticket = Asker { remote: self.incoming.remote.clone() }.ticket(count * GUESSED_ROW_BYTES);
+        let ticket = Client { remote: self.incoming.remote.clone() }.ticket(count * GUESSED_ROW_BYTES);
         let reader = member.store_reader().clone();
         let listed = select! {
             biased;

@@ -72,7 +72,7 @@ it is interrupted, run it again.",
 };
 
 /// An import with its plan.
-struct Report<'a> {
+struct ImportReport<'a> {
     request: &'a Request<'a>,
     file: &'a ExportFile,
     /// The file's name, as a word for a shell.
@@ -113,7 +113,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let plan = Box::pin(import.plan(&list)).await;
         meter.clear();
         let (plan, revision) = (plan.map_err(unread)?, import.revision);
-        let report = Report { request: &request, file: &file, name: &name, rules, plan, revision };
+        let report = ImportReport { request: &request, file: &file, name: &name, rules, plan, revision };
         Box::pin(carry_out(&report, &cluster, &import, &meter)).await
     })
 }
@@ -153,12 +153,12 @@ fn verb(difference: Difference, rules: Rules) -> &'static str {
 }
 
 async fn carry_out(
-    report: &Report<'_>,
+    report: &ImportReport<'_>,
     cluster: &Live<GrpcClient>,
     import: &Import<'_, GrpcClient>,
     meter: &Meter,
 ) -> Result<(), Failure> {
-    let Report { request, plan, rules, .. } = report;
+    let ImportReport { request, plan, rules, .. } = report;
     let (changes, is_dry_run) = (plan.changes(*rules), request.invocation.flag(&DRY_RUN));
     let obstacle = match plan.obstacle(*rules) {
         Some(obstacle) => Some(report.refusal(&obstacle)),
@@ -211,7 +211,7 @@ async fn carry_out(
     report.finish(&done, &left.map_err(|error| report.unfinished(&error, &done))?)
 }
 
-impl Report<'_> {
+impl ImportReport<'_> {
     /// The plan for people.
     fn text(&self) -> String {
         let Self { request, file, name, rules, plan, .. } = self;

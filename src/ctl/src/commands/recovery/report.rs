@@ -37,7 +37,7 @@ const FATES: [(&str, &str); 8] = [
 const COUNTED_FATES: usize = 5;
 
 /// A plan with all that is said about it.
-pub(super) struct Report<'a> {
+pub(super) struct UndeleteReport<'a> {
     pub request: &'a Request<'a>,
     pub source: &'a Source,
     pub plan: &'a Plan,
@@ -70,7 +70,7 @@ fn position(fate: Fate) -> usize {
     }
 }
 
-impl Report<'_> {
+impl UndeleteReport<'_> {
     /// The number of keys that the plan writes.
     pub fn writes(&self) -> usize {
         self.written_with(|_| true)

@@ -10,7 +10,7 @@ use quorate_runtime::select;
 use quorate_types::Error;
 use quorate_undelete::{Live, Namespace, Plan, Rules, UndeleteError, Written};
 
-use super::report::{Done, Report};
+use super::report::{Done, UndeleteReport};
 use super::room::lack_of_room;
 use super::source::{Choice, Finder};
 use super::{DRY_RUN, FROM, IDENTITY, LIST, NAMESPACE, PREFIX, Request, SERIES, YES};
@@ -113,7 +113,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         let is_guess = choice == Choice::Last;
         let lost =
             if source.deletion.is_some() { lost_namespaces(&cluster, &plan, is_guess).await } else { Vec::new() };
-        let report = Report { request: &request, source: &source, plan: &plan, is_guess, pin, lost };
+        let report = UndeleteReport { request: &request, source: &source, plan: &plan, is_guess, pin, lost };
         Box::pin(carry_out(&report, &cluster, shown_at)).await
     })
 }
@@ -149,7 +149,7 @@ async fn lost_namespaces(cluster: &Live<GrpcClient>, plan: &Plan, is_guess: bool
 }
 
 /// `shown_at` is the cluster's revision when the plan was made.
-async fn carry_out(report: &Report<'_>, cluster: &Live<GrpcClient>, shown_at: i64) -> Result<(), Failure> {
+async fn carry_out(report: &UndeleteReport<'_>, cluster: &Live<GrpcClient>, shown_at: i64) -> Result<(), Failure> {
     let Request { invocation, is_json, keys, .. } = report.request;
     let (count, is_dry_run) = (report.writes(), invocation.flag(&DRY_RUN));
     let asks = count > 0 && !is_dry_run && !invocation.flag(&YES);
@@ -198,8 +198,8 @@ async fn carry_out(report: &Report<'_>, cluster: &Live<GrpcClient>, shown_at: i6
 }
 
 /// Says how to go on.
-fn unfinished(client: &GrpcClient, report: &Report<'_>, error: &UndeleteError, written: Written) -> Failure {
-    let Report { request, source, .. } = report;
+fn unfinished(client: &GrpcClient, report: &UndeleteReport<'_>, error: &UndeleteError, written: Written) -> Failure {
+    let UndeleteReport { request, source, .. } = report;
     // `10m ago` would be another moment in the next run, and the last deletion may be another one.
     let selection = source.selection();
     let state = format!("{} of {} are known to be written", written.keys, counted(report.writes(), "key"));
@@ -211,7 +211,7 @@ fn unfinished(client: &GrpcClient, report: &Report<'_>, error: &UndeleteError, w
 }
 
 /// Says `what` has happened, and how to make room. The advice must never cost the values that are still to be written.
-fn without_room(client: &GrpcClient, report: &Report<'_>, what: &str) -> Failure {
+fn without_room(client: &GrpcClient, report: &UndeleteReport<'_>, what: &str) -> Failure {
     let (request, selection) = (report.request, report.source.selection());
     if !request.from.is_empty() {
         return Failure::error(format!(

@@ -8,7 +8,7 @@ use super::members::Trouble;
 use super::summary::{Entry, Order, Rates, Summary, View};
 
 #[derive(Serialize)]
-struct Report<'a> {
+struct TopReport<'a> {
     members: Vec<Member<'a>>,
     total: Rates,
     prefixes: Vec<Row<'a>>,
@@ -53,7 +53,7 @@ pub fn of(summary: &Summary, program: &str, order: Order, limit: usize) -> Strin
     let (members, total) = (members.collect(), summary.total());
     let (limits, archive_lag_seconds) =
         (&summary.limits[..summary.limits.len().min(limit)], summary.archive_lag_seconds);
-    let report = Report {
+    let report = TopReport {
         members,
         total,
         prefixes,
