@@ -32,9 +32,9 @@ from groups.clusters import (
     cluster,
     control_planes,
     discovery,
+    healing,
     judge,
     judge_rules,
-    mending,
     mixed,
     moves,
     outages,
@@ -102,7 +102,7 @@ GROUPS = {
     "bystanders": ("one member's or client's trouble stays its own", bystanders.check),
     "judge": ("drawn cases: no client is worse off than on etcd or the previous release", judge.check),
     "judge-rules": ("the rules by which drawn cases are judged", judge_rules.check),
-    "mending": ("members with damaged, lost or rolled-back data are repaired or replaced", mending.check),
+    "healing": ("members with damaged, lost or rolled-back data are repaired or replaced", healing.check),
     "doctor": ("quoratectl doctor, du and reclaim in staged troubles", doctor.check),
     "procfile": ("the cluster of the Procfile", procfile.check),
     "durability": ("kill -9 under load", durability.check),
@@ -123,7 +123,7 @@ PARTS = {
     "clients": ["python", "go", "python-asyncio", "node", "rust", "embed", "tonic", "java", "v2-clients", "patroni", "own-tests", "logins"],
     "tools": ["etcdctl", "ctl", "ctl2", "v2-guides", "top", "doctor", "tls", "flaws", "tokens"],
     "files": ["wal", "bolt", "syscalls", "durability", "utl", "recovery"],
-    "clusters": ["bootstrap", "discovery", "cluster", "proxy", "procfile", "bystanders", "mending"],
+    "clusters": ["bootstrap", "discovery", "cluster", "proxy", "procfile", "bystanders", "healing"],
     "mixed": ["mixed", "migration"],
     "moves": ["moves"],
     "chaos": ["chaos"],
@@ -207,8 +207,8 @@ def main():
     # Some programs are needed by one group only.
     needed = {
         "sim": ["browser", "sim-manual", "soak-job", "chaos", "player", "real", "incidents", "doctor"],
-        "ctl": ["ctl", "ctl2", "doctor", "top", "traces", "recovery", "bystanders", "mending", "control-planes"],
-        "utl": ["utl", "moves", "incidents", "doctor", "recovery", "chart", "mending"], "server_with_bugs": ["flaws", "real"],
+        "ctl": ["ctl", "ctl2", "doctor", "top", "traces", "recovery", "bystanders", "healing", "control-planes"],
+        "utl": ["utl", "moves", "incidents", "doctor", "recovery", "chart", "healing"], "server_with_bugs": ["flaws", "real"],
     }
     needed |= dict.fromkeys(["wal_dump", "bolt_copy", "snapshot_copy", "many_calls"], set(GROUPS) - {"judge", "judge-rules"})
     needed = [name for name, groups in needed.items() if set(groups) & set(options.only)]

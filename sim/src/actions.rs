@@ -45,7 +45,7 @@ pub enum Action<M = MachineId> {
     /// stalls behind its first large packet.
     CutLarge(M, M),
     /// Repairs all cut links.
-    MendAll,
+    HealAll,
     /// Gives all links these properties.
     Network(NetKnobs),
     /// Adds a latency of its own to each direction of each link, up to this time. The seed decides which.
@@ -57,7 +57,7 @@ pub enum Action<M = MachineId> {
     /// Makes disk calls fail at these rates.
     DiskErrors(M, DiskErrorRates),
     /// Gives the disk its usual speed, and lets no call fail.
-    MendDisk(M),
+    HealDisk(M),
     /// Leaves this many free bytes on the disk. `None` means unlimited space.
     DiskRoom(M, Option<u64>),
     /// Makes the monotonic clock and the wall clock run too fast by this many parts per million, or too slow if it is
@@ -108,13 +108,13 @@ impl<M> Action<M> {
             Self::Resume(machine) => Action::Resume(aim(machine)),
             Self::Cut { from, to } => Action::Cut { from: aim(from), to: aim(to) },
             Self::CutLarge(from, to) => Action::CutLarge(aim(from), aim(to)),
-            Self::MendAll => Action::MendAll,
+            Self::HealAll => Action::HealAll,
             Self::Network(knobs) => Action::Network(*knobs),
             Self::Distances(most) => Action::Distances(*most),
             Self::ResetConnection(machine) => Action::ResetConnection(aim(machine)),
             Self::DiskSpeed(machine, percent) => Action::DiskSpeed(aim(machine), *percent),
             Self::DiskErrors(machine, rates) => Action::DiskErrors(aim(machine), *rates),
-            Self::MendDisk(machine) => Action::MendDisk(aim(machine)),
+            Self::HealDisk(machine) => Action::HealDisk(aim(machine)),
             Self::DiskRoom(machine, bytes) => Action::DiskRoom(aim(machine), *bytes),
             Self::ClockRate(machine, ppm) => Action::ClockRate(aim(machine), *ppm),
             Self::ClockJump(machine, by_ns) => Action::ClockJump(aim(machine), *by_ns),
@@ -138,7 +138,7 @@ impl<M: fmt::Display> fmt::Display for Action<M> {
             Self::Resume(machine) => write!(f, "resume {machine}"),
             Self::Cut { from, to } => write!(f, "cut {from} -> {to}"),
             Self::CutLarge(from, to) => write!(f, "cut large packets {from} -> {to}"),
-            Self::MendAll => write!(f, "heal"),
+            Self::HealAll => write!(f, "heal"),
             Self::Network(knobs) if *knobs == NetKnobs::default() => write!(f, "heal network"),
             Self::Network(knobs) => {
                 let NetKnobs { latency, loss_per_million, reset_per_million, partial_percent, window_bytes } = knobs;
@@ -164,7 +164,7 @@ impl<M: fmt::Display> fmt::Display for Action<M> {
                 let (reads, writes, syncs) = (Share(*reads), Share(*writes), Share(*syncs));
                 write!(f, "fail disk of {machine} reads {reads} writes {writes} syncs {syncs}")
             }
-            Self::MendDisk(machine) => write!(f, "heal disk of {machine}"),
+            Self::HealDisk(machine) => write!(f, "heal disk of {machine}"),
             Self::DiskRoom(machine, Some(bytes)) => write!(f, "leave {bytes} bytes on disk of {machine}"),
             Self::DiskRoom(machine, None) => write!(f, "free disk of {machine}"),
             Self::ClockRate(machine, ppm) => write!(f, "run clocks of {machine} wrong by {ppm:+}ppm"),
@@ -200,7 +200,7 @@ impl Action {
             }
             Self::Cut { from, to } => world.net.cut(from, to),
             Self::CutLarge(from, to) => world.net.cut_large(from, to),
-            Self::MendAll => world.net.mend_all(),
+            Self::HealAll => world.net.heal_all(),
             Self::Network(new) => world.net.tune(|knobs| *knobs = new),
             Self::Distances(most) => world.net.set_distances(most, world.seed),
             Self::ResetConnection(machine) => {
@@ -210,7 +210,7 @@ impl Action {
             }
             Self::DiskSpeed(machine, percent) => disk(machine).tune(|knobs| knobs.slowness_percent = percent),
             Self::DiskErrors(machine, rates) => disk(machine).tune(|knobs| rates.set(knobs)),
-            Self::MendDisk(machine) => disk(machine).tune(|knobs| {
+            Self::HealDisk(machine) => disk(machine).tune(|knobs| {
                 let usual = DiskKnobs::default();
                 (knobs.slowness_percent, knobs.read) = (usual.slowness_percent, usual.read);
                 DiskErrorRates::default().set(knobs);

@@ -28,7 +28,7 @@ fn the_same_seed_gives_the_same_preset() {
 /// A seed plays only one part of these exams.
 #[test]
 fn every_part_of_the_exams_on_members_passes() {
-    let has_parts = |seed: &u64| ["mending", "corruption", "full_disk", "crowds"].contains(&exams::of_seed(*seed).0);
+    let has_parts = |seed: &u64| ["healing", "corruption", "full_disk", "crowds"].contains(&exams::of_seed(*seed).0);
     for seed in (0..).filter(has_parts).take(4 * 8) {
         let report = examine(&Options::new(seed));
         assert!(report.is_good(), "{report}");

@@ -83,7 +83,7 @@ async fn stop_while_waiting(world: Arc<World>) -> bool {
     clock::sleep(Duration::from_millis(300)).await;
     cluster.kill(old_leader, Death::Kill);
     asking.await.unwrap();
-    world.net.mend_all();
+    world.net.heal_all();
     world.net.tune(|knobs| knobs.latency.base_ns = 100_000_000);
 
     if !comes(|| leads(leaver)).await {

@@ -194,10 +194,10 @@ async fn play(world: Arc<World>) {
                 start(proxy);
             }
             2 => world.net.cut(member.machine, proxy.machine()),
-            _ => world.net.mend_all(),
+            _ => world.net.heal_all(),
         }
     }
-    world.net.mend_all();
+    world.net.heal_all();
     clock::sleep(CALM_FOR + CALL_LIMIT).await;
     assert_eq!(cluster.complaints(), Vec::<String>::new());
     let history = history.lock().unwrap().clone();

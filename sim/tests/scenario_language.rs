@@ -274,7 +274,7 @@ fn drawn_action(rng: &mut Rng) -> Action<MachineSelector> {
         3 => Action::Pause(machine),
         4 => Action::Resume(machine),
         5 => Action::Cut { from: machine, to: MachineSelector::Machine(rng.between(100, 105)) },
-        6 => Action::MendAll,
+        6 => Action::HealAll,
         7 => Action::Network(NetKnobs {
             latency: Latency {
                 base_ns: rng.magnitude(1, 1 << 40),
@@ -295,7 +295,7 @@ fn drawn_action(rng: &mut Rng) -> Action<MachineSelector> {
         ),
         11 => Action::DiskRoom(machine, rng.percent(50).then(|| rng.magnitude(1, 1 << 40))),
         12 => Action::ClockRate(machine, rng.below(400_000) as i64 - 200_000),
-        13 => Action::MendDisk(machine),
+        13 => Action::HealDisk(machine),
         14 => Action::ClockJump(machine, rng.magnitude(1, 1 << 50) as i64 - (1 << 40)),
         15 => Action::Mishap(machine, rng.pick(&Mishap::WORDS).0),
         16 => Action::DiskReads(machine, Duration::from_nanos(rng.magnitude(1, 1 << 40))),

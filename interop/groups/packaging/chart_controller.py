@@ -97,7 +97,7 @@ def rollout(space: Namespace, installing: str, changing: str) -> None:
     space.check("all pods are updated", space.stateful_set()["status"].get("updatedReplicas") == 3, space.stateful_set()["status"])
 
 
-def mending(space: Namespace) -> None:
+def healing(space: Namespace) -> None:
     space.start(f"helm install quorate {CHART} --set archive.claim=archive")
     before = space.uids()
     space.run(f"{UPGRADE} --set image.tag=wrong")
@@ -169,7 +169,7 @@ def check_controller(report: Report, server: Path, work: Path) -> None:
     work = work / "controller"
     work.mkdir()
     with control_plane(server, work, controllers="statefulset,serviceaccount,garbagecollector") as api:
-        for story in (mending, scaling, previous, tenant):
+        for story in (healing, scaling, previous, tenant):
             story(Namespace(report, api, work, story.__name__))
         plain = Namespace(report, api, work, "plain")
         rollout(plain, f"kubectl apply --filename {MANIFESTS}/cluster.yaml", "kubectl set image statefulset/quorate quorate=quorate:next")

@@ -1,4 +1,4 @@
-"""Archives that break without a sound: the members must mend them, and the tools must tell. Also encryption."""
+"""Archives that break without a sound: the members must repair them, and the tools must tell. Also encryption."""
 
 import json
 import shlex
@@ -94,7 +94,7 @@ def check_lost_objects(report: Report, tools: Tools) -> None:
         until("all is archived", lambda: restorable(tools, archive) == revision)
         for part in archive.glob("*/parts/*"):
             part.unlink()
-        until("the member has mended the archive", lambda: restorable(tools, archive) == revision)
+        until("the member has repaired the archive", lambda: restorable(tools, archive) == revision)
         until("the metrics tell", lambda: metric(member, "quorate_archive_losses_total") == 1 and metric(member, LAG) == 0)
         report.ok("an idle member notices a lost snapshot, and writes a new one")
         moment = f"@{time.time():.3f}"
@@ -135,7 +135,7 @@ def check_emptied(report: Report, tools: Tools) -> None:
         archive.rename(tools.work / "emptied-away")
         (archive / "series").mkdir(parents=True)
         revision = write(tools, member, 5)
-        until("the member has mended the archive", lambda: restorable(tools, archive) == revision)
+        until("the member has repaired the archive", lambda: restorable(tools, archive) == revision)
         until("the loss is counted", lambda: metric(member, "quorate_archive_losses_total") > 0)
         report.ok("an archive that was replaced by an empty one counts as a loss")
 

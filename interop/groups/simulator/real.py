@@ -150,8 +150,8 @@ def check_without_root(report: Report, options: Namespace, work: Path) -> None:
     report.check("the user's own variables reach no member", not (home / "own").exists())
     # madsim is in the program. If it had the clock, waiting would take no real time, and the dates would be others.
     story = (home / "user-0/story.txt").read_text()
-    cut, mended = (datetime.fromisoformat(re.findall(rf"(\S+) \S+ {what}", story)[0]).timestamp() for what in ("cut", "heal"))
-    report.check("the timeline follows the real clock", began - 1 <= cut <= mended - 0.99 and mended <= ended + 1, story)
+    cut, healed = (datetime.fromisoformat(re.findall(rf"(\S+) \S+ {what}", story)[0]).timestamp() for what in ("cut", "heal"))
+    report.check("the timeline follows the real clock", began - 1 <= cut <= healed - 0.99 and healed <= ended + 1, story)
     if moves:
         last = [datetime.fromisoformat(re.findall(r'"ts":"([^"]+)"', (home / f"user-0/{name}.log").read_text())[-1]) for name in ("m1", "m2")]
         report.check("only the clock of m2 has moved, also for its next process", 3649 <= (last[1] - last[0]).days <= 3650, last)

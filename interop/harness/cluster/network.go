@@ -27,7 +27,7 @@ type Network struct {
 
 	cluster *Cluster
 	mutex   sync.Mutex
-	mended  *sync.Cond
+	healed  *sync.Cond
 	cut     map[link]bool
 	// pairs are the open connections, each with a socket on either side of the proxy.
 	pairs  map[*pair]bool
@@ -45,7 +45,7 @@ type link struct{ from, to *Member }
 func (c *Cluster) Proxied() *Network {
 	c.t.Helper()
 	n := &Network{cluster: c, cut: map[link]bool{}, pairs: map[*pair]bool{}}
-	n.mended = sync.NewCond(&n.mutex)
+	n.healed = sync.NewCond(&n.mutex)
 	for _, m := range c.Members {
 		listener, err := net.Listen("tcp", strings.TrimPrefix(m.PeerURL, "http://"))
 		if err != nil {
@@ -59,7 +59,7 @@ func (c *Cluster) Proxied() *Network {
 		n.mutex.Lock()
 		defer n.mutex.Unlock()
 		n.closed = true
-		n.mended.Broadcast()
+		n.healed.Broadcast()
 	})
 	return n
 }
@@ -81,12 +81,12 @@ func (n *Network) Isolate(m *Member) {
 	}
 }
 
-// Mend repairs all links.
-func (n *Network) Mend() {
+// Heal restores all links.
+func (n *Network) Heal() {
 	n.mutex.Lock()
 	defer n.mutex.Unlock()
 	clear(n.cut)
-	n.mended.Broadcast()
+	n.healed.Broadcast()
 }
 
 // Break closes all connections between two members, and drops the bytes in flight. The members can connect again at
@@ -107,7 +107,7 @@ func (n *Network) awaitOpen(path link) bool {
 	n.mutex.Lock()
 	defer n.mutex.Unlock()
 	for n.cut[path] && !n.closed {
-		n.mended.Wait()
+		n.healed.Wait()
 	}
 	return !n.closed
 }

@@ -145,7 +145,7 @@ impl Session {
         [full, third].into_iter().for_each(|host| bench.launch(host));
         wait(A_WHILE_MS).await;
         same("the alarms that it knows so far", self.alarms(full), 0)?;
-        bench.world.net.mend_all();
+        bench.world.net.heal_all();
         wait(10_000).await;
         same("the alarms", self.alarms(leader), 0)
     }
@@ -165,7 +165,7 @@ impl Session {
         other.ask(Method::Alarm, &alarm("DEACTIVATE")).await?;
         let put = bench.examiner(0).begin(Method::Put, &large).await?;
         wait(10).await;
-        bench.world.net.mend_all();
+        bench.world.net.heal_all();
         Ok(put.only().await.map(drop)?)
     }
 

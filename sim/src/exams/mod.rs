@@ -12,8 +12,8 @@ mod crowds;
 mod damage;
 pub mod failover;
 mod full_disk;
+mod healing;
 mod limits;
-mod mending;
 mod outage;
 mod proofs;
 pub(crate) mod verdict;
@@ -52,7 +52,7 @@ pub static ALL: &[(&str, Exam)] = &[
     ("failover", Exam::Failover),
     ("corruption", Exam::OnBench(100, |bench, _| Box::pin(corruption::sit(bench)))),
     ("damage", Exam::OnBench(0, |bench, log| Box::pin(damage::sit(bench, log)))),
-    ("mending", Exam::OnBench(100, |bench, log| Box::pin(mending::sit(bench, log)))),
+    ("healing", Exam::OnBench(100, |bench, log| Box::pin(healing::sit(bench, log)))),
     ("crowds", Exam::OnBench(0, |bench, _| Box::pin(crowds::sit(bench)))),
     ("full_disk", Exam::OnBench(100, |bench, _| Box::pin(full_disk::sit(bench)))),
 ];

@@ -52,7 +52,7 @@ async fn use_a_void_token(bench: &Bench, leader: usize, follower: usize) -> Verd
     informed.ask(Method::UserChangePassword, &root).await?;
     let mut late = lagging.begin(Method::RoleAdd, &role).await?;
     wait(10).await;
-    bench.world.net.mend_all();
+    bench.world.net.heal_all();
     same("the response to a void token", late.next().await, Err(Error::InvalidAuthToken.into()))?;
     informed.token = None;
     informed.token = Some(informed.call::<pb::AuthenticateResponse>(Method::Authenticate, &root).await?.token);
@@ -97,7 +97,7 @@ async fn fall_out_of_touch(bench: &mut Bench, leader: usize, follower: usize) ->
     let watching = async { of_go.begin(Method::Watch, &watch).await?.more().await };
     let ended = within(Duration::from_secs(9), watching).await;
     demand(ended.is_some_and(|it| it.is_err()), "a watch waits at a member that has restarted in a partition")?;
-    world.net.mend_all();
+    world.net.heal_all();
     patiently(async { while bench.status(follower).await.is_ok_and(|status| status.leader == 0) {} }).await?;
     let is_ready = bench.hosts[follower].machine.member().is_some_and(|member| member.is_ready());
     demand(is_ready, "a status names a leader before the member has caught up")?;

@@ -35,9 +35,9 @@ async fn watch(examiner: &Examiner) -> Verdict<Call> {
     Ok(call)
 }
 
-/// Mends all links, and puts the watched key once all members serve.
+/// Heals all links, and puts the watched key once all members serve.
 async fn recover(bench: &Bench, host: usize) -> Verdict {
-    bench.world.net.mend_all();
+    bench.world.net.heal_all();
     wait(12_000).await;
     bench.examiner(host).ask(Method::Put, &key()).await
 }

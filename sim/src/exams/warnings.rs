@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::verdict::{Verdict, demand};
 
 /// The exams with several members. These never start at the same moment, and one may stop while others run.
-const CLUSTERS: &str = "limits outage corruption failover mending full_disk";
+const CLUSTERS: &str = "limits outage corruption failover healing full_disk";
 
 /// Words from a warning or an error, the exams that always cause it, and further exams that may cause it.
 const CAUSED: &[(&str, &str, &str)] = &[
@@ -15,9 +15,9 @@ const CAUSED: &[(&str, &str, &str)] = &[
     ("cannot read the peer's stream", "outage", CLUSTERS),
     ("failed to reach the peer URL", "", CLUSTERS),
     ("failed to get version", "", CLUSTERS),
-    ("failed to parse cluster version", "", "mending"),
+    ("failed to parse cluster version", "", "healing"),
     ("prober detected unhealthy status", "outage", CLUSTERS),
-    ("prober found high round-trip time", "", "outage failover full_disk mending"),
+    ("prober found high round-trip time", "", "outage failover full_disk healing"),
     ("nothing arrives from the peer", "outage", CLUSTERS),
     ("writes wait, and none is applied", "outage", CLUSTERS),
     ("waiting for ", "", CLUSTERS),
@@ -29,8 +29,8 @@ const CAUSED: &[(&str, &str, &str)] = &[
     // The refusal of a founder that is still starting can arrive after that founder's own first stream.
     ("the peer does not know this member yet", "", CLUSTERS),
     ("messages from the peer are dropped", "", CLUSTERS),
-    ("failed to find remote peer in cluster", "", "mending"),
-    ("ignored streaming request; ID mismatch", "", "mending"),
+    ("failed to find remote peer in cluster", "", "healing"),
+    ("ignored streaming request; ID mismatch", "", "healing"),
     ("the cluster goes on without this member", "outage", CLUSTERS),
     ("its snapshot may lack acknowledged writes", "outage", ""),
     // Power failures.
@@ -43,11 +43,11 @@ const CAUSED: &[(&str, &str, &str)] = &[
     ("this member did not run", "", "failover outage"),
     ("disk is much slower than the others", "", "failover"),
     // Changes of members.
-    ("rejecting promote learner", "", "mending"),
-    ("failed to promote a member", "", "mending"),
-    ("rejected stream from remote peer because it was removed", "", "mending"),
-    ("permanently removed from the cluster", "", "mending"),
-    ("data-dir used by this member must be removed", "", "mending"),
+    ("rejecting promote learner", "", "healing"),
+    ("failed to promote a member", "", "healing"),
+    ("rejected stream from remote peer because it was removed", "", "healing"),
+    ("permanently removed from the cluster", "", "healing"),
+    ("data-dir used by this member must be removed", "", "healing"),
     // Alarms and health.
     ("alarm raised", "", "corruption full_disk"),
     ("alarm disarmed", "", "corruption full_disk"),
@@ -61,10 +61,10 @@ const CAUSED: &[(&str, &str, &str)] = &[
     ("Detected compaction hash mismatch", "", "corruption"),
     ("raising a CORRUPT alarm", "", "corruption"),
     ("an etcd was started on this data directory", "damage", ""),
-    ("the database is damaged or missing", "", "corruption mending"),
-    ("this member asks to be replaced", "", "mending"),
-    ("removed a member that has lost its log", "", "mending"),
-    ("this member's log has gone back", "", "mending"),
+    ("the database is damaged or missing", "", "corruption healing"),
+    ("this member asks to be replaced", "", "healing"),
+    ("removed a member that has lost its log", "", "healing"),
+    ("this member's log has gone back", "", "healing"),
     ("was not able to check all peers", "", "corruption"),
     ("differs from a majority", "", "corruption"),
     ("the members have different data", "", "corruption"),
@@ -77,7 +77,7 @@ const CAUSED: &[(&str, &str, &str)] = &[
     // Users.
     ("invalid auth token", "", "outage"),
     // Requests.
-    ("request stats", "outage", "limits failover crowds full_disk mending"),
+    ("request stats", "outage", "limits failover crowds full_disk healing"),
     ("apply request took too long", "outage", "limits failover crowds"),
     ("v2 response error", "outage", ""),
     ("dropped the response to a client that reads too slowly", "", "limits crowds"),

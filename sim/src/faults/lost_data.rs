@@ -36,7 +36,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(100);
 /// Damages the files of a minority.
 pub struct LostData {
     every: Duration,
-    /// Percent of strikes that are followed by another one while the member mends itself.
+    /// Percent of strikes that are followed by another one while the member heals itself.
     again: u64,
     /// Percent of restarts behind a partition.
     apart: u64,
@@ -65,7 +65,7 @@ impl LostData {
         stage.act(&Action::Start(machine.machine));
         if !cuts.is_empty() {
             stage.pause(Duration::from_millis(rng.between(1, 10_000))).await;
-            stage.act(&Action::MendAll);
+            stage.act(&Action::HealAll);
         }
         has_struck
     }

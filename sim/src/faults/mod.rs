@@ -191,12 +191,12 @@ impl Stage {
     /// Performs `action` now and records it. Returns the result of [`Action::perform`]; an action that returned false
     /// is not recorded.
     pub fn act(&self, action: &Action) -> bool {
-        use Action::{ClockRate, DiskErrors, DiskReads, DiskRoom, DiskSpeed, MendAll, Resume, Start};
+        use Action::{ClockRate, DiskErrors, DiskReads, DiskRoom, DiskSpeed, HealAll, Resume, Start};
         // There is a minority only after the end, when these actions are repairs.
         let stays = match action {
             Start(of) | Resume(of) | ClockRate(of, _) | DiskRoom(of, _) => self.minority().contains(of),
             DiskSpeed(of, _) | DiskReads(of, _) | DiskErrors(of, _) => self.minority().contains(of),
-            other => *other == MendAll && !self.minority().is_empty(),
+            other => *other == HealAll && !self.minority().is_empty(),
         };
         let done = !stays && action.perform(&self.world, &self.cluster);
         if done {

@@ -13,7 +13,7 @@ use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
 use crate::world::rng::Rng;
 
-/// Cuts links of a member, and mends them.
+/// Cuts links of a member, and heals them.
 pub struct Partition {
     every: Duration,
     lasts_ms_max: u64,
@@ -65,7 +65,7 @@ impl Fault for Partition {
                     }
                 }
                 stage.pause(Duration::from_millis(rng.magnitude(self.lasts_ms_max / 15, self.lasts_ms_max))).await;
-                stage.act(&Action::MendAll);
+                stage.act(&Action::HealAll);
             }
         })
     }

@@ -82,7 +82,7 @@ impl Scene {
     pub fn new(stage: &Arc<Stage>) -> Self {
         let (world, cluster) = (Arc::clone(&stage.world), Arc::clone(&stage.cluster));
         // Exact responses need a store without troubles. They begin with the other faults.
-        cluster.bucket.iter().for_each(|bucket| bucket.mend());
+        cluster.bucket.iter().for_each(|bucket| bucket.heal());
         Self { live: Live(Members::new(&world, &cluster, 0)), world, cluster, stage: Arc::clone(stage) }
     }
 

@@ -67,12 +67,12 @@ pub fn open(rt: &Rt, bucket: &Arc<SimBucket>) -> Archive {
         .expect("it needs no keys")
 }
 
-/// Gives the archive to the cluster of `member`, as `archive take-over` does. The store must be mended.
+/// Gives the archive to the cluster of `member`, as `archive take-over` does. The store must be healed.
 pub async fn take_over(world: &Arc<World>, bucket: &Arc<SimBucket>, member: &Member) {
     let (archive, url) = (open(&runtime(world), bucket), member.config().advertise_peer_urls[0].clone());
     world.tell(format!("the operator gives the archive to {url}"));
-    let owner = Owner::read(&archive).await.expect("a mended store").unwrap_or_default();
-    owner.offered_to(url).write(&archive).await.expect("a mended store");
+    let owner = Owner::read(&archive).await.expect("a healed store").unwrap_or_default();
+    owner.offered_to(url).write(&archive).await.expect("a healed store");
 }
 
 /// Restores the state that `flags` name, with its revision unless they raise it, and opens the result.

@@ -158,7 +158,7 @@ impl ArchiveAuditor {
         let mut members = self.cluster.members().into_iter().filter_map(|machine| machine.member());
         let Some(member) = members.find(tools::needs_takeover) else { return false };
         let owner =
-            Owner::read(&tools::open(&tools::runtime(&self.world), &self.bucket)).await.expect("a mended store");
+            Owner::read(&tools::open(&tools::runtime(&self.world), &self.bucket)).await.expect("a healed store");
         let view = member.view();
         let mut urls = view.members().iter().filter(|it| !it.is_learner).flat_map(|voter| &voter.peer_urls);
         let has_other_lineage =
@@ -282,7 +282,7 @@ impl ArchiveAuditor {
 
     /// Compares what the tools say of `catalog` with what the store has. It was read from `copy`.
     async fn claims(&self, rt: &Rt, catalog: &Catalog, copy: &StoreCopy) -> ArchiveClaims {
-        let paged = Catalog::read(&tools::open(rt, &self.bucket)).await.expect("a mended store");
+        let paged = Catalog::read(&tools::open(rt, &self.bucket)).await.expect("a healed store");
         let shown = |of: &Catalog| format!("{:?}", of.series.iter().map(Series::stretches).collect::<Vec<_>>());
         // A call of a stopped member may have had its effect meanwhile.
         let differ = shown(&paged) != shown(catalog) && copy.objects == self.bucket.objects();

@@ -94,8 +94,8 @@ fn draw_auto_compaction(rng: &mut Rng) -> Option<AutoCompaction> {
     }
 }
 
-/// Draws how members find damage, and how they mend it.
-pub(super) fn draw_mending(settings: &mut MemberConfig, loses_data: bool, rng: &mut Rng) {
+/// Draws how members find damage, and how they repair it.
+pub(super) fn draw_healing(settings: &mut MemberConfig, loses_data: bool, rng: &mut Rng) {
     settings.auto_join = rng.percent(if loses_data { 60 } else { 15 });
     settings.auto_promote = settings.auto_join;
     if loses_data || settings.auto_join {

@@ -18,8 +18,8 @@ use crate::world::net::NetKnobs;
 
 /// Repairs everything and starts every member.
 pub(super) fn heal(world: &World, cluster: &Arc<Cluster>) {
-    world.net.mend_all();
-    cluster.bucket.iter().for_each(|bucket| bucket.mend());
+    world.net.heal_all();
+    cluster.bucket.iter().for_each(|bucket| bucket.heal());
     heal_machines(world, cluster, &cluster.machines);
 }
 
@@ -46,7 +46,7 @@ pub(super) async fn stop_all(cluster: &Cluster) {
 }
 
 /// Waits without limit until all members are sound. A downgrade that is under way may keep one from joining.
-pub(super) async fn mended(operator: &mut Operator, cluster: &Arc<Cluster>) {
+pub(super) async fn repaired(operator: &mut Operator, cluster: &Arc<Cluster>) {
     versions::settle(operator).await;
     quorate_runtime::select! {
         biased;
@@ -55,8 +55,8 @@ pub(super) async fn mended(operator: &mut Operator, cluster: &Arc<Cluster>) {
     }
 }
 
-/// Says what [`mended`] still waits for.
-pub(super) fn not_mended(cluster: &Cluster) -> String {
+/// Says what [`repaired`] still waits for.
+pub(super) fn not_repaired(cluster: &Cluster) -> String {
     let (members, listed) = (cluster.members(), cluster.newest_membership().unwrap_or_default());
     let unsound = members.iter().filter(|machine| !cluster.is_sound(machine));
     let names = Vec::from_iter(unsound.map(|machine| &machine.name));

@@ -188,7 +188,7 @@ async fn play(
         node.spawn(async move { auth::found(&mut founder).await })
     });
     let changes_members = plan.faults.iter().any(|fault| fault.name() == membership::NAME);
-    let mends = is_random && plan.limits.settings.scrub_interval.is_some_and(|every| every < RECOVERY_LIMIT);
+    let self_heals = is_random && plan.limits.settings.scrub_interval.is_some_and(|every| every < RECOVERY_LIMIT);
     let striking = stage.let_strike(plan.faults, plan.pace);
 
     let (mut unmet_line, mut impact, mut found_at_once) = (None, None, Vec::new());
@@ -233,11 +233,11 @@ async fn play(
     let patience = if cluster.complaints().is_empty() { RECOVERY_LIMIT } else { Duration::from_secs(1) };
     let mut deadline = healed_at.plus(patience);
     let unsettled = changes_members && by(deadline, operator.settle(options.membership)).await.is_none();
-    if mends
-        && by(deadline, Box::pin(ending::mended(&mut operator, &cluster))).await.is_none()
+    if self_heals
+        && by(deadline, Box::pin(ending::repaired(&mut operator, &cluster))).await.is_none()
         && cluster.complaints().is_empty()
     {
-        cluster.complain(format!("{RECOVERY_LIMIT:?} after the faults {}", ending::not_mended(&cluster)));
+        cluster.complain(format!("{RECOVERY_LIMIT:?} after the faults {}", ending::not_repaired(&cluster)));
     }
     if is_random && cluster.complaints().is_empty() {
         found_at_once.extend(ending::converges(&cluster, deadline).await);

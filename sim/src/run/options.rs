@@ -28,7 +28,7 @@ pub struct Options {
     pub fault: Option<&'static str>,
     /// True if members must be added and removed in this run, and at least one must install a snapshot.
     pub membership: bool,
-    /// True if members must lose data in this run, and mend themselves.
+    /// True if members must lose data in this run, and heal themselves.
     pub loses_data: bool,
     /// Runs members that never wait for the disk. This is a known bug, which the checkers must find.
     pub unsafe_no_fsync: bool,

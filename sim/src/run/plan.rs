@@ -264,7 +264,7 @@ impl Plan {
         if members == 1 && loses_data && options.depth.is_none() {
             limits.depth = Depth::Full;
         }
-        drawn_settings::draw_mending(&mut limits.settings, loses_data, &mut Rng::new(options.seed, "mending"));
+        drawn_settings::draw_healing(&mut limits.settings, loses_data, &mut Rng::new(options.seed, "mending"));
         let is_restored = Rng::new(options.seed, "restored").percent(20);
         let moves_files = faults.iter().any(|fault| faults::MOVE_FILES.contains(&fault.name()));
         let mut rare = Rng::new(options.seed, "rare settings");

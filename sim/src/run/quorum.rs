@@ -60,7 +60,7 @@ pub(super) async fn judge(
     stage.world.tell(format!("only {} are healed", names.join(", ")));
     ending::heal_machines(&stage.world, cluster, &core);
     let healthy = Vec::from_iter(core.iter().map(|of| of.machine).chain(stage.client_machines.iter().copied()));
-    healthy.iter().for_each(|from| healthy.iter().for_each(|to| stage.world.net.mend(*from, *to)));
+    healthy.iter().for_each(|from| healthy.iter().for_each(|to| stage.world.net.heal(*from, *to)));
     let (members, deadline) = (cluster.members(), clock::now().plus(WATCHES_OPEN + LIMIT));
     let served = join_all(members.iter().map(async |machine| {
         let (mut client, mut lacks) = (new_client(machine.machine), "");

@@ -117,7 +117,7 @@ async fn suffer(scene: &Scene, machine: MachineId, trouble: Trouble, mut rng: Rn
                 .flat_map(|other| [(machine, other), (other, machine)])
                 .for_each(|(from, to)| act(Action::Cut { from, to }));
             clock::sleep(LASTS).await;
-            act(Action::MendAll);
+            act(Action::HealAll);
         }
         Trouble::SyncsSlowInTurn => unreachable!("it has no victim of its own"),
     }

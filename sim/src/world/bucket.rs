@@ -129,7 +129,7 @@ impl SimBucket {
     }
 
     /// Ends all trouble.
-    pub fn mend(&self) {
+    pub fn heal(&self) {
         let mut state = lock(&self.state);
         (state.trouble, state.until, state.faithless_percent) = (Trouble::None, SimTime::NEVER, 0);
         state.hidden.clear();
@@ -173,7 +173,7 @@ impl SimBucket {
         lock(&self.state).lacking.iter().any(is_needed)
     }
 
-    /// Lets the troubles begin again after [`Self::mend`].
+    /// Lets the troubles begin again after [`Self::heal`].
     pub(crate) fn relapse(&self) {
         let mut state = lock(&self.state);
         (state.until, state.faithless_percent) = (clock::now(), *state.rng.pick(&FAITHLESS_PERCENTS));

@@ -54,7 +54,7 @@ mod v2;
 
 pub use body::ApiBody;
 pub use listener::serve_member;
-pub use peer::mending::LobbyPort;
+pub use peer::healing::LobbyPort;
 pub use peer::{PeerBody, PeerPort};
 pub use service::{ApiService, Traffic, service};
 pub use services::prefix_limits::LIMITED_PREFIX;

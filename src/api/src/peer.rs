@@ -4,15 +4,15 @@
 //! |---|---|
 //! | `/raft` and below | the member's transport |
 //! | `/members`, `/members/promote/<id>` | `members` |
-//! | `/members/standing`, `/members/join`, `/members/repair` | `mending` |
+//! | `/members/standing`, `/members/join`, `/members/repair` | `healing` |
 //! | `/leases`, `/leases/internal` | `leases` |
 //! | `/queues/leave` | `concurrency::queued_key` |
 //! | `/members/hashkv`, `/downgrade/enabled` | this file |
 //! | `/version`, `/health` | the pages of the client port, and `Member::report` |
 
+pub mod healing;
 mod leases;
 mod members;
-pub mod mending;
 
 use std::convert::Infallible;
 use std::fmt::Display;
@@ -247,7 +247,7 @@ where
                 response::respond(StatusCode::OK, response::JSON, steward.standing())
             }
             (JOIN_PATH | REPAIR_PATH, &Method::POST) if let Some(steward) = self.api.steward().cloned() => {
-                return Box::pin(async move { Ok(mending::handle(&*steward, request).await.map(PeerBody::Api)) });
+                return Box::pin(async move { Ok(healing::handle(&*steward, request).await.map(PeerBody::Api)) });
             }
             (LEAVE_PATH, &Method::POST) => {
                 let (api, request) = (self.api.clone(), request.map(RequestBody::new));

@@ -182,7 +182,7 @@ fn run(mut config: Config, mut asked: oneshot::Receiver<()>, tell: &watch::Sende
     }
 }
 
-/// Returns the URLs of the listeners if the member is to start again, to mend itself.
+/// Returns the URLs of the listeners if the member is to start again, to heal itself.
 async fn serve(
     rt: Rt,
     config: &Config,

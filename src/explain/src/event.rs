@@ -143,8 +143,8 @@ pub enum Kind {
     SnapshotReceived,
     /// An operator's act that is neither a start, a stop nor a change of the voters. The value is how long it took.
     Act(Act),
-    /// A Quorate mends itself. The value is 1 if the line says that its log has gone back.
-    Mending(Step),
+    /// A Quorate heals itself. The value is 1 if the line says that its log has gone back.
+    Healing(Step),
 }
 
 /// What a member has waited for.
@@ -177,7 +177,7 @@ pub enum Act {
     AuthChanged,
 }
 
-/// How far a member has come with mending itself.
+/// How far a member has come with healing itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Step {
     /// It has found damage in its database, and runs on.

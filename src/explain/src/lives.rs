@@ -114,7 +114,7 @@ fn downs(members: &[Member], own: usize) -> Vec<Down> {
         match event.fact.kind {
             Kind::Stopping => current = current.or(Some(begun(Exit::Stopped))),
             // Whatever it has logged before, this end is on purpose.
-            Kind::Mending(Step::Again) => {
+            Kind::Healing(Step::Again) => {
                 current = Some(Down { from: current.map_or(event.at, |down| down.from), ..begun(Exit::Stopped) });
             }
             Kind::Ended(ending) => {

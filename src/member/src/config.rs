@@ -48,7 +48,7 @@ impl ClusterState {
     }
 }
 
-/// Which databases a member replaces by a peer's state (`mending`).
+/// Which databases a member replaces by a peer's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoRepair {
     /// None.
@@ -409,7 +409,7 @@ impl MemberConfig {
         StoreOptions {
             quota_bytes: self.quota_bytes,
             // Writes that were admitted together can exceed the quota. The alarm would stop all writes for what the next
-            // compaction mends.
+            // compaction repairs.
             quota_slack_bytes: self
                 .quota_bytes
                 .filter(|_| self.compacts_when_full)

@@ -192,7 +192,7 @@ impl Member {
         self.parts.core.stopping.read_failed(doing, error);
     }
 
-    /// True if the member has stopped for something that its next start mends. The caller should start it again.
+    /// True if the member has stopped for something that its next start repairs. The caller should start it again.
     pub fn starts_again(&self) -> bool {
         self.parts.core.stopping.starts_again()
     }

@@ -16,8 +16,8 @@ use quorate_types::MemberId;
 
 mod alarms;
 mod disk;
+mod healing;
 mod keys;
-mod mending;
 mod peers;
 pub(crate) mod registry;
 mod times;
@@ -28,7 +28,7 @@ pub use keys::KeyMetrics;
 pub use times::{Operation, RequestTimes};
 
 use disk::LogMetrics;
-use mending::MendingMetrics;
+use healing::HealingMetrics;
 use peers::{PeerTraffic, SnapshotTransfers};
 use registry::{histogram, register};
 
@@ -77,7 +77,7 @@ pub struct Metrics {
     /// Keys and their history.
     pub keys: KeyMetrics,
     /// Scrubs, repairs and joins.
-    pub mending: MendingMetrics,
+    pub healing: HealingMetrics,
     /// Leases granted.
     pub leases_granted: IntCounter,
     /// Leases revoked, including those that had ended.
@@ -135,7 +135,7 @@ impl Metrics {
         )
         .buckets(prometheus::exponential_buckets(0.025, 2.0, 12).expect("valid buckets"));
         Self {
-            mending: MendingMetrics::register(&registry),
+            healing: HealingMetrics::register(&registry),
             election_outages: register(&registry, HistogramVec::new(outages, &["reason"])),
             failover_silence_secs: real(
                 "quorate_failover_silence_seconds",

@@ -71,7 +71,7 @@ impl StopSignal {
         self.ask(StopReason::Failed(reason));
     }
 
-    /// Stops the member like [`StopSignal::fail`], with something that its next start can mend.
+    /// Stops the member like [`StopSignal::fail`], with something that its next start can repair.
     pub fn fail_for(&self, finding: Finding, reason: String) {
         if !self.is_asked() {
             self.finding.get_or_init(|| (finding, reason.clone()));
@@ -150,12 +150,12 @@ impl StopSignal {
         self.finding.get().cloned().or_else(|| is_removed.then(|| (Finding::Removal, "it was removed".to_owned())))
     }
 
-    /// Notes that the next start knows what to mend.
+    /// Notes that the next start knows what to repair.
     pub fn set_starts_again(&self) {
         self.starts_again.store(true, Ordering::Release);
     }
 
-    /// True if the next start knows what to mend.
+    /// True if the next start knows what to repair.
     pub fn starts_again(&self) -> bool {
         self.starts_again.load(Ordering::Acquire)
     }

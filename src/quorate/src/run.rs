@@ -1,8 +1,8 @@
 //! Runs a member in this program: gives `quorate-server` the signals, the service manager and the exit status.
 //!
 //! After a signal and a clean stop, the process dies of the signal. If the member fails, the exit status is 1. If it was
-//! removed from its cluster, the status is 0, so that a supervisor does not restart it. If its next start can mend it, the
-//! program runs again in this process.
+//! removed from its cluster, the status is 0, so that a supervisor does not restart it. If its next start can repair it,
+//! the program runs again in this process.
 
 use std::time::Duration;
 

@@ -185,7 +185,7 @@ impl Listening {
     }
 }
 
-/// Starts the member, and responds on `listeners` while it is mended.
+/// Starts the member, and responds on `listeners` while it heals itself.
 async fn start_member(
     rt: &Rt,
     config: &ServerConfig,

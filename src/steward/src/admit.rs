@@ -106,14 +106,14 @@ async fn admit(parts: &Parts, request: Result<JoinRequest, Refusal>) -> Result<A
         }
         parts.members.remove(old.id).await?;
         mark!("old_self_removed");
-        core.metrics.mending.count("member_removed");
+        core.metrics.healing.count("member_removed");
         tracing::warn!(name, removed_member_id = %old.id, "removed a member that has lost its log, as it has asked");
     }
     // Other voters may be replaced at the same time, and be missing for a moment.
     let beside = if was_voter { 0 } else { voters }..=voters;
     let seat = if as_learner { Seat::Learner } else { Seat::VoterBeside(beside) };
     let (_, members) = parts.members.add_as(id, peer_urls.clone(), seat, !old.is_empty()).await?;
-    core.metrics.mending.count("member_admitted");
+    core.metrics.healing.count("member_admitted");
     tracing::info!(name, added_member_id = %id, ?peer_urls, as_learner, "added a learner, as it has asked");
     Ok(admission(id.0, members))
 }

@@ -75,7 +75,7 @@ async fn compare(parts: &Parts, needs_all: bool) -> bool {
     };
     let (voters, members) = (core.reader.view().conf_state().voters.clone(), core.reader.view().members().len());
     if comparison.hashes.len() > 1 {
-        core.metrics.mending.count("compared");
+        core.metrics.healing.count("compared");
     }
     if comparison.is_unanimous() {
         return comparison.hashes.len() == members;
@@ -141,7 +141,7 @@ async fn stop(parts: &Parts, comparison: Comparison, reason: String) {
 async fn disarm(parts: &Parts, accused: &[MemberId]) {
     for id in accused {
         if parts.proposer.propose_alarm(AlarmAction::Deactivate, AlarmType::Corrupt, *id).await.is_ok() {
-            parts.core.metrics.mending.count("alarm_disarmed");
+            parts.core.metrics.healing.count("alarm_disarmed");
             tracing::info!(accused = %id, "all members have the same data again; the CORRUPT alarm is taken back");
         }
     }

@@ -122,7 +122,7 @@ async fn prepare(parts: &Parts, request: RepairRequest, barrier: Option<Barrier>
     let export = SnapshotSource::export_packed;
     let saved = save::save_with(&core.rt, view, export, &core.metrics.database, &core.stopping).await;
     let saved = saved.map_err(|error| unreadable(parts, error))?;
-    core.metrics.mending.count("state_given");
+    core.metrics.healing.count("state_given");
     tracing::info!(to = %caller.id, size = %HumanBytes(saved.len_bytes), "giving this member's state to a peer for its repair");
     Ok((Confirmation { len_bytes: saved.len_bytes, ..confirmation }, Some(saved)))
 }

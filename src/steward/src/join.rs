@@ -11,19 +11,19 @@ use quorate_types::{ClusterId, MemberId};
 
 use crate::decide::{self, Declined, Offer, Successor};
 use crate::look::{Own, overlap};
-use crate::waiting::Mender;
+use crate::waiting::Starter;
 use crate::wire::{self, Admission, JoinRequest, Refusal};
 use crate::{aside, holdings, trust};
 
 /// Asks the member at `url` for admission. `None` if this member stays removed; see [`Offer::is_unwanted`].
 pub async fn ask(
-    mender: &Mender<'_>,
+    starter: &Starter<'_>,
     own: Own<'_>,
     url: &str,
     has_files: bool,
     is_unwanted: bool,
 ) -> Result<Option<(Admission, Successor)>, Refusal> {
-    let (rt, config, volume) = (mender.rt, own.config, own.record.volume.expect("it was drawn"));
+    let (rt, config, volume) = (starter.rt, own.config, own.record.volume.expect("it was drawn"));
     let (name, peer_urls) = (config.name.clone(), config.advertise_peer_urls.clone());
     let cluster_token = config.initial_cluster_token.clone();
     let (wants_vote, proof) = (config.auto_promote, trust::proof_of_starting(config, own.desired, url));
@@ -56,7 +56,7 @@ pub async fn ask(
         // The successor that shows it is about to be removed.
         let found =
             Some((Finding::LostLog, "its volume has gone back to the files of a member that was replaced".to_owned()));
-        mender.change(|record| record.finding = found).await.map_err(Refusal::Never)?;
+        starter.change(|record| record.finding = found).await.map_err(Refusal::Never)?;
     }
     let asked: Vec<_> =
         offer.members.into_iter().filter(|member| member.peer_urls.iter().any(|of| of == url)).collect();
@@ -70,18 +70,18 @@ pub async fn ask(
 
 /// Makes the directory empty for the new member. `successor` is `None` if it has no files.
 pub async fn enter(
-    mender: &Mender<'_>,
+    starter: &Starter<'_>,
     admission: Admission,
     successor: Option<Successor>,
 ) -> Result<JoinPlan, Refusal> {
     let Admission { cluster, id, mut members, lineage, continued } = admission;
     if let Some(successor) = successor {
-        let cleared = mender.on_disk(move |rt, config| clear(rt, config, successor)).await;
+        let cleared = starter.on_disk(move |rt, config| clear(rt, config, successor)).await;
         cleared.map_err(|error| Refusal::Never(format!("the old files cannot be moved aside: {error}")))?;
-        let now_secs = mender.rt.wall_now().unix_secs();
-        mender.change(move |record| record.finish(now_secs)).await.map_err(Refusal::Never)?;
+        let now_secs = starter.rt.wall_now().unix_secs();
+        starter.change(move |record| record.finish(now_secs)).await.map_err(Refusal::Never)?;
     }
-    mender.change(|record| record.continued = continued).await.map_err(Refusal::Never)?;
+    starter.change(|record| record.continued = continued).await.map_err(Refusal::Never)?;
     witness::recovers(id, 0, 0, 0);
     tracing::info!(local_member_id = %MemberId(id), "joining the cluster as a learner with a new id");
     members.retain(|member| member.id.0 != id);

@@ -58,7 +58,7 @@ pub async fn repair_damage(parts: &Parts) {
         reason = core.stopping.until_damage() => reason,
         reason = unexplained => return core.stopping.fail(reason),
     };
-    core.metrics.mending.is_damaged.set(1);
+    core.metrics.healing.is_damaged.set(1);
     tracing::error!(reason, "found damage in the database");
     if trust::lacks_credential(parts) {
         tracing::error!(reason = trust::NO_CREDENTIAL, "self-healing cannot repair or replace this member");
@@ -180,7 +180,7 @@ pub async fn promote_itself(parts: &Parts) {
             let response = peer_http::call(&core.rt, &url, Method::POST, &path, headers, Bytes::new(), limit).await;
             if matches!(response, Ok((StatusCode::OK, ..))) {
                 mark!("promoted_itself");
-                core.metrics.mending.count("promoted");
+                core.metrics.healing.count("promoted");
                 return tracing::info!(local_member_id = %core.own, "this learner has the data, and is a voter now");
             }
         }

@@ -10,7 +10,7 @@ use quorate_member::inner::record_file::{self, Stored};
 use quorate_runtime::Rt;
 use serde::{Deserialize, Serialize};
 
-/// A member that was mended this often within [`COUNTED_SECS`] is not mended again: its disk is failing.
+/// A member that was repaired this often within [`COUNTED_SECS`] is not repaired again: its disk is failing.
 const REPAIRS_MAX: usize = 3;
 const COUNTED_SECS: u64 = 24 * 3600;
 
@@ -38,8 +38,9 @@ pub struct Record {
     pub yielded_to: BTreeMap<String, String>,
     /// The `--auto-join-instance` with which this member has served last.
     pub instance: String,
-    /// When this member was last mended, in seconds since 1970, oldest first.
-    pub mended_at: Vec<u64>,
+    /// When this member was last repaired, in seconds since 1970, oldest first.
+    #[serde(rename = "mended_at")]
+    pub repaired_at: Vec<u64>,
     pub continued: Continued,
     /// The token of `continueFrom` for which a forced start has begun.
     pub forces: Option<String>,
@@ -129,7 +130,7 @@ impl Record {
     pub fn allow_repairs(rt: &Rt, config: &MemberConfig) -> io::Result<()> {
         let marker = config.member_dir().join(ALLOW_REPAIRS);
         if rt.exists(&marker)? {
-            Self::change(rt, config, |record| record.mended_at.clear())?;
+            Self::change(rt, config, |record| record.repaired_at.clear())?;
             rt.remove_file(&marker)?;
         }
         Ok(())
@@ -166,13 +167,13 @@ impl Record {
     /// Notes that the work is done.
     pub fn finish(&mut self, now_secs: u64) {
         (self.finding, self.peers) = (None, Vec::new());
-        self.mended_at.push(now_secs);
-        self.mended_at.drain(..self.mended_at.len().saturating_sub(REPAIRS_MAX));
+        self.repaired_at.push(now_secs);
+        self.repaired_at.drain(..self.repaired_at.len().saturating_sub(REPAIRS_MAX));
     }
 
     /// Refuses another repair if there were too many of late.
     pub(crate) fn check_count(&self, config: &MemberConfig, now_secs: u64) -> Result<(), String> {
-        if self.mended_at.iter().filter(|at| now_secs.abs_diff(**at) < COUNTED_SECS).count() < REPAIRS_MAX {
+        if self.repaired_at.iter().filter(|at| now_secs.abs_diff(**at) < COUNTED_SECS).count() < REPAIRS_MAX {
             return Ok(());
         }
         Err(format!(

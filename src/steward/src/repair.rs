@@ -24,7 +24,7 @@ use quorate_types::lineage::Lineage;
 use quorate_types::{GoDuration, HumanBytes, LogIndex};
 use sha2::{Digest as _, Sha256};
 
-use super::waiting::{Mender, PATIENCE, Rounds};
+use super::waiting::{PATIENCE, Rounds, Starter};
 use super::wire::{self, Confirmation, Refusal, RepairRequest, Standing};
 use super::{aside, decide, holdings, trust};
 
@@ -155,25 +155,25 @@ async fn in_time<T, E: ToString>(
 }
 
 /// Asks the others until one gives its state, and makes that the database. `known` are further peer URLs.
-pub async fn repair(mender: &Mender<'_>, log: WholeLog, known: &[String]) -> Result<(), Refusal> {
-    let (rt, began_at) = (mender.rt, mender.rt.mono_now());
-    mender.lobby.show(Some(("repairing", wire::encode(&Standing::Repairing { id: log.id }))));
+pub async fn repair(starter: &Starter<'_>, log: WholeLog, known: &[String]) -> Result<(), Refusal> {
+    let (rt, began_at) = (starter.rt, starter.rt.mono_now());
+    starter.lobby.show(Some(("repairing", wire::encode(&Standing::Repairing { id: log.id }))));
     witness::repairs(log.id);
-    let held = mender.on_disk(holdings::read).await?;
+    let held = starter.on_disk(holdings::read).await?;
     let mut rounds = Rounds::new(rt, Some(PATIENCE));
     loop {
         let mut refusals = Vec::new();
-        for (url, standing) in mender.ask_around(known).await {
+        for (url, standing) in starter.ask_around(known).await {
             let fetched = match standing {
-                Ok(_) => fetch(mender, &url, log, &held).await,
+                Ok(_) => fetch(starter, &url, log, &held).await,
                 Err(why) => Err(why),
             };
             match fetched {
                 Ok(state) => {
                     let (revision, index) = (state.revision.0, state.index.0);
-                    mender.on_disk(move |rt, config| install(rt, config, state)).await.map_err(Refusal::Never)?;
+                    starter.on_disk(move |rt, config| install(rt, config, state)).await.map_err(Refusal::Never)?;
                     mark!("database_repaired");
-                    mender.config.audit_own(rt, "Repaired", format_args!("from:{url:?} revision:{revision}"));
+                    starter.config.audit_own(rt, "Repaired", format_args!("from:{url:?} revision:{revision}"));
                     let took = GoDuration::from(rt.mono_now() - began_at);
                     tracing::info!(from = url, revision, index, %took, "repaired the database with a peer's state");
                     return Ok(());
@@ -206,18 +206,18 @@ pub fn judge(held: &Lineage, confirmation: &Confirmation) -> Result<bool, Refusa
 }
 
 /// Receives the state of the member at `url`, and builds a database from it.
-async fn fetch(mender: &Mender<'_>, url: &str, log: WholeLog, held: &Lineage) -> Result<ImportOutcome, Refusal> {
-    let desired = mender.desired().await.map_err(Refusal::NotNow)?;
+async fn fetch(starter: &Starter<'_>, url: &str, log: WholeLog, held: &Lineage) -> Result<ImportOutcome, Refusal> {
+    let desired = starter.desired().await.map_err(Refusal::NotNow)?;
     let request = RepairRequest {
         cluster: log.cluster,
         id: log.id,
         wants_state: true,
         reads_packed: true,
         is_damaged: true,
-        proof: trust::proof_of_starting(&mender.config, desired.as_ref(), url),
+        proof: trust::proof_of_starting(&starter.config, desired.as_ref(), url),
         ..RepairRequest::default()
     };
-    let (confirmation, response) = PeerResponse::to(mender.rt, &mender.config, url, request).await?;
+    let (confirmation, response) = PeerResponse::to(starter.rt, &starter.config, url, request).await?;
     let (len_bytes, reached) =
         (confirmation.len_bytes, Lineage::decode(&confirmation.lineage).map(|theirs| theirs.end().0));
     let is_proven = judge(held, &confirmation)?;
@@ -225,9 +225,9 @@ async fn fetch(mender: &Mender<'_>, url: &str, log: WholeLog, held: &Lineage) ->
         return Err(Refusal::NotNow("its state is older than this member's WAL".to_owned()));
     }
     tracing::info!(from = url, size = %HumanBytes(len_bytes), "fetching a state on which a majority agrees");
-    let received = receive(mender, response, len_bytes, is_proven).await;
+    let received = receive(starter, response, len_bytes, is_proven).await;
     let lineage = held.clone();
-    mender
+    starter
         .on_disk(move |rt, config| {
             let [snapshot, database] = work_files(config);
             let built = received.and_then(|()| {
@@ -252,12 +252,12 @@ fn own_disk(error: io::Error) -> Refusal {
 }
 
 async fn receive(
-    mender: &Mender<'_>,
+    starter: &Starter<'_>,
     mut response: PeerResponse<'_>,
     len_bytes: u64,
     is_proven: bool,
 ) -> Result<(), Refusal> {
-    let opened = mender.on_disk(move |rt, config| {
+    let opened = starter.on_disk(move |rt, config| {
         let files = work_files(config);
         files.iter().try_for_each(|file| remove_all(&**rt, file))?;
         let old = rt.open(&config.database_path(), OpenMode::ReadOnly).and_then(|file| file.occupied_bytes());
@@ -275,15 +275,15 @@ async fn receive(
         rt.open(&files[0], OpenMode::CreateNew)
     });
     let file: Arc<dyn File> = opened.await.map_err(own_disk)?.into();
-    let (mut digest, mut offset, mut logs_at) = (Sha256::new(), 0, mender.rt.mono_now() + PROGRESS_INTERVAL);
+    let (mut digest, mut offset, mut logs_at) = (Sha256::new(), 0, starter.rt.mono_now() + PROGRESS_INTERVAL);
     while offset < len_bytes {
         let piece = response.take((len_bytes - offset).min(PIECE_BYTES as u64) as usize).await?;
         let (file, at) = (Arc::clone(&file), offset);
         offset += piece.len() as u64;
-        let written = mender.on_disk(move |_, _| file.write_all_at(&piece, at).map(|()| digest.chain_update(&piece)));
+        let written = starter.on_disk(move |_, _| file.write_all_at(&piece, at).map(|()| digest.chain_update(&piece)));
         digest = written.await.map_err(own_disk)?;
-        if mender.rt.mono_now() >= logs_at {
-            logs_at = mender.rt.mono_now() + PROGRESS_INTERVAL;
+        if starter.rt.mono_now() >= logs_at {
+            logs_at = starter.rt.mono_now() + PROGRESS_INTERVAL;
             tracing::info!(received = %HumanBytes(offset), size = %HumanBytes(len_bytes), "still fetching the state");
         }
     }

@@ -13,7 +13,7 @@ use quorate_member::{DesiredState, Restore};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_all;
 
-use super::waiting::Mender;
+use super::waiting::Starter;
 
 /// Where the tool writes.
 fn staged(config: &MemberConfig) -> MemberConfig {
@@ -27,16 +27,16 @@ pub fn names_a_backup(desired: &DesiredState) -> bool {
 }
 
 /// When all founders are empty: what this member restores, or `None` for an empty cluster. The error says why it waits.
-pub async fn backup_to_restore(mender: &Mender<'_>, desired: DesiredState) -> Result<Option<Restore>, String> {
-    if !names_a_backup(&desired) && !archiving::has_data(mender.rt, &mender.config).await? {
+pub async fn backup_to_restore(starter: &Starter<'_>, desired: DesiredState) -> Result<Option<Restore>, String> {
+    if !names_a_backup(&desired) && !archiving::has_data(starter.rt, &starter.config).await? {
         return Ok(None);
     }
     // All founders have the same list, in any order.
-    let first = mender.config.initial_cluster.iter().map(|(name, _)| name).min().expect("this member is listed");
+    let first = starter.config.initial_cluster.iter().map(|(name, _)| name).min().expect("this member is listed");
     match desired.restore {
-        Some(from) if *first == mender.config.name => Ok(Some(from)),
+        Some(from) if *first == starter.config.name => Ok(Some(from)),
         Some(_) => Err(format!("{first} restores the cluster; see its log output")),
-        None if mender.config.desired.is_some() => {
+        None if starter.config.desired.is_some() => {
             Err("the archive has data, and all volumes are empty. Mount the volumes, or \
             add `restore` to the desired state (Helm: restore.enabled=true). To begin empty, give another archive"
                 .to_owned())
@@ -46,11 +46,11 @@ pub async fn backup_to_restore(mender: &Mender<'_>, desired: DesiredState) -> Re
 }
 
 /// Makes the empty volume with the number `volume` a restored member.
-pub async fn restore(mender: &Mender<'_>, mut from: Restore, volume: u64) -> Result<(), String> {
-    let config = &mender.config;
+pub async fn restore(starter: &Starter<'_>, mut from: Restore, volume: u64) -> Result<(), String> {
+    let config = &starter.config;
     let source = config.desired.as_ref().expect("it has asked for the restore");
     let io = |error: io::Error| format!("{}: {error}", config.member_dir().display());
-    refuse_outdated(mender.rt, config, &from).await?;
+    refuse_outdated(starter.rt, config, &from).await?;
     let member = MemberConfig {
         initial_cluster: vec![(config.name.clone(), config.advertise_peer_urls.clone())],
         // New ids keep out the members of every earlier cluster.
@@ -59,14 +59,14 @@ pub async fn restore(mender: &Mender<'_>, mut from: Restore, volume: u64) -> Res
     };
     let archive = || format!("--archive={}", from.archive.get_or_insert_with(|| source.archive()));
     let backup = from.snapshot.clone().unwrap_or_else(archive);
-    mender
+    starter
         .on_disk(|rt, config| clear(rt, config).and_then(|()| rt.create_dir_all(&config.wal_path())))
         .await
         .map_err(io)?;
     tracing::info!("all volumes are empty; restoring the cluster");
-    let said = source.restore(mender.rt, member, from).await?;
-    mender.on_disk(move_in).await.map_err(io)?;
-    config.audit_own(mender.rt, "Restore", format_args!("{backup}"));
+    let said = source.restore(starter.rt, member, from).await?;
+    starter.on_disk(move_in).await.map_err(io)?;
+    config.audit_own(starter.rt, "Restore", format_args!("{backup}"));
     tracing::info!(result = said.split("Then start").next(), "restored the cluster; the other members will join");
     Ok(())
 }

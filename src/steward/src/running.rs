@@ -42,7 +42,7 @@ pub fn spawn(started: Started, record: Record, has_flag: bool) -> Arc<Parts> {
         member,
         record,
     });
-    parts.core.metrics.mending.mended_at_secs.set(parts.record.mended_at.last().map_or(0, |at| at.cast_signed()));
+    parts.core.metrics.healing.repaired_at_secs.set(parts.record.repaired_at.last().map_or(0, |at| at.cast_signed()));
     let shared = Arc::clone(&parts);
     parts.core.rt.spawn(Box::pin(async move {
         let parts = &*shared;
@@ -93,7 +93,7 @@ async fn keep_deciding(parts: &Parts, has_flag: bool) {
         } else if now - refused_at >= leaderless_for {
             callers.clear();
         }
-        core.metrics.mending.refuses_lineage.set((!callers.is_empty()).into());
+        core.metrics.healing.refuses_lineage.set((!callers.is_empty()).into());
         let desired = parts.desired.borrow().clone().filter(|_| parts.intent.borrow().presence == Presence::Stays);
         let (lineage, members) = (core.lineage.get(), core.reader.view().members().to_vec());
         let removed = core.reader.view().removed().to_vec();

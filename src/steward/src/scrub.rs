@@ -41,7 +41,7 @@ pub async fn run(parts: &Parts, flush_worker: Arc<dyn Worker>, interval: Duratio
         }
         match database(parts, &*flush_worker).await {
             Ok(()) if log(parts).await => {
-                core.metrics.mending.scrubbed(core.rt.wall_now().unix_secs());
+                core.metrics.healing.scrubbed(core.rt.wall_now().unix_secs());
                 divergence::compare_after_scrub(parts).await;
             }
             Ok(()) => pause = interval.min(tunable!("scrub-first-delay", FIRST_AFTER, ms = 1_000..=60_000)),
@@ -90,7 +90,7 @@ async fn log(parts: &Parts) -> bool {
     match &shed {
         Ok(()) => {
             mark!("damaged_log_shed");
-            parts.core.metrics.mending.count("log_repaired");
+            parts.core.metrics.healing.count("log_repaired");
             tracing::warn!(
                 error,
                 "the log was damaged; its segments were removed, because the database has their entries"

@@ -15,21 +15,21 @@ use quorate_runtime::{Rt, tunable};
 use super::record::Record;
 use super::wire::{self, Refusal, Standing};
 
-/// A member with old files waits this long for a majority. Then it ends as it would without mending.
+/// A member with old files waits this long for a majority. Then it ends as it would without self-healing.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A starting member.
-pub struct Mender<'a> {
+pub struct Starter<'a> {
     pub rt: &'a Rt,
     pub config: Arc<MemberConfig>,
     pub lobby: &'a Lobby,
     pub worker: Arc<dyn Worker>,
 }
 
-impl Mender<'_> {
+impl Starter<'_> {
     /// Runs `call`, which may block on the disk.
     pub async fn on_disk<T: Send + 'static>(&self, call: impl FnOnce(&Rt, &MemberConfig) -> T + Send + 'static) -> T {
         let (rt, config) = (self.rt.clone(), Arc::clone(&self.config));

@@ -1,4 +1,4 @@
-//! The requests about mending that members send to each other's peer ports. Bodies are JSON. etcd responds with 404.
+//! The requests about self-healing that members send to each other's peer ports. Bodies are JSON. etcd responds with 404.
 
 use std::time::Duration;
 

@@ -8,7 +8,7 @@ use crate::decide::{Fault, Reason, Unusable, WayOut};
 use crate::look::Own;
 use crate::look::peers::Around;
 
-/// What to do about a member that cannot mend itself.
+/// What to do about a member that cannot heal itself.
 pub const BY_HAND: &str = "If a majority runs, remove this member from the cluster, add it again, and start it with an empty \
     directory, without --auto-join and with --initial-cluster-state=existing. If the majority is lost for good, go on from a \
     sound member with --force-new-cluster. If the cluster was restored while an old member still ran, stop all members and \

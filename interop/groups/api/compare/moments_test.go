@@ -80,7 +80,7 @@ func changeLeaders(s *stage) {
 		time.Sleep(2 * beat)
 	}
 	s.calls.Wait()
-	s.network.Mend()
+	s.network.Heal()
 }
 
 func (s *stage) handOver(from, to *cluster.Member) {
@@ -126,7 +126,7 @@ func breakConnection(s *stage) {
 	s.ask("a writer", momentCalls, write(2))
 	time.Sleep(2 * beat)
 	s.network.Break(follower, leader)
-	s.network.Mend()
+	s.network.Heal()
 }
 
 // removeWhileAsked removes a member that waits for responses to its proposals. It receives all messages, but its own ones
@@ -147,7 +147,7 @@ func removeWhileAsked(s *stage) {
 	_, err = leader.Client().MemberRemove(ctx, id)
 	s.Must(err)
 	s.Must(leaving.AwaitEnd(patience))
-	s.network.Mend()
+	s.network.Heal()
 }
 
 // transferInVain asks the leader to hand over to a member that is paused. etcd tries until the client's deadline. A

@@ -92,11 +92,11 @@ func TestPartitions(t *testing.T) {
 		goesOn(c, majority, began)
 		resumed := time.Since(began)
 		refuses(t, c, each.name, minority)
-		network.Mend()
-		mended := time.Now()
+		network.Heal()
+		healed := time.Now()
 		c.Must(minority.AwaitReady())
-		t.Logf("%s: the others served again after %s; mended, %s serves again after %s", each.name, resumed.Round(time.Millisecond),
-			minority, time.Since(mended).Round(time.Millisecond))
+		t.Logf("%s: the others served again after %s; healed, %s serves again after %s", each.name, resumed.Round(time.Millisecond),
+			minority, time.Since(healed).Round(time.Millisecond))
 		if !each.deposes && c.Leader() != leader {
 			t.Errorf("%s: leadership went from %s to %s, although it had a majority", each.name, leader, c.Leader())
 		}

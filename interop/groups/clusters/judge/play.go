@@ -181,26 +181,26 @@ func (p *play) trouble() {
 	is, members := p.Condition, p.cluster.Members
 	m := members[is.Member]
 	others := slices.Delete(slices.Clone(members), is.Member, is.Member+1)
-	during := func(struck []*cluster.Member, strike, mend func(*cluster.Member)) {
+	during := func(struck []*cluster.Member, strike, heal func(*cluster.Member)) {
 		p.sleepUntil(is.Start)
 		for _, each := range struck {
 			strike(each)
 		}
 		p.sleepUntil(is.Start + is.Lasts)
 		for _, each := range struck {
-			mend(each)
+			heal(each)
 		}
 	}
-	mend := func(*cluster.Member) { p.network.Mend() }
+	heal := func(*cluster.Member) { p.network.Heal() }
 	switch is.Name {
 	case "pause":
 		during([]*cluster.Member{m}, (*cluster.Member).Pause, (*cluster.Member).Resume)
 	case "others-pause":
 		during(others, (*cluster.Member).Pause, (*cluster.Member).Resume)
 	case "cut":
-		during([]*cluster.Member{m}, p.network.Isolate, mend)
+		during([]*cluster.Member{m}, p.network.Isolate, heal)
 	case "all-cut":
-		during(members, p.network.Isolate, mend)
+		during(members, p.network.Isolate, heal)
 	case "throttle":
 		for p.patience.Err() == nil {
 			m.Pause()

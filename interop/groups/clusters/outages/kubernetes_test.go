@@ -69,7 +69,7 @@ func TestKubernetes(t *testing.T) {
 			load(t, create, func() {
 				network.Isolate(otherThan(c, c.Leader()))
 				time.Sleep(15 * time.Second)
-				network.Mend()
+				network.Heal()
 			})
 		})
 	}

@@ -83,7 +83,7 @@ func percentile(sorted []time.Duration, percent int) time.Duration {
 }
 
 // loseLeaders strikes one leader after the other, and prints the longest gap of a client at a follower.
-func loseLeaders(t *testing.T, c *cluster.Cluster, goal string, strike, mend func(*cluster.Member)) {
+func loseLeaders(t *testing.T, c *cluster.Cluster, goal string, strike, heal func(*cluster.Member)) {
 	c.Start()
 	var longest []time.Duration
 	for range map[bool]int{false: 5, true: 20}[full] {
@@ -94,7 +94,7 @@ func loseLeaders(t *testing.T, c *cluster.Cluster, goal string, strike, mend fun
 			time.Sleep(long)
 		})
 		longest = append(longest, percentile(gaps, 100))
-		mend(leader)
+		heal(leader)
 		c.AwaitReady()
 	}
 	c.EqualHashes()
@@ -117,7 +117,7 @@ func TestLeaderFreezes(t *testing.T) {
 func TestLeaderIsCutOff(t *testing.T) {
 	side(t, all, func(t *testing.T, c *cluster.Cluster) {
 		network := c.Proxied()
-		loseLeaders(t, c, "median 600ms", network.Isolate, func(*cluster.Member) { network.Mend() })
+		loseLeaders(t, c, "median 600ms", network.Isolate, func(*cluster.Member) { network.Heal() })
 	})
 }
 

@@ -158,8 +158,8 @@ fn can_play(deed: &Deed, programs: &[&Program]) -> bool {
 fn can_perform(action: &Action<MachineSelector>) -> bool {
     match action {
         Action::Start(_) | Action::Kill(_) | Action::Pause(_) | Action::Resume(_) => true,
-        Action::Crash(_) | Action::CrashAfter(..) | Action::DiskSpeed(..) | Action::MendDisk(_) => true,
-        Action::Cut { .. } | Action::MendAll | Action::Network(_) | Action::ResetConnection(_) => true,
+        Action::Crash(_) | Action::CrashAfter(..) | Action::DiskSpeed(..) | Action::HealDisk(_) => true,
+        Action::Cut { .. } | Action::HealAll | Action::Network(_) | Action::ResetConnection(_) => true,
         Action::CutLarge(..) => true,
         Action::ClockJump(..) => wall_clock::CAN_MOVE,
         _ => false,

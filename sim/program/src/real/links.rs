@@ -103,7 +103,7 @@ impl Links {
         self.narrow.send_if_modified(|narrow| narrow.insert((from, to)));
     }
 
-    pub fn mend_all(&self) {
+    pub fn heal_all(&self) {
         self.narrow.send_modify(BTreeSet::clear);
         self.cut.send_modify(BTreeSet::clear);
     }

@@ -115,7 +115,7 @@ impl Members {
     /// Repairs everything, and starts every member.
     pub async fn heal(&self) {
         self.guest.iter().for_each(|guest| guest.set_connected(true));
-        self.links.mend_all();
+        self.links.heal_all();
         self.links.tune(NetKnobs::default());
         for machine in &self.cluster().machines {
             self.machine(machine.machine).disk.slow_to(100);
@@ -190,11 +190,11 @@ impl Members {
             Action::CrashAfter(number, calls) => self.machine(number).disk.set_fuse(Fuse::Burns(calls)),
             Action::Cut { from, to } => self.links.cut(from, to),
             Action::CutLarge(from, to) => self.links.cut_large(from, to),
-            Action::MendAll => self.links.mend_all(),
+            Action::HealAll => self.links.heal_all(),
             Action::Network(knobs) => self.links.tune(knobs),
             Action::ResetConnection(number) => self.links.reset_one(number),
             Action::DiskSpeed(number, percent) => self.machine(number).disk.slow_to(percent),
-            Action::MendDisk(number) => self.machine(number).disk.slow_to(100),
+            Action::HealDisk(number) => self.machine(number).disk.slow_to(100),
             Action::ClockJump(number, by_ns) => self.move_clock(number, by_ns)?,
             _ => return Err("real processes cannot play this".to_owned()),
         }

@@ -142,7 +142,7 @@ pub const ALL: &[Trouble] = &[
         name: "a follower does not hear the leader",
         strike: |scene, rng| {
             let cut = Action::Cut { from: scene.leader, to: scene.follower };
-            Box::pin(scene.for_a_while(cut, rng.between(300, LONG_MS), Action::MendAll))
+            Box::pin(scene.for_a_while(cut, rng.between(300, LONG_MS), Action::HealAll))
         },
         ..LOST_FOLLOWER
     },
@@ -151,7 +151,7 @@ pub const ALL: &[Trouble] = &[
         strike: |scene, _| {
             scene.act(Action::Cut { from: scene.leader, to: scene.follower });
             let back = Action::Cut { from: scene.follower, to: scene.leader };
-            Box::pin(scene.for_a_while(back, 4 * LONG_MS, Action::MendAll))
+            Box::pin(scene.for_a_while(back, 4 * LONG_MS, Action::HealAll))
         },
         ..LOST_FOLLOWER
     },
@@ -236,7 +236,7 @@ impl Scene {
         let elsewhere = Refusal(Code::Unavailable, "there is no connection available".to_owned());
         let refused = examiner.refuses(Method::Put, &json!({"key": base64("a")}), elsewhere).await;
         let served = examiner.ask(Method::Range, &json!({"key": base64("a"), "serializable": true})).await;
-        self.act(Action::MendAll);
+        self.act(Action::HealAll);
         refused.and(served)
     }
 

@@ -295,7 +295,7 @@ async fn use_a_term_twice(site: &mut Site) -> Verdict {
     wait(30).await;
     site.isolate(spared);
     site.pass_time(Duration::from_secs(3)).await?;
-    site.bench.world.net.mend_all();
+    site.bench.world.net.heal_all();
     Ok(())
 }
 

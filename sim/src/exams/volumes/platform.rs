@@ -264,10 +264,10 @@ impl Platform<'_> {
             self.change("continueFrom", json!(next), &[]);
             others.into_iter().for_each(|host| self.start_pod(host));
             self.site.pass_time(Duration::from_secs(30)).await?;
-            self.site.bench.world.net.mend_all();
+            self.site.bench.world.net.heal_all();
             self.start_pod(0);
         }
-        self.site.bench.world.net.mend_all();
+        self.site.bench.world.net.heal_all();
         self.site.pass_time(Duration::from_secs(10)).await?;
         self.site.acknowledged.clone_from(&self.site.ledger.held[1]);
         self.site.pass(10).await?;

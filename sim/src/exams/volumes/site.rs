@@ -65,7 +65,7 @@ impl Site {
             (config.snapshot_count, config.snapshot_catchup_entries) = (snapshot_count, snapshot_count / 2);
         });
         bench.hosts[NEARBY].settings.member.initial_cluster.drain(..HOSTS.len());
-        let bucket = bench.rng.percent(40).then(|| SimBucket::new(&bench.world)).inspect(|bucket| bucket.mend());
+        let bucket = bench.rng.percent(40).then(|| SimBucket::new(&bench.world)).inspect(|bucket| bucket.heal());
         Self {
             bench,
             bucket,
@@ -199,7 +199,7 @@ impl Site {
     /// Waits without faults until `hosts` are voters of one cluster that has no others. False if that takes `secs` seconds.
     pub async fn settles(&mut self, hosts: &[usize], secs: u64) -> Verdict<bool> {
         self.has_faults = false;
-        self.bench.world.net.mend_all();
+        self.bench.world.net.heal_all();
         let (end, mut good_rounds) = (clock::now().plus(Duration::from_secs(secs)), 0);
         while good_rounds < 3 && clock::now() < end {
             let known = self.ledger.held[hosts[0]].clone();
@@ -281,7 +281,7 @@ impl Site {
             let host = *self.bench.rng.pick(&HOSTS);
             self.isolate(host);
         } else if self.has_faults && self.bench.rng.percent(15) {
-            self.bench.world.net.mend_all();
+            self.bench.world.net.heal_all();
         }
         let responses = join_all(asked.iter().map(|&(host, write)| Box::pin(self.write(host, write)))).await;
         let mut served = Vec::new();

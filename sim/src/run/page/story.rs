@@ -52,7 +52,7 @@ fn sentence(action: &Action<String>) -> String {
         Action::Resume(who) => format!("{who} goes on"),
         Action::Cut { from, to } => format!("{from} can no longer send to {to}"),
         Action::CutLarge(from, to) => format!("large packets from {from} no longer reach {to}"),
-        Action::MendAll => "all links work again".to_owned(),
+        Action::HealAll => "all links work again".to_owned(),
         Action::Distances(most) => {
             format!("each link gets a latency of its own, up to {}", Span(most.as_nanos() as u64))
         }
@@ -71,7 +71,7 @@ fn sentence(action: &Action<String>) -> String {
             let (reads, writes, syncs) = (Share(*reads), Share(*writes), Share(*syncs));
             format!("the disk of {who} fails {reads} of its reads, {writes} of its writes and {syncs} of its syncs")
         }
-        Action::MendDisk(who) => format!("the disk of {who} is back to normal"),
+        Action::HealDisk(who) => format!("the disk of {who} is back to normal"),
         Action::DiskRoom(who, Some(bytes)) => format!("the disk of {who} has only {bytes} bytes free"),
         Action::DiskRoom(who, None) => format!("the disk of {who} has room again"),
         Action::ClockRate(who, 0) => format!("the clocks of {who} run at the right speed"),

@@ -65,7 +65,7 @@ impl Troubles {
             Action::DiskErrors(machine, rates) => {
                 (machine, Affected::DiskCalls, (rates != DiskErrorRates::default()).then(|| "disk fails".to_owned()))
             }
-            Action::MendDisk(machine) => {
+            Action::HealDisk(machine) => {
                 self.set(Some(machine), Affected::DiskSpeed, None);
                 (machine, Affected::DiskCalls, None)
             }
@@ -87,7 +87,7 @@ impl Troubles {
                 self.cuts.insert((from, to));
                 return self.follow_cuts(observed, names);
             }
-            Action::MendAll => {
+            Action::HealAll => {
                 self.cuts.clear();
                 return self.follow_cuts(observed, names);
             }

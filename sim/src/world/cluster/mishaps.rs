@@ -56,7 +56,7 @@ impl Cluster {
             }
         };
         if has_struck {
-            let passes = machine.member().map_or(0, |member| member.metrics().mending.passes());
+            let passes = machine.member().map_or(0, |member| member.metrics().healing.passes());
             let commits = machine.commits();
             let mut state = lock(&machine.state);
             let struck = Struck { at: clock::now(), mishap, process: state.starts, passes, commits, overcome: None };
@@ -80,7 +80,7 @@ impl Cluster {
         let is_voter = |other: quorate_member::Member| {
             other.view().members().iter().any(|known| known.id == member.id() && !known.is_learner)
         };
-        member.metrics().mending.passes() >= passes && member.damage().is_none() && serving.all(is_voter)
+        member.metrics().healing.passes() >= passes && member.damage().is_none() && serving.all(is_voter)
     }
 
     /// The time in which the member on `machine` may take an alarm for that of its disk: until three request timeouts after
@@ -181,7 +181,7 @@ impl MemberMachine {
     }
 
     /// True if the machine has not been seen sound since its last mishap.
-    pub(super) fn is_mending(&self) -> bool {
+    pub(super) fn is_healing(&self) -> bool {
         lock(&self.state).mishaps.last().is_some_and(|struck| struck.overcome.is_none())
     }
 

@@ -222,7 +222,7 @@ async fn refused(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>, number: u
             cluster.ended(machine, number, &how, true).await;
         }
         // No majority has helped in time. In the end the member must be sound: see `faults::lost_data`.
-        StartFailure::Member(_) if machine.is_mending() && !machine.may_refuse() => {
+        StartFailure::Member(_) if machine.is_healing() && !machine.may_refuse() => {
             cluster.ended(machine, number, &how, true).await;
         }
         // A founder that is late finds data in the archive, and no member that tells it whose they are.

@@ -73,7 +73,7 @@ impl SimNet {
         newest.into_iter().for_each(|connection| connection.may_time_out = true);
     }
 
-    /// Tells whether the member on `machine` is starting. While it mends itself then, it sends clients away.
+    /// Tells whether the member on `machine` is starting. While it heals itself then, it sends clients away.
     pub(crate) fn set_starting(&self, machine: MachineId, is_starting: bool) {
         self.state().starting.insert(machine, is_starting);
     }

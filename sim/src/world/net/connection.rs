@@ -201,7 +201,7 @@ impl TcpConnection {
         ends.into_iter().find(|&end| self.machines[end as usize] == to && self.machines[end.other() as usize] == from)
     }
 
-    /// Continues after the link towards `end` was mended. The segments that waited arrive at `from_time`.
+    /// Continues after the link towards `end` was healed. The segments that waited arrive at `from_time`.
     pub(super) fn resume(&mut self, end: End, from_time: SimTime) {
         let pipe = &mut self.pipes[end as usize];
         for segment in &mut pipe.segments {

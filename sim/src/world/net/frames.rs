@@ -5,7 +5,7 @@
 //! same links as byte streams:
 //!
 //! - A frame takes the latency of the link, and frames arrive in order. A loss only delays them.
-//! - A link that is cut holds its frames. When it is mended, it drops the frames that have waited so long that a real
+//! - A link that is cut holds its frames. When it is healed, it drops the frames that have waited so long that a real
 //!   stream would have timed out.
 //! - A reset loses the frames that are under way, and their sender is told.
 //!
@@ -351,7 +351,7 @@ mod tests {
             assert_eq!(next_term(&one).await, Some(9), "the other direction works");
             clock::sleep(Duration::from_secs(20)).await;
             send(&one, 2, 2);
-            world.net.mend(1, 2);
+            world.net.heal(1, 2);
             assert_eq!(next_term(&two).await, Some(2));
             assert_eq!(next_term(&one).await, None, "its sender hears that the first is lost");
         });

@@ -5,7 +5,7 @@
 //! travel in segments. Each segment has a random arrival time, and segments arrive in order.
 //!
 //! Between two machines there is a *link* for each direction, and each link can be cut. Segments then wait until the
-//! link is mended, as if TCP sent them again and again. So a partition may affect one direction only, and a short
+//! link is healed, as if TCP sent them again and again. So a partition may affect one direction only, and a short
 //! partition only delays segments.
 //!
 //! Lost segments are sent again, or the connection is reset. Bytes are never missing. If a process dies, its machine
@@ -94,8 +94,8 @@ pub struct NetCounters {
 /// The network that all machines share.
 pub struct SimNet {
     state: Mutex<NetState>,
-    /// Notified when a link is mended.
-    mended: Notify,
+    /// Notified when a link is healed.
+    healed: Notify,
 }
 
 struct NetState {
@@ -113,7 +113,7 @@ struct NetState {
     narrow: BTreeSet<(MachineId, MachineId)>,
     /// Between these machines a cut spares the connections to this port, as a firewall may.
     spared: Option<(Vec<MachineId>, u16)>,
-    /// For each link that was mended: from its cut until its senders have tried again.
+    /// For each link that was healed: from its cut until its senders have tried again.
     past_cuts: Vec<Range<SimTime>>,
     listeners: BTreeMap<ListenKey, Backlog>,
     connections: BTreeMap<u64, TcpConnection>,
@@ -189,7 +189,7 @@ impl SimNet {
                 next_connection: 1,
                 next_listener: 1,
             }),
-            mended: Notify::new(),
+            healed: Notify::new(),
         })
     }
 
@@ -244,7 +244,7 @@ impl SimNet {
         state.trace.note(TraceEvent::Fault, &[from, to], b"cut");
     }
 
-    /// Lets the link drop large segments, until [`Self::mend_all`].
+    /// Lets the link drop large segments, until [`Self::heal_all`].
     pub fn cut_large(&self, from: MachineId, to: MachineId) {
         let mut state = self.state();
         state.narrow.insert((from, to));
@@ -252,8 +252,8 @@ impl SimNet {
         state.trace.note(TraceEvent::Fault, &[from, to], b"narrow");
     }
 
-    /// Mends the link from one machine to another, in this direction only. Segments that waited are sent again.
-    pub fn mend(&self, from: MachineId, to: MachineId) {
+    /// Heals the link from one machine to another, in this direction only. Segments that waited are sent again.
+    pub fn heal(&self, from: MachineId, to: MachineId) {
         let mut state = self.state();
         let state = &mut *state;
         let Some(since) = state.cut.remove(&(from, to)) else { return };
@@ -269,21 +269,21 @@ impl SimNet {
         }
         let resume = clock::now().plus_nanos(state.rng.below(pause_ns));
         state.release_frames(from, to, resume);
-        self.mended.notify_waiters();
+        self.healed.notify_waiters();
     }
 
     pub(crate) fn past_cuts(&self) -> Vec<Range<SimTime>> {
         self.state().past_cuts.clone()
     }
 
-    /// Mends all links.
-    pub fn mend_all(&self) {
+    /// Heals all links.
+    pub fn heal_all(&self) {
         // Their segments wait as those of a cut link do.
         let narrow = std::mem::take(&mut self.state().narrow);
         narrow.into_iter().for_each(|(from, to)| self.cut(from, to));
         let cut: Vec<_> = self.state().cut.keys().copied().collect();
         for (from, to) in cut {
-            self.mend(from, to);
+            self.heal(from, to);
         }
     }
 
@@ -443,12 +443,12 @@ impl SimNet {
     /// message is lost, because a connection breaks or the receiving machine has no power.
     pub(crate) async fn travel(&self, from: MachineId, to: MachineId) -> bool {
         loop {
-            // Subscribe before the check, so that a link that is mended in between is not missed.
-            let mended = self.mended.notified();
+            // Subscribe before the check, so that a link that is healed in between is not missed.
+            let healed = self.healed.notified();
             if !self.state().cut.contains_key(&(from, to)) {
                 break;
             }
-            mended.await;
+            healed.await;
         }
         let (latency, breaks) = {
             let mut state = self.state();

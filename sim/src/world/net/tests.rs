@@ -121,7 +121,7 @@ fn a_turn_that_reads_too_many_bytes_is_noted_and_many_short_turns_are_not() {
 }
 
 #[test]
-fn a_cut_link_delays_one_direction_until_it_is_mended() {
+fn a_cut_link_delays_one_direction_until_it_is_healed() {
     in_world(2, |world| async move {
         let (mut left, mut right) = pair(&world).await;
         world.net.cut(1, 2);
@@ -131,9 +131,9 @@ fn a_cut_link_delays_one_direction_until_it_is_mended() {
         left.read_exact(&mut bytes).await.unwrap();
         assert_eq!(&bytes, b"soon");
         let cut_at = clock::now();
-        let mend = async {
+        let heal = async {
             clock::sleep(Duration::from_secs(2)).await;
-            world.net.mend(1, 2);
+            world.net.heal(1, 2);
         };
         let read = async {
             let mut bytes = [0; 4];
@@ -141,13 +141,13 @@ fn a_cut_link_delays_one_direction_until_it_is_mended() {
             assert_eq!(&bytes, b"late");
             clock::now()
         };
-        let ((), arrived) = quorate_runtime::join!(mend, read);
+        let ((), arrived) = quorate_runtime::join!(heal, read);
         assert!(arrived.since(cut_at) >= Duration::from_secs(2));
     });
 }
 
 #[test]
-fn a_death_behind_a_cut_link_is_noticed_after_the_mending_without_busy_polling() {
+fn a_death_behind_a_cut_link_is_noticed_after_the_healing_without_busy_polling() {
     for seed in 0..4 {
         in_world(seed, |world| async move {
             let (mut left, mut right) = pair(&world).await;
@@ -164,11 +164,11 @@ fn a_death_behind_a_cut_link_is_noticed_after_the_mending_without_busy_polling()
                 });
                 (result.await, clock::now())
             };
-            let mend = async {
+            let heal = async {
                 clock::sleep(Duration::from_secs(2)).await;
-                world.net.mend(2, 1);
+                world.net.heal(2, 1);
             };
-            let ((result, heard), ()) = quorate_runtime::join!(read, mend);
+            let ((result, heard), ()) = quorate_runtime::join!(read, heal);
             assert!(heard.since(died_at) >= Duration::from_secs(2));
             assert!(matches!(&result, Ok(10)) || result.unwrap_err().kind() == io::ErrorKind::ConnectionReset);
             assert!(polls < 30, "{polls} times");

@@ -129,7 +129,7 @@ impl Prober<'_> {
         let look = match look.id() {
             Some(_) => Ok(look),
             None if let Some(step) = look.metrics.label("quorate_mending", "step") => {
-                Err(Absence::Mending { is_repair: step == "repairing" })
+                Err(Absence::Healing { is_repair: step == "repairing" })
             }
             None if is_silent => Err(Absence::Silent),
             None if lacks_login => Err(Absence::Unreachable("it needs a login".into())),

@@ -18,7 +18,7 @@ pub enum Absence {
     /// A member of another cluster responds there, or another member.
     Foreign,
     /// It serves only its health and one metric, while it repairs its database (true) or waits to join.
-    Mending { is_repair: bool },
+    Healing { is_repair: bool },
 }
 
 /// Something that a client without a login and without a certificate can do from the network.

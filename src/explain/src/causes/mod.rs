@@ -9,12 +9,12 @@ mod blame;
 mod changes;
 mod details;
 mod harm;
+mod healing;
 mod incidents;
 mod kinds;
 mod links;
 mod majority;
 mod measured;
-mod mending;
 mod pauses;
 mod processes;
 mod refusals;
@@ -167,7 +167,7 @@ pub(crate) fn find(logs: &mut ClusterLogs, since: Micros) {
     let warnings = [maintenance, settings::find(logs), warnings::find(logs, &away)].concat();
     troubles.extend(links::find(logs, &complaints, &away, &warnings));
     troubles.extend(rules::check(logs).into_iter().chain(warnings).chain(pauses::joined(logs, absences)));
-    mending::find(logs, &mut troubles);
+    healing::find(logs, &mut troubles);
     troubles.extend(measured::network(logs, &troubles));
     let absent = troubles
         .iter()

@@ -118,7 +118,7 @@ fn stopped_again_and_again(logs: &ClusterLogs, member: usize) -> Vec<Trouble> {
 }
 
 fn is_own_restart(logs: &ClusterLogs, down: &Down) -> bool {
-    logs.event(down.proof).fact.kind == Kind::Mending(Step::Again)
+    logs.event(down.proof).fact.kind == Kind::Healing(Step::Again)
 }
 
 fn forced(logs: &ClusterLogs, proof: Proof) -> Trouble {

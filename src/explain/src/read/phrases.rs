@@ -191,21 +191,21 @@ const SURE: &[(&[&str], Meaning)] = &[
        "same compact revision then hashes must match", "failed compaction hash check", "raising a CORRUPT alarm", "etcdserver: corrupt cluster"],
         |m| m.with_peer(Kind::Diverged)),
     (&[", expected hash "], |m| Some(Fact::new(Kind::Diverged).peer(past(m.before, " from member ").and_then(id)))),
-    // Mending.
-    (&["found damage in the database"], |_| just(Kind::Mending(Step::Damaged))),
-    (&["starting again, to "], |_| just(Kind::Mending(Step::Again))),
-    (&["this member repairs it from a majority"], |_| just(Kind::Mending(Step::Repairing))),
-    (&["repaired the database with a peer's state"], |_| just(Kind::Mending(Step::Repaired))),
-    (&["the log was damaged; its segments were removed"], |_| just(Kind::Mending(Step::LogShed))),
+    // Self-healing.
+    (&["found damage in the database"], |_| just(Kind::Healing(Step::Damaged))),
+    (&["starting again, to "], |_| just(Kind::Healing(Step::Again))),
+    (&["this member repairs it from a majority"], |_| just(Kind::Healing(Step::Repairing))),
+    (&["repaired the database with a peer's state"], |_| just(Kind::Healing(Step::Repaired))),
+    (&["the log was damaged; its segments were removed"], |_| just(Kind::Healing(Step::LogShed))),
     (&["this member asks to be replaced"], |m| {
         let has_gone_back = m.fields.get("reason").is_some_and(|reason| reason.contains("has gone back"));
-        Some(Fact::new(Kind::Mending(Step::Replacing)).value(Some(has_gone_back.into())))
+        Some(Fact::new(Kind::Healing(Step::Replacing)).value(Some(has_gone_back.into())))
     }),
-    (&["removed a member that has lost its log"], |m| Some(Fact::new(Kind::Mending(Step::Evicted)).peer(m.fields.get("removed-member-id").and_then(id)))),
-    (&["joining the cluster as a learner with a new id"], |_| just(Kind::Mending(Step::Joined))),
-    (&["this learner has the data, and is a voter now"], |_| just(Kind::Mending(Step::Voter))),
-    (&["waiting for a majority of the cluster, or for all "], |_| just(Kind::Mending(Step::Waiting))),
-    (&["this member cannot mend itself", "self-healing cannot repair or replace this member"], |_| just(Kind::Mending(Step::GaveUp))),
+    (&["removed a member that has lost its log"], |m| Some(Fact::new(Kind::Healing(Step::Evicted)).peer(m.fields.get("removed-member-id").and_then(id)))),
+    (&["joining the cluster as a learner with a new id"], |_| just(Kind::Healing(Step::Joined))),
+    (&["this learner has the data, and is a voter now"], |_| just(Kind::Healing(Step::Voter))),
+    (&["waiting for a majority of the cluster, or for all "], |_| just(Kind::Healing(Step::Waiting))),
+    (&["this member cannot mend itself", "self-healing cannot repair or replace this member"], |_| just(Kind::Healing(Step::GaveUp))),
     // Ends.
     (&["has already been bootstrapped"], |m| Some(ended(Ending::Bootstrapped)?.own(m.before.trim_end().rsplit(' ').next().and_then(id)))),
     (&["is out of range [lastIndex(", "is out of range [last_index "], |m| Some(ended(Ending::LogTooShort)?.value(number(m.after).map(u64::cast_signed)))),

@@ -104,7 +104,7 @@ impl ClusterLogs {
             let name = &member.name;
             for down in &member.downs {
                 let how = match down.exit {
-                    Exit::Stopped if self.event(down.proof).fact.kind == Kind::Mending(Step::Again) => {
+                    Exit::Stopped if self.event(down.proof).fact.kind == Kind::Healing(Step::Again) => {
                         "restarts to repair itself"
                     }
                     Exit::Stopped => "is stopped",

@@ -145,7 +145,7 @@ fn an_entry_that_cannot_be_decoded_proves_no_corruption() {
 
 #[test]
 fn the_fields_of_a_line_outweigh_its_message() {
-    let with = |line: &str| super::mending::logs_with(every(60.0, 1.0, 9, |at| (0, at, line.to_owned())));
+    let with = |line: &str| super::healing::logs_with(every(60.0, 1.0, 9, |at| (0, at, line.to_owned())));
     let mismatch =
         r#"request cluster ID mismatch|"local-member-cluster-id":"77aa77aa77aa77aa","remote-peer-cluster-id""#;
     assert_says(&with(&format!(r#"{mismatch}:"""#)), &["Cause unknown", "a proxy"], &["member of another cluster"]);

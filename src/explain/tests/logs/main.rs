@@ -3,8 +3,8 @@
 mod clones;
 mod evidence;
 mod exports;
+mod healing;
 mod measured;
-mod mending;
 mod pauses;
 mod stalls;
 mod verdicts;

@@ -1,6 +1,6 @@
 //! Each interval of harm gets the cause that Quorate's members have measured, or none.
 
-use super::mending::logs_with;
+use super::healing::logs_with;
 use super::stalls::alive;
 use super::verdicts::assert_says;
 use super::*;

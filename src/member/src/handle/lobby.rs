@@ -1,4 +1,4 @@
-//! What a starting member shows while it is mended, and what it learns from those who call meanwhile. The server
+//! What a starting member shows while it heals itself, and what it learns from those who call meanwhile. The server
 //! responds on its ports from this.
 
 use std::collections::BTreeMap;

@@ -103,7 +103,7 @@ const fn old_gate(name: &'static str, default: &'static str, gate: &'static str)
 pub(crate) const GROUPS: &[Group] = &[
     Group { heading: "Member", flags: MEMBER },
     Group { heading: "Clustering", flags: CLUSTERING },
-    Group { heading: "Self-healing", flags: MENDING },
+    Group { heading: "Self-healing", flags: HEALING },
     Group { heading: "Archive", flags: ARCHIVE },
     Group { heading: "Proxy", flags: PROXY },
     Group { heading: "Security", flags: SECURITY },
@@ -346,7 +346,7 @@ const CLUSTERING: &[Flag] = &[
 ];
 
 #[rustfmt::skip]
-const MENDING: &[Flag] = &[
+const HEALING: &[Flag] = &[
     flag("scrub-interval", Duration, "1h0m0s", "Interval between scrubs (0: never). A scrub reads all files of the member in the background to detect corruption, and compares its data with the other members."),
     flag("auto-repair", OneOf(&["off", "damaged", "diverged"]), "damaged", "When to repair the database from healthy peers: if it is corrupt or missing ('damaged'), also if it differs from the majority's ('diverged'), or never ('off')."),
     flag("auto-join", Bool, "false", "Manage membership automatically. With an empty volume or a corrupt WAL, the member joins the running cluster as a new member, or bootstraps the cluster if all initial members are empty. The member also admits peers that join in this way."),

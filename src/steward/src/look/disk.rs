@@ -170,7 +170,7 @@ pub fn read(
             (None, None) if finding == Finding::Removal => "it was removed".to_owned(),
             (None, None) => format!("the log in {} is missing", config.wal_path().display()),
         };
-        // Only the first sentence: the advice after it is for a member that does not mend itself.
+        // Only the first sentence: the advice after it is for a member that does not heal itself.
         volume.trouble = Some((reason.split(". ").next().unwrap_or_default().to_owned(), error));
     }
     volume.files = reading.files(asked);

@@ -16,7 +16,7 @@ impl Starting<'_> {
     /// Gives the volume a number, unless it has got one at this address. A copy of the volume would have that number too.
     pub(super) async fn draw_number(&mut self, is_used_up: bool) -> Result<(), Failure> {
         self.hold_directory().await?;
-        let (drawn, urls) = (self.mender.rt.random_u64(), self.mender.config.advertise_peer_urls.clone());
+        let (drawn, urls) = (self.starter.rt.random_u64(), self.starter.config.advertise_peer_urls.clone());
         if is_used_up || self.volume.record.volume.is_none() || self.volume.record.volume_at != urls {
             self.note(move |record| (record.volume, record.volume_at) = (Some(drawn), urls)).await?;
         }
@@ -26,16 +26,16 @@ impl Starting<'_> {
     /// Responds on the member's ports from now on.
     pub(super) fn show(&self) {
         let standing = self.own().response(self.volume.files, self.waits_for, self.process);
-        self.mender.lobby.show(Some(("joining", wire::encode(&standing))));
+        self.starter.lobby.show(Some(("joining", wire::encode(&standing))));
     }
 
     pub(super) async fn ask_peers(&mut self) -> Result<(), Failure> {
-        let (mender, rt, config) = (self.mender, self.mender.rt, &self.mender.config);
+        let (starter, rt, config) = (self.starter, self.starter.rt, &self.starter.config);
         if self.volume.files.is_none() && config.auto_join {
             if self.lock.is_none() && self.desired.is_some() {
                 self.hold_directory().await?;
-                mender.on_disk(restore::clear).await.map_err(|error| Refusal::Never(error.to_string()))?;
-                self.volume.mark = mender.on_disk(disk::mark).await.map_err(|error| Failure::Ended(error.into()))?;
+                starter.on_disk(restore::clear).await.map_err(|error| Refusal::Never(error.to_string()))?;
+                self.volume.mark = starter.on_disk(disk::mark).await.map_err(|error| Failure::Ended(error.into()))?;
             }
             self.draw_number(false).await?;
         }
@@ -46,12 +46,12 @@ impl Starting<'_> {
         // Members that restart together do not respond to each other yet, so their wait is short.
         let is_in_a_hurry = self.volume.opened.is_some() && self.desired.is_none();
         let limit = if is_in_a_hurry { config.election_timeout() / 2 } else { config.peer_dial_timeout() };
-        let callers = Vec::from_iter(mender.lobby.callers().into_keys());
+        let callers = Vec::from_iter(starter.lobby.callers().into_keys());
         let mut around =
             peers::ask(rt, self.own(), &callers, self.own().would_bootstrap(self.volume.files), limit).await;
         if let Some(listing) = self.own().listing().filter(|_| is_in_doubt) {
             let (_, response) = wire::standing_at(rt, &listing.peer_urls, limit).await;
-            let is_called = mender.lobby.was_called_as(self.volume.id);
+            let is_called = starter.lobby.was_called_as(self.volume.id);
             self.at_own_address = peers::resident(self.own(), &response, self.process, is_called);
         }
         if self.volume.files.is_some_and(|files| files.lacks_lineage) {
@@ -79,11 +79,12 @@ impl Starting<'_> {
         if let Some(opened) = self.volume.opened.as_ref().filter(|_| !hashes::in_doubt(self.own(), around).is_empty()) {
             let view = opened.stopped.store.reader().view();
             // Damage is left to the repair.
-            let hash = spawn::run_on(&*self.mender.worker, move || view.hash_kv(Revision(0)).ok()).await.ok().flatten();
+            let hash =
+                spawn::run_on(&*self.starter.worker, move || view.hash_kv(Revision(0)).ok()).await.ok().flatten();
             self.hash = hash.map(|hash| (opened.stopped.cluster_id, hash));
         }
         if let Some(hash) = self.hash {
-            hashes::compare(self.mender.rt, self.own(), hash, around).await;
+            hashes::compare(self.starter.rt, self.own(), hash, around).await;
         }
     }
 }

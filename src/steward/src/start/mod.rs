@@ -21,7 +21,7 @@ use crate::look::peers::Around;
 use crate::look::{self, Own};
 use crate::parts::Parts;
 use crate::record::Record;
-use crate::waiting::{Mender, PATIENCE, Rounds};
+use crate::waiting::{PATIENCE, Rounds, Starter};
 use crate::wire::{Refusal, Standing};
 use crate::{restore, running, words};
 
@@ -46,13 +46,13 @@ pub async fn start(
     let (worker, mut failed) = (rt.worker("mend"), None);
     loop {
         let config = inner::fit_to_volumes(rt, config.clone(), &worker).await;
-        let (mender, is_second) = (Mender { rt, config, lobby, worker: Arc::clone(&worker) }, failed.is_some());
-        let prepared = Box::pin(prepare(&mender, failed.take())).await;
+        let (starter, is_second) = (Starter { rt, config, lobby, worker: Arc::clone(&worker) }, failed.is_some());
+        let prepared = Box::pin(prepare(&starter, failed.take())).await;
         lobby.show(None);
         let Some(ready) = prepared? else { continue };
-        match Box::pin(launch(&mender, ready, carrier.clone())).await {
+        match Box::pin(launch(&starter, ready, carrier.clone())).await {
             Err(StartError::DataDir(DataDirError::Changed { .. })) => tracing::info!("{HAS_CHANGED}"),
-            Err(error) if !is_second && disk::finding_of(&mender.config, &error).is_some() => failed = Some(error),
+            Err(error) if !is_second && disk::finding_of(&starter.config, &error).is_some() => failed = Some(error),
             started => return started,
         }
     }
@@ -68,23 +68,23 @@ enum Ready {
 }
 
 /// Goes through the rounds for one volume. `None` if that volume has changed.
-async fn prepare(mender: &Mender<'_>, failed: Option<StartError>) -> Result<Option<Ready>, StartError> {
-    let desired = mender.desired().await.map_err(|what| mender.mismatch(what))?;
+async fn prepare(starter: &Starter<'_>, failed: Option<StartError>) -> Result<Option<Ready>, StartError> {
+    let desired = starter.desired().await.map_err(|what| starter.mismatch(what))?;
     let read = desired.clone();
-    let mut volume = mender.on_disk(move |rt, config| disk::read(rt, config, read.as_ref(), failed)).await?;
-    if volume.record.is_lost && make_up_for_record(mender, &mut volume, desired.as_ref()).await? {
+    let mut volume = starter.on_disk(move |rt, config| disk::read(rt, config, read.as_ref(), failed)).await?;
+    if volume.record.is_lost && make_up_for_record(starter, &mut volume, desired.as_ref()).await? {
         return Ok(None);
     }
-    if volume.own(&mender.config, desired.as_ref()).renews_flag() {
+    if volume.own(&starter.config, desired.as_ref()).renews_flag() {
         // Also if this start fails, because the operator may be about to give the flag again.
         volume.record =
-            mender.change(|record| record.has_used_flag = false).await.map_err(|what| mender.mismatch(what))?;
+            starter.change(|record| record.has_used_flag = false).await.map_err(|what| starter.mismatch(what))?;
     }
     // The peers may get a desired state with this member much later.
     let patience = Some(PATIENCE).filter(|_| volume.trouble.is_some() && desired.is_none());
     let mut starting = Starting {
-        mender,
-        is_told_to_force: look::asked(&mender.config, desired.as_ref(), &volume.record).is_told_to_force(),
+        starter,
+        is_told_to_force: look::asked(&starter.config, desired.as_ref(), &volume.record).is_told_to_force(),
         desired,
         desired_error: None,
         volume,
@@ -94,9 +94,9 @@ async fn prepare(mender: &Mender<'_>, failed: Option<StartError>) -> Result<Opti
         hash: None,
         lock: None,
         waits_for: None,
-        rounds: Rounds::new(mender.rt, patience),
-        began_at: mender.rt.mono_now(),
-        process: mender.rt.random_u64(),
+        rounds: Rounds::new(starter.rt, patience),
+        began_at: starter.rt.mono_now(),
+        process: starter.rt.random_u64(),
     };
     loop {
         match Box::pin(starting.step()).await {
@@ -110,18 +110,18 @@ async fn prepare(mender: &Mender<'_>, failed: Option<StartError>) -> Result<Opti
 
 /// Replaces a lost record. True if the volume must be read again.
 async fn make_up_for_record(
-    mender: &Mender<'_>,
+    starter: &Starter<'_>,
     volume: &mut Volume,
     desired: Option<&DesiredState>,
 ) -> Result<bool, StartError> {
     let (mut careful, members) = (volume.record.clone(), volume.members.as_ref().map(Vec::len));
-    let disarms = careful.make_up(&mender.config, desired, members, volume.files.is_none());
+    let disarms = careful.make_up(&starter.config, desired, members, volume.files.is_none());
     let advice = disarms.then_some(
         "the instruction to force a new cluster counts as used up. To go on alone, start once without \
          --force-new-cluster and then with it, or give continueFrom a new token",
     );
     tracing::warn!(advice, "member/quorate.mending and its copy are lost");
-    volume.record = mender.change(|record| *record = careful).await.map_err(|what| mender.mismatch(what))?;
+    volume.record = starter.change(|record| *record = careful).await.map_err(|what| starter.mismatch(what))?;
     Ok(disarms)
 }
 
@@ -132,7 +132,7 @@ enum Step {
 }
 
 enum Failure {
-    /// The member cannot mend itself, or join.
+    /// The member cannot heal itself, or join.
     Refused(Refusal),
     Ended(StartError),
 }
@@ -145,7 +145,7 @@ impl From<Refusal> for Failure {
 
 /// What a starting member has seen so far.
 struct Starting<'a> {
-    mender: &'a Mender<'a>,
+    starter: &'a Starter<'a>,
     desired: Option<DesiredState>,
     /// Why the file could not be read at the last look.
     desired_error: Option<String>,
@@ -169,15 +169,15 @@ struct Starting<'a> {
 
 impl Starting<'_> {
     fn own(&self) -> Own<'_> {
-        self.volume.own(&self.mender.config, self.desired.as_ref())
+        self.volume.own(&self.starter.config, self.desired.as_ref())
     }
 
     fn facts(&self) -> Facts<'_> {
-        let (own, now) = (self.own(), self.mender.rt.mono_now());
+        let (own, now) = (self.own(), self.starter.rt.mono_now());
         let asked = own.asked();
         let listens = LISTENS_FOR * own.config.election_timeout();
         let waits = if asked.forces { listens } else { SURVIVOR_WAITS_FOR * own.config.request_timeout() };
-        let last_call = self.mender.lobby.callers().into_values().fold(self.began_at, Ord::max);
+        let last_call = self.starter.lobby.callers().into_values().fold(self.began_at, Ord::max);
         Facts {
             asked,
             disk: own.disk(self.volume.files, self.volume.members.is_some(), self.at_own_address),
@@ -196,7 +196,7 @@ impl Starting<'_> {
     }
 
     async fn step(&mut self) -> Result<Step, Failure> {
-        let (action, mender) = (decide(&self.facts()), self.mender);
+        let (action, starter) = (decide(&self.facts()), self.starter);
         let only_looks = matches!(action, Action::AskPeers | Action::AskArchive);
         // Without a wait or a question, the volume was read a moment ago.
         if !only_looks && (self.around.is_some() || self.archive.is_some()) && self.has_changed().await {
@@ -208,22 +208,22 @@ impl Starting<'_> {
             Action::AskPeers => Box::pin(self.ask_peers()).await.map(|()| Step::Decide),
             Action::AskArchive => {
                 let found = match self.desired.clone() {
-                    desired if mender.config.auto_join => {
-                        Box::pin(restore::backup_to_restore(mender, desired.unwrap_or_default())).await
+                    desired if starter.config.auto_join => {
+                        Box::pin(restore::backup_to_restore(starter, desired.unwrap_or_default())).await
                     }
                     // As in etcd, a start does not depend on an archive that cannot be reached.
-                    _ if archiving::has_data(mender.rt, &mender.config).await == Ok(true) => {
+                    _ if archiving::has_data(starter.rt, &starter.config).await == Ok(true) => {
                         Err(archiving::HAS_DATA.to_owned())
                     }
                     _ => Ok(None),
                 };
-                self.archive = Some((mender.rt.mono_now(), found));
+                self.archive = Some((starter.rt.mono_now(), found));
                 Ok(Step::Decide)
             }
             Action::Serve => run(Ready::With(self.volume.opened.take().map_or(Plan::Restart, Plan::Resume))),
             Action::BootstrapAsListed | Action::JoinAsAdded => {
                 // A standing flag is no instruction for the second start of a cluster of one.
-                let uses_flag = mender.config.force_new_cluster && mender.config.initial_cluster.len() == 1;
+                let uses_flag = starter.config.force_new_cluster && starter.config.initial_cluster.len() == 1;
                 self.note(move |record| {
                     // They may be those of another lineage.
                     record.founders.clear();
@@ -240,7 +240,7 @@ impl Starting<'_> {
                 witness::recovers(self.volume.id, 1, 0, 0);
                 mark!("founded_with_all");
                 tracing::info!(
-                    founders = mender.config.initial_cluster.len(),
+                    founders = starter.config.initial_cluster.len(),
                     "bootstrapping the cluster: no initial member had any data"
                 );
                 run(Ready::Bootstrapping)
@@ -249,10 +249,11 @@ impl Starting<'_> {
                 assert!(self.lock.is_some(), "a restore removes what it finds");
                 let Some((_, Ok(Some(from)))) = self.archive.take() else { unreachable!("it is restorable") };
                 self.begin_cluster(Vec::new()).await?;
-                match Box::pin(restore::restore(mender, from, self.volume.record.volume.expect("it was drawn"))).await {
+                match Box::pin(restore::restore(starter, from, self.volume.record.volume.expect("it was drawn"))).await
+                {
                     Ok(()) => return run(Ready::With(Plan::Restart)),
                     Err(why) => {
-                        self.archive = Some((mender.rt.mono_now(), Err(format!("the restore has failed: {why}"))))
+                        self.archive = Some((starter.rt.mono_now(), Err(format!("the restore has failed: {why}"))))
                     }
                 }
                 Ok(Step::Decide)
@@ -273,23 +274,23 @@ impl Starting<'_> {
                     Reason::Incurable(Fault::Removed) => Refusal::Removed.into(),
                     Reason::Incurable(_) => Refusal::NotHere(text).into(),
                     Reason::ArchiveHasData => Failure::Ended(StartError::Archive(text)),
-                    _ => Failure::Ended(mender.mismatch(text)),
+                    _ => Failure::Ended(starter.mismatch(text)),
                 })
             }
         }
     }
 
     async fn has_changed(&self) -> bool {
-        let (record, config) = (&self.volume.record, &self.mender.config);
+        let (record, config) = (&self.volume.record, &self.starter.config);
         let look = |rt: &Rt, config: &MemberConfig| {
             Some((disk::mark(rt, config).ok()?, Record::read(rt, config).ok()?.volume))
         };
-        self.mender.on_disk(look).await != Some((self.volume.mark.clone(), record.volume))
+        self.starter.on_disk(look).await != Some((self.volume.mark.clone(), record.volume))
             || look::asked(config, self.desired.as_ref(), record).is_told_to_force() != self.is_told_to_force
     }
 
     async fn note(&mut self, change: impl FnOnce(&mut Record) + Send + 'static) -> Result<(), Refusal> {
-        self.volume.record = self.mender.change(change).await.map_err(Refusal::Never)?;
+        self.volume.record = self.starter.change(change).await.map_err(Refusal::Never)?;
         Ok(())
     }
 
@@ -304,7 +305,7 @@ impl Starting<'_> {
                 let lock = data_dir::lock(rt, &config.data_dir)?;
                 data_dir::sync_names(rt, config).map(|()| lock)
             };
-            self.lock = Some(self.mender.on_disk(lock).await.map_err(|error| Failure::Ended(error.into()))?);
+            self.lock = Some(self.starter.on_disk(lock).await.map_err(|error| Failure::Ended(error.into()))?);
         }
         Ok(())
     }
@@ -327,10 +328,10 @@ impl Starting<'_> {
             };
             refusals.push((url, why));
         }
-        let rt = self.mender.rt;
+        let rt = self.starter.rt;
         self.rounds.next(rt, &refusals).await.map_err(Refusal::Never)?;
         self.archive.take_if(|(at, found)| found.is_ok() || rt.mono_now() - *at >= ARCHIVE_PAUSE);
-        let read = self.mender.desired().await;
+        let read = self.starter.desired().await;
         crate::desired::tell(crate::desired::UNREADABLE, read.as_ref().err(), &mut self.desired_error);
         self.desired = read.unwrap_or(self.desired.take());
         Ok(Step::Decide)
@@ -368,7 +369,7 @@ impl Starting<'_> {
         }
         // The next start may use a damaged database again, but never a log that has lost promises.
         let _ = self.note(|record| drop(record.finding.take_if(|(finding, _)| *finding != Finding::LostLog))).await;
-        self.mender.mismatch(match why {
+        self.starter.mismatch(match why {
             Refusal::Removed => return StartError::Removed { id: MemberId(self.volume.id) },
             why if self.volume.files.is_none() => {
                 format!("this member cannot join by itself: {why}. {}", words::BY_HAND)
@@ -387,24 +388,24 @@ impl Starting<'_> {
 
 /// Opens or creates the member's files, and runs it.
 async fn launch(
-    mender: &Mender<'_>,
+    starter: &Starter<'_>,
     ready: Ready,
     carrier: Option<Arc<dyn Carrier>>,
 ) -> Result<Arc<Parts>, StartError> {
-    let (forces, has_flag) = (matches!(ready, Ready::Forced), mender.config.force_new_cluster);
+    let (forces, has_flag) = (matches!(ready, Ready::Forced), starter.config.force_new_cluster);
     let plan = match ready {
         Ready::With(plan) => plan,
         Ready::Forced => Plan::Restart,
-        Ready::Bootstrapping => Plan::Found(Box::pin(inner::plan_founding(mender.rt, &mender.config)).await?),
-        Ready::Added => Plan::Join(Box::pin(inner::plan_joining(mender.rt, &mender.config)).await?),
+        Ready::Bootstrapping => Plan::Found(Box::pin(inner::plan_founding(starter.rt, &starter.config)).await?),
+        Ready::Added => Plan::Join(Box::pin(inner::plan_joining(starter.rt, &starter.config)).await?),
     };
     let is_new = matches!(plan, Plan::Join(_));
     let change = async |change: Box<dyn FnOnce(&mut Record) + Send>| {
-        mender.change(change).await.map_err(|what| mender.mismatch(what))
+        starter.change(change).await.map_err(|what| starter.mismatch(what))
     };
     let founders = change(Box::new(move |record| record.founders.retain(|_| !is_new))).await?.founders;
-    let config = Arc::new(MemberConfig { force_new_cluster: forces, ..MemberConfig::clone(&mender.config) });
-    let opened = inner::open(mender.rt.clone(), config, plan, founders).await?;
+    let config = Arc::new(MemberConfig { force_new_cluster: forces, ..MemberConfig::clone(&starter.config) });
+    let opened = inner::open(starter.rt.clone(), config, plan, founders).await?;
     // The log may make promises from now on, so no founder may take this volume for an empty one any more.
     let record = change(Box::new(move |record| record.begin_to_run(has_flag, forces))).await?;
     let started = inner::run(opened, carrier).await?;

@@ -62,7 +62,7 @@ pub async fn run(rt: &Rt, location: &str, values: &Values, say: Say<'_>) -> Outc
             whole.into_iter().map(|(from, to)| json!({ "from": moment_json(from), "to": moment_json(to) })).collect();
         all.push(json!({ "id": series.id.to_string(), "clusterId": series.cluster.to_string(), "whole": whole, "faults": faults, "clockFault": series.clock_fault(), "hasHead": series.head.is_some() }));
     }
-    // A gap stays for the whole retention, and nobody can mend it. A regular job must be able to succeed again.
+    // A gap stays for the whole retention, and nobody can repair it. A regular job must be able to succeed again.
     let is_old = |flaw: &Flaw| whole_since(&catalog, flaw).zip(age_max).is_some_and(|(since, max)| age(since) > max);
     let stale = last.zip(age_max).filter(|(last, max)| age(*last) > *max).map(|(last, _)| {
         format!(

@@ -68,8 +68,8 @@ fn why(absence: &Absence) -> &str {
         Absence::Unreachable(reason) => reason,
         Absence::Silent => "it accepts connections, but does not respond",
         Absence::Foreign => "a member of another cluster responds there",
-        Absence::Mending { is_repair: true } => "it is repairing its database",
-        Absence::Mending { is_repair: false } => "it has no usable log, and asks to join",
+        Absence::Healing { is_repair: true } => "it is repairing its database",
+        Absence::Healing { is_repair: false } => "it has no usable log, and asks to join",
     }
 }
 
@@ -80,7 +80,7 @@ fn nothing_responds(endpoint: &MemberFacts) -> Finding {
             "It hangs, or it is an etcd that has started without a quorum. Such an etcd responds at its peer URL: give \
              that as the endpoint."
         }
-        Absence::Mending { .. } => {
+        Absence::Healing { .. } => {
             "It needs a majority of the others for that, or all initial members. Give their URLs too."
         }
         _ => "Check that the member runs, and --endpoints, --cacert, --cert and --key.",
@@ -95,19 +95,19 @@ fn no_quorum(facts: &Facts) -> Finding {
     let needed = voters / 2 + 1;
     let runs = |member: &&MemberFacts| {
         member.looks.is_ok()
-            || (member.has_peer_port && !matches!(member.looks, Err(Absence::Foreign | Absence::Mending { .. })))
+            || (member.has_peer_port && !matches!(member.looks, Err(Absence::Foreign | Absence::Healing { .. })))
     };
     let running = facts.voters().filter(runs).count();
     let missing: Vec<String> = facts.voters().filter(|member| !runs(member)).map(MemberFacts::name).collect();
-    let is_mending = |member: &&MemberFacts| matches!(member.looks, Err(Absence::Mending { .. }));
-    let mending: Vec<String> = facts.voters().filter(is_mending).map(MemberFacts::name).collect();
+    let is_healing = |member: &&MemberFacts| matches!(member.looks, Err(Absence::Healing { .. }));
+    let healing: Vec<String> = facts.voters().filter(is_healing).map(MemberFacts::name).collect();
     let full = facts.voters().filter(|member| member.look().is_some_and(Look::has_stepped_aside)).count();
     let mut text = match running < needed {
         _ if !facts.is_listed => "No member that responds has a leader, so they cannot serve.".to_owned(),
-        true if !mending.is_empty() => format!(
+        true if !healing.is_empty() => format!(
             "There is no leader: {needed} of {voters} voters are needed, and {running} can be seen with their data. Only \
              a majority can repair or replace {}.",
-            listed(&mending)
+            listed(&healing)
         ),
         true => format!(
             "There is no leader: {needed} of {voters} voters are needed, and {running} can be seen. Start {}.",
@@ -163,7 +163,7 @@ fn absent(facts: &Facts, member: &MemberFacts, absence: &Absence) -> Finding {
                  another cluster. Stop it, and replace {name}."
             ),
         ),
-        Absence::Mending { .. } => (
+        Absence::Healing { .. } => (
             "member-mending",
             format!(
                 "{name} does not serve or vote: {}. It returns by itself if a majority of the others runs, so do not \

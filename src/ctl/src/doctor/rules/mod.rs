@@ -1,8 +1,8 @@
 //! Judges the facts. Each file has the rules of one subject, and docs/troubleshooting.md lists their thresholds.
 
 mod archive;
+mod healing;
 mod members;
-mod mending;
 mod migration;
 mod pace;
 mod prefix_limits;
@@ -24,7 +24,7 @@ pub fn judge(facts: &Facts) -> Vec<Finding> {
     let mut found = Vec::new();
     for rules in [
         members::judge,
-        mending::judge,
+        healing::judge,
         space::judge,
         prefix_limits::judge,
         archive::judge,

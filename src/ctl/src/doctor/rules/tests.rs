@@ -246,12 +246,12 @@ fn damage_is_critical_without_a_sound_majority() {
 }
 
 #[test]
-fn a_member_that_mends_itself_is_not_down_and_does_not_count_for_the_quorum() {
+fn a_member_that_heals_itself_is_not_down_and_does_not_count_for_the_quorum() {
     let mut facts = cluster("");
-    facts.members[2].looks = Err(Absence::Mending { is_repair: true });
+    facts.members[2].looks = Err(Absence::Healing { is_repair: true });
     assert_eq!(troubles(&facts), ["member-mending m3"]);
     tell(&mut facts, 0, "etcd_server_has_leader 0");
-    (facts.members[1].looks, facts.members[1].has_peer_port) = (Err(Absence::Mending { is_repair: false }), true);
+    (facts.members[1].looks, facts.members[1].has_peer_port) = (Err(Absence::Healing { is_repair: false }), true);
     let text = judge(&facts).swap_remove(0).text;
     assert!(text.contains("1 can be seen with their data") && !text.contains("Start"), "{text}");
 }

@@ -295,10 +295,10 @@ fn edit<R>(child: &mut ChildNode, key: &[u8], change: impl FnOnce(LeafEdit<'_>) 
             if let Some(split) = below.split {
                 after.add(split.right.summary);
                 branch.insert(index + 1, split);
-                branch.mend_split(index);
+                branch.rebalance_split(index);
             }
             if below.has_shrunk {
-                branch.mend_shrunk(index);
+                branch.rebalance_shrunk(index);
             }
             let has_shrunk = branch.children.len() < len_before;
             let split = branch.split_if_over(index);
@@ -373,7 +373,7 @@ impl Branch {
 
     /// Call this after child `index` was split. A split at the end of a node makes a small node. Many such splits in
     /// one place would fill the tree with small nodes, so small neighbours are joined.
-    fn mend_split(&mut self, index: usize) {
+    fn rebalance_split(&mut self, index: usize) {
         self.join_if(index + 1, JoinIf::BothSmall);
         if index > 0 {
             self.join_if(index - 1, JoinIf::BothSmall);
@@ -382,7 +382,7 @@ impl Branch {
 
     /// Call this after child `index` has lost content. It is removed if it is empty, and otherwise joined with its
     /// neighbours if one node can hold both.
-    fn mend_shrunk(&mut self, index: usize) {
+    fn rebalance_shrunk(&mut self, index: usize) {
         if self.children[index].node.len() == 0 {
             self.children.remove(index);
             if self.separators.len() > 0 {

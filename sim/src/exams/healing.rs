@@ -1,4 +1,4 @@
-//! The exam `mending`: what members with `--auto-join` must do, and above all what they must refuse.
+//! The exam `healing`: what members with `--auto-join` must do, and above all what they must refuse.
 
 use quorate_member::PeerSecret;
 use quorate_proto::etcdserverpb as pb;
@@ -101,7 +101,7 @@ async fn a_volume_goes_back(bench: &Bench) -> Verdict {
         bench.examiner(third).ask(Method::Put, &last).await.is_err(),
         "a member that has gone back helps to commit",
     )?;
-    bench.world.net.mend_all();
+    bench.world.net.heal_all();
     bench.serves(host).await?;
     demand(bench.id(host).await? != id, "a member that has forgotten its promises keeps its id")?;
     let votes = async || Ok(!bench.status(host).await?.is_learner);

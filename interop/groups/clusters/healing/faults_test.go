@@ -1,6 +1,6 @@
-// Package mending damages, wipes and rolls back the data of members. After that nobody acts, except that a stopped member
+// Package healing damages, wipes and rolls back the data of members. After that nobody acts, except that a stopped member
 // is started again with the same command line.
-package mending
+package healing
 
 import (
 	"bytes"

@@ -1,4 +1,4 @@
-//! Members that mend themselves.
+//! Members that heal themselves.
 
 use super::*;
 

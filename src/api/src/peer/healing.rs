@@ -1,4 +1,4 @@
-//! Responds to the peers that mend themselves, and everybody while this member does.
+//! Responds to the peers that heal themselves, and everybody while this member does.
 
 use std::fmt::Display;
 use std::future::{Ready, ready};
@@ -40,7 +40,7 @@ where
     Response::new(ApiBody::Lines(Box::pin(futures_util::stream::poll_fn(move |context| pieces.poll_recv(context)))))
 }
 
-/// The service of all ports while a starting member is mended. The member is alive, and not ready.
+/// The service of all ports while a starting member heals itself. The member is alive, and not ready.
 ///
 /// Serve it with HTTP/1 only. Then no gRPC client gets a connection, and each uses its other endpoints. Clients of the
 /// v2 API get no response either, because many of them, like Patroni, stay at a member that sends any error.

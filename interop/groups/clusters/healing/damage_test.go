@@ -1,4 +1,4 @@
-package mending
+package healing
 
 import (
 	"bytes"

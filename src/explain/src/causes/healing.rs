@@ -11,32 +11,32 @@ use crate::words::span;
 
 type Line<'a> = (Proof, &'a Event);
 
-/// Adds a trouble for each mending, in place of those that are only its signs.
+/// Adds a trouble for each repair, in place of those that are only its signs.
 pub fn find(logs: &ClusterLogs, troubles: &mut Vec<Trouble>) {
     let mut by_name = BTreeMap::<&str, Vec<Line<'_>>>::new();
     for (proof, event) in logs.lines() {
         let about = match event.fact.kind {
-            Kind::Mending(Step::Evicted) => logs.index_of(event.fact.peer),
-            Kind::Mending(_) | Kind::Started(Start::Empty) => Some(proof.member),
+            Kind::Healing(Step::Evicted) => logs.index_of(event.fact.peer),
+            Kind::Healing(_) | Kind::Started(Start::Empty) => Some(proof.member),
             _ => None,
         };
         about.into_iter().for_each(|member| by_name.entry(given_name(logs, member)).or_default().push((proof, event)));
     }
-    let mut mendings = Vec::new();
+    let mut healings = Vec::new();
     for (name, mut lines) in by_name {
         lines.sort_by_key(|(_, event)| event.at);
         for lines in lines.split_inclusive(|(_, event)| ends_it(event.fact.kind)) {
-            let Some(mending) = judge(logs, name, lines) else { continue };
+            let Some(healing) = judge(logs, name, lines) else { continue };
             troubles.retain(|other| {
                 use Cause::*;
                 let is_its = matches!(other.members[..], [member] if given_name(logs, member) == name);
                 let is_sign = matches!(other.cause, CorruptData | WipedMember | LostWrites | RemovedMember);
-                !(is_its && is_sign && (mending.from - LAG..=mending.until).contains(&other.from))
+                !(is_its && is_sign && (healing.from - LAG..=healing.until).contains(&other.from))
             });
-            mendings.push(mending);
+            healings.push(healing);
         }
     }
-    troubles.extend(mendings);
+    troubles.extend(healings);
 }
 
 /// The name that a member shares with the one that replaces it.
@@ -46,18 +46,18 @@ fn given_name(logs: &ClusterLogs, member: usize) -> &str {
 }
 
 fn ends_it(kind: Kind) -> bool {
-    matches!(kind, Kind::Mending(Step::Repaired | Step::LogShed | Step::Joined) | Kind::Started(_))
+    matches!(kind, Kind::Healing(Step::Repaired | Step::LogShed | Step::Joined) | Kind::Started(_))
 }
 
-/// `lines` are those of one mending. There is no trouble if a new member has only founded or joined its cluster.
+/// `lines` are those of one repair. There is no trouble if a new member has only founded or joined its cluster.
 fn judge(logs: &ClusterLogs, name: &str, lines: &[Line<'_>]) -> Option<Trouble> {
-    let line = |step| lines.iter().find(|(_, event)| event.fact.kind == Kind::Mending(step));
+    let line = |step| lines.iter().find(|(_, event)| event.fact.kind == Kind::Healing(step));
     let (&(first, begin), &(last, end)) = (lines.first()?, lines.last()?);
     let evicted = line(Step::Evicted).and_then(|(_, event)| logs.index_of(event.fact.peer));
     let member = evicted.unwrap_or(first.member);
     let is_over = ends_it(end.fact.kind);
     let has_gone_back =
-        lines.iter().any(|(_, event)| event.fact.value == 1 && matches!(event.fact.kind, Kind::Mending(_)))
+        lines.iter().any(|(_, event)| event.fact.value == 1 && matches!(event.fact.kind, Kind::Healing(_)))
             || logs.members[member].logged(Kind::Ended(Ending::LogTooShort), begin.at - LAG, end.at);
     let (cause, found) = if has_gone_back {
         (Cause::LostWrites, format!("The log of {name} had gone back, as on a volume that is rolled back."))
@@ -74,16 +74,16 @@ fn judge(logs: &ClusterLogs, name: &str, lines: &[Line<'_>]) -> Option<Trouble> 
     };
     let (took, disk) = (span(end.at - begin.at), "Look at its disk and its volume, and at the kernel's log there.");
     let (outcome, advice) = match end.fact.kind {
-        Kind::Mending(Step::Repaired) => (format!("It repaired itself from a majority in {took}."), disk),
-        Kind::Mending(Step::LogShed) => ("It dropped that part, whose entries are in its database.".to_owned(), disk),
-        Kind::Mending(Step::Joined) => {
+        Kind::Healing(Step::Repaired) => (format!("It repaired itself from a majority in {took}."), disk),
+        Kind::Healing(Step::LogShed) => ("It dropped that part, whose entries are in its database.".to_owned(), disk),
+        Kind::Healing(Step::Joined) => {
             let new = &logs.members[last.member];
-            let is_voter = new.votes_at(logs.end) || new.logged(Kind::Mending(Step::Voter), end.at, Micros::MAX);
+            let is_voter = new.votes_at(logs.end) || new.logged(Kind::Healing(Step::Voter), end.at, Micros::MAX);
             let role = if is_voter { "votes again" } else { "is still a learner" };
             (format!("It replaced itself by the new member {:x}, which {role}.", new.id), disk)
         }
         Kind::Started(_) => ("It was started anew with an empty directory.".to_owned(), disk),
-        Kind::Mending(Step::Evicted) => (
+        Kind::Healing(Step::Evicted) => (
             "It had its old id removed, to join anew. The logs do not show the end of that.".to_owned(),
             "Look whether `member list` has it as a voter, and add its log.",
         ),
@@ -92,7 +92,7 @@ fn judge(logs: &ClusterLogs, name: &str, lines: &[Line<'_>]) -> Option<Trouble> 
             "It waits for a majority of the cluster, or for all initial members.".to_owned(),
             "Start the other members with their data: it then goes on by itself. If most have lost theirs, restore a backup.",
         ),
-        Kind::Mending(Step::Damaged) => (
+        Kind::Healing(Step::Damaged) => (
             "It runs on, and no repair has begun.".to_owned(),
             "A repair needs --auto-repair, and a healthy majority among the others. Without one, restore a backup.",
         ),

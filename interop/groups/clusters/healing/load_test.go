@@ -1,4 +1,4 @@
-package mending
+package healing
 
 import (
 	"context"
@@ -94,7 +94,7 @@ func (w *writers) nothingIsLost(t *testing.T, c *cluster.Cluster, pods int, vict
 	}
 }
 
-// suffer strikes a follower and a leader with each fault. Each member is struck twice: it is mended only thrice a day.
+// suffer strikes a follower and a leader with each fault. Each member is struck twice: it heals only thrice a day.
 func suffer(t *testing.T, c *cluster.Cluster, w *writers, pods int, victim []byte) {
 	for step := range 6 {
 		fault, role := []string{"flipped byte", "wiped directory", "rolled-back volume"}[step/2], []string{"follower", "leader"}[step%2]

@@ -1,4 +1,4 @@
-"""A member whose data are damaged, lost or rolled back mends itself. The tests are in mending/."""
+"""A member whose data are damaged, lost or rolled back heals itself. The tests are in healing/."""
 
 import argparse
 from pathlib import Path
@@ -17,4 +17,4 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
         "QUORATE_SERVER_UTL": str(options.utl),
         "QUORATE_APISERVER": str(install.kubernetes_server() / "kube-apiserver"),
     }
-    gotests.check(report, "mending", install.GROUPS / "clusters/mending", environment, TESTS_MIN, TIMEOUT_SECS)
+    gotests.check(report, "healing", install.GROUPS / "clusters/healing", environment, TESTS_MIN, TIMEOUT_SECS)

@@ -17,18 +17,18 @@ const STEPS: [&str; 8] = [
 
 /// What a member has found, and has done for itself and for others.
 #[derive(Clone)]
-pub struct MendingMetrics {
+pub struct HealingMetrics {
     /// 1 once damage was found in the database.
     pub is_damaged: IntGauge,
     /// When this member's files were last replaced.
-    pub mended_at_secs: IntGauge,
+    pub repaired_at_secs: IntGauge,
     /// 1 while peers are refused for their lineage.
     pub refuses_lineage: IntGauge,
     scrubbed_at_secs: IntGauge,
     steps: IntCounterVec,
 }
 
-impl MendingMetrics {
+impl HealingMetrics {
     pub(super) fn register(registry: &Registry) -> Self {
         let gauge = |name: &str, help: &str| register(registry, IntGauge::new(name, help));
         let steps = Opts::new("quorate_mending_steps_total", "Self-healing steps that this process has taken.");
@@ -41,7 +41,7 @@ impl MendingMetrics {
                 "quorate_database_damaged",
                 "1 if this member has found damage that is not repaired yet.",
             ),
-            mended_at_secs: gauge(
+            repaired_at_secs: gauge(
                 "quorate_last_mended_timestamp_seconds",
                 "When this member last replaced its damaged files; 0 if never.",
             ),
