@@ -18,7 +18,7 @@ use quorate_store::{AuthInfo, Command, Replicated, Store, import_snapshot};
 
 use crate::allocation::largest_during;
 use crate::auth::bench::{StoreBench, options};
-use crate::auth::requests::founding;
+use crate::auth::requests::auth_setup;
 use crate::input::FuzzInput;
 
 const SNAPSHOT: &str = "/member/snap/received";
@@ -35,7 +35,7 @@ pub fn run(input: &[u8]) {
     static VALID: OnceLock<Vec<u8>> = OnceLock::new();
     let valid = VALID.get_or_init(|| {
         let mut bench = StoreBench::create(&TestDisk::default());
-        for request in founding() {
+        for request in auth_setup() {
             bench.apply(Command::Request(Box::new(request))).expect("a valid request");
         }
         export(&bench.store)

@@ -24,7 +24,7 @@ pub(crate) struct Setup {
     pub limits: Limits,
     pub thresholds: Vec<ThresholdOverride>,
     pub has_users: bool,
-    /// False if the script starts the founders.
+    /// False if the script starts the initial members.
     pub starts: bool,
     /// These clients wait until the script calls [`Stage::let_clients_in`].
     pub workloads: &'static [&'static str],

@@ -1,4 +1,4 @@
-//! Founders find each other at a discovery server that dies and comes back.
+//! Initial members find each other at a discovery server that dies and comes back.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ async fn new_token(rt: &Rt, size: usize) -> String {
     }
 }
 
-async fn found_together(world: Arc<World>) {
+async fn bootstrap_together(world: Arc<World>) {
     let mut rng = world.rng("discovery test");
     let discovery = DiscoveryMachine::new(&world);
     discovery.start();
@@ -75,6 +75,6 @@ async fn found_together(world: Arc<World>) {
 #[test]
 fn three_members_find_each_other_while_the_discovery_server_dies() {
     for seed in 1..=crate::share_of(SEEDS) {
-        in_world(seed, found_together);
+        in_world(seed, bootstrap_together);
     }
 }

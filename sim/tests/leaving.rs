@@ -45,7 +45,7 @@ fn a_leader_that_waits_to_leave_stops_when_asked() {
 }
 
 /// A cluster of three: its leader first, then the others.
-async fn founded(world: &Arc<World>) -> (Arc<Cluster>, [Arc<MemberMachine>; 3]) {
+async fn bootstrapped(world: &Arc<World>) -> (Arc<Cluster>, [Arc<MemberMachine>; 3]) {
     let settings = MemberConfig { heartbeat_ms: 100, election_ms: 1000, strict_reconfig_check: false, ..defaults() };
     let cluster = Cluster::new(
         world,
@@ -67,7 +67,7 @@ async fn founded(world: &Arc<World>) -> (Arc<Cluster>, [Arc<MemberMachine>; 3]) 
 /// Two of three voters remain. One of them has committed its own removal, which both have in their logs. It leads, and
 /// still gets puts that the other lacks. Returns false if this seed does not lead to that state.
 async fn stop_while_waiting(world: Arc<World>) -> bool {
-    let (cluster, machines) = founded(&world).await;
+    let (cluster, machines) = bootstrapped(&world).await;
     let [old_leader, leaver, stayer] = &machines;
 
     // The removal reaches the log of the leaving member, but its response reaches no other member.

@@ -46,6 +46,6 @@ fn a_candidate_that_fails_with_a_correct_product_is_not_tried() {
         is_fair(&candidate, &whole)
     };
     assert_eq!([0, 1, 2, 3].map(is_fair_without), [false, true, true, false]);
-    assert!(!is_fair(&Scenario { founders: 1, ..whole.clone() }, &whole), "m2 and m3 are gone");
-    assert!(is_fair(&Scenario { founders: 1, spares: 2, ..whole.clone() }, &whole));
+    assert!(!is_fair(&Scenario { members: 1, ..whole.clone() }, &whole), "m2 and m3 are gone");
+    assert!(is_fair(&Scenario { members: 1, spares: 2, ..whole.clone() }, &whole));
 }

@@ -33,7 +33,7 @@ pub fn run(input: &[u8]) {
         let mut source = FuzzInput::new(input);
         let mut run = Run::new(&TestDisk::default());
         if source.byte() < 200 {
-            requests::founding().into_iter().for_each(|request| run.step(request));
+            requests::auth_setup().into_iter().for_each(|request| run.step(request));
         }
         while !source.is_empty() {
             let request = requests::draw(&mut source, &run.model);

@@ -24,7 +24,7 @@ fn add_user(name: &str, no_password: bool) -> AuthUserAddRequest {
 }
 
 /// The requests that make users and roles, and switch authentication on.
-pub fn founding() -> Vec<InternalRaftRequest> {
+pub fn auth_setup() -> Vec<InternalRaftRequest> {
     let mut all = Vec::new();
     for name in ["root", "a", "b"] {
         all.push(InternalRaftRequest { auth_user_add: Some(add_user(name, false)), ..Default::default() });

@@ -189,7 +189,7 @@ def refused(report, name, member, error, status=1, keeps_nothing=True):
 
 
 def check_waiting(report, options, work):
-    """The first of three founding members waits, logs for which members, and is restarted meanwhile."""
+    """The first of three initial members waits, logs for which members, and is restarted meanwhile."""
     one, two, three = trio(options, work, "w")
     try:
         one.spawn()

@@ -46,15 +46,15 @@ LEARNER_REFUSED = re.compile(r'"attempt":\d+,"error":"rpc error: code = \w+ desc
 
 
 class ClusterMember(Server):
-    """A member of a cluster. `founders` maps the names of the initial members to their peer ports."""
+    """A member of a cluster. `initial_ports` maps the names of the initial members to their peer ports."""
 
-    def __init__(self, binary, work, name, ports, founders, flags=()):
+    def __init__(self, binary, work, name, ports, initial_ports, flags=()):
         super().__init__(binary, work / name, ports, flags)
-        self.name, self.founders, self.state = name, founders, "new"
+        self.name, self.initial_ports, self.state = name, initial_ports, "new"
 
     def command(self):
         command = super().command()
-        cluster = ",".join(f"{name}=http://127.0.0.1:{port}" for name, port in self.founders.items())
+        cluster = ",".join(f"{name}=http://127.0.0.1:{port}" for name, port in self.initial_ports.items())
         command[command.index("--name") + 1] = self.name
         command[command.index("--initial-cluster") + 1] = cluster
         return [*command, "--initial-cluster-state", self.state]
@@ -72,18 +72,18 @@ class ClusterMember(Server):
 
 
 class Cluster:
-    """A cluster. `ports` maps each name to its client port and its peer port. The first three names are the founding
+    """A cluster. `ports` maps each name to its client port and its peer port. The first three names are the initial
     members."""
 
     def __init__(self, binary, work, ports, flags):
         work.mkdir()
         self.binary, self.work, self.ports, self.flags = binary, work, ports, flags
-        founders = {name: ports[name][1] for name in list(ports)[:3]}
-        self.members = {name: self.make(name, founders) for name in founders}
+        initial_ports = {name: ports[name][1] for name in list(ports)[:3]}
+        self.members = {name: self.make(name, initial_ports) for name in initial_ports}
         self.commands = []
 
-    def make(self, name, founders):
-        return ClusterMember(self.binary, self.work, name, self.ports[name], founders, self.flags)
+    def make(self, name, initial_ports):
+        return ClusterMember(self.binary, self.work, name, self.ports[name], initial_ports, self.flags)
 
     def __enter__(self):
         for member in self.members.values():
@@ -156,8 +156,8 @@ class Cluster:
 
     def join(self, name, others):
         """Starts a member that was added before."""
-        founders = {other: self.ports[other][1] for other in [*others, name]}
-        member = self.make(name, founders)
+        initial_ports = {other: self.ports[other][1] for other in [*others, name]}
+        member = self.make(name, initial_ports)
         member.state = "existing"
         self.members[name] = member
         member.spawn()

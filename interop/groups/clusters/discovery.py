@@ -1,4 +1,4 @@
-"""Discovery: the founding members of a cluster find each other, although no flag names them.
+"""Discovery: the initial members of a cluster find each other, although no flag names them.
 
 Three members meet by each of the three ways, and must then serve one cluster:
 
@@ -34,7 +34,7 @@ ETCD34 = ["--logger=zap", "--log-outputs=stderr"]
 
 
 class Member(Server):
-    """A founding member with the flags of a kind of discovery instead of a list of members."""
+    """An initial member with the flags of a kind of discovery instead of a list of members."""
 
     def __init__(self, binary, work, name, ports, flags, environment=()):
         super().__init__(binary, work / name, ports, flags)

@@ -36,18 +36,18 @@ def page(release: Release) -> None:
     release.copy_certificates()
     release.user = "shop"
     release.check("a user has only its prefix", release.is_denied("put /other 1", "shop"))
-    pods, founders = release.uids(), release.voters()
+    pods, first_voters = release.uids(), release.voters()
     with release.step("a rolling upgrade", seamless=True):
         section("Rolling upgrade")
-    release.check("it replaces each pod and no member", not pods & release.uids() and release.voters() == founders)
+    release.check("it replaces each pod and no member", not pods & release.uids() and release.voters() == first_voters)
     pods = release.uids()
     with release.step("3 to 5 to 3"):
         section("Scale")
-    release.check("the first three pods were not restarted for that", (release.uids(), release.voters()) == (pods, founders))
+    release.check("the first three pods were not restarted for that", (release.uids(), release.voters()) == (pods, first_voters))
     section("Back up")
     with release.step("one claim is lost"):
         section("One volume is lost")
-        until("the member is replaced", lambda: release.voters().get("quorate-1") not in (None, founders["quorate-1"]))
+        until("the member is replaced", lambda: release.voters().get("quorate-1") not in (None, first_voters["quorate-1"]))
 
     release.lose(1, 2, claims=True)
     with release.step("two claims are lost"):

@@ -19,10 +19,10 @@ def upgrade(release: Release) -> None:
     users = "auth.enabled=true,auth.users.shop./shop/=readwrite,auth.users.guest./shop/=read"
     release.install(f"image.tag=old,{users},archive.claim=archive,monitoring.enabled=true", "./old-chart")
     release.copy_certificates()
-    release.user, founders = "shop", release.voters()
+    release.user, first_voters = "shop", release.voters()
     with release.step("from the chart and the image of the previous release"):
         release.run(f"helm upgrade quorate {CHART} --reuse-values --set image.tag=new")
-    release.check("the members are the same", release.voters() == founders)
+    release.check("the members are the same", release.voters() == first_voters)
     release.check("the archive is whole", *release.attempt("kubectl exec quorate-0 -- quorateutl archive verify /var/lib/quorate-archive"))
     release.check("the project's alerts are installed", [release.get("prometheusrule quorate")["spec"]] == manifests(MONITORING / "alerts.yaml"))
     release.check("the budget allows one disruption", release.get("pdb quorate")["status"]["disruptionsAllowed"] == 1)

@@ -287,7 +287,7 @@ WantedBy=multi-user.target
 UNIT = "/etc/systemd/system/etcd.service"
 
 
-def founders(*numbers: int) -> str:
+def initial_cluster(*numbers: int) -> str:
     return ",".join(f"etcd{number}=http://10.0.0.{number}:2380" for number in numbers)
 
 
@@ -340,7 +340,7 @@ def check_both_ways(report: Report, options: argparse.Namespace, work: Path) -> 
     packages = build("deb.sh", options, work, NEW)
     with Network() as network, Machine(work, "both") as host:
         network.connect(host, "10.0.0.1/24")
-        prepare(host, 1, packages, founders(1), "new")
+        prepare(host, 1, packages, initial_cluster(1), "new")
         host.write(UNIT, GUIDE_UNIT.replace("/usr/bin/etcd", r"/usr/bin/etcd --name=\"${ETCD_NAME}\" --data-dir=\"${ETCD_DATA_DIR}\""))
         host.run("systemctl", "daemon-reload")
         host.run("systemctl", "start", "etcd")
@@ -359,7 +359,7 @@ def check_guides(report: Report, options: argparse.Namespace, work: Path) -> Non
         for number, host in enumerate(hosts, 1):
             network.connect(host, f"10.0.0.{number}/24")
         for number, host in enumerate(hosts[:3], 1):
-            prepare(host, number, packages, founders(1, 2, 3), "new", with_flags=number == 2)
+            prepare(host, number, packages, initial_cluster(1, 2, 3), "new", with_flags=number == 2)
         start_together(hosts[:3])
         one.etcdctl("put", "a", "1")
         formed = value(three, "a") == "1" and sorted(ids(two)) == ["etcd1", "etcd2", "etcd3"]
@@ -404,7 +404,7 @@ def check_guides(report: Report, options: argparse.Namespace, work: Path) -> Non
         one.run("systemctl", "restart", "etcd")
         change(one, "add", "etcd4", "--peer-urls=http://10.0.0.4:2380")
         four.run("rm", "-r", "/var/lib/etcd/default.etcd")
-        four.write("/etc/etcd/etcd.conf", GUIDE_CONF.format(number=4, initial=founders(1, 4), kind="existing"))
+        four.write("/etc/etcd/etcd.conf", GUIDE_CONF.format(number=4, initial=initial_cluster(1, 4), kind="existing"))
         four.run("systemctl", "start", "etcd")
         report.check("guides: the forced cluster grows again", value(four, "a") == "2" and sorted(ids(one)) == ["etcd1", "etcd4"])
 

@@ -1,4 +1,4 @@
-"""The packages on clean Debian systems that have etcd: no service founds a cluster beside etcd's data, and
+"""The packages on clean Debian systems that have etcd: no service bootstraps a cluster beside etcd's data, and
 `quorate-take-over` continues with that data, or changes nothing."""
 
 import argparse
@@ -16,7 +16,7 @@ from groups.packaging.installed import (
     UNIT,
     build,
     exists,
-    founders,
+    initial_cluster,
     journal,
     start_together,
     state,
@@ -86,7 +86,7 @@ def check_beside(report: Report, packages: dict[str, list[Path]], work: Path) ->
         with_debians_etcd(host, f'{TWO_PORTS}\r\nDAEMON_ARGS="--max-wals 7 -quota-backend-bytes=123456789"')
         host.run("apt-get", "install", "--yes", *host.copy(packages["deb"][0]))
         host.run("systemctl", "stop", "etcd")
-        check_refused_start(report, host, "quorate", "take-over: the service quorate founds no cluster beside etcd's data", "run quorate-take-over")
+        check_refused_start(report, host, "quorate", "take-over: the service quorate bootstraps no cluster beside etcd's data", "run quorate-take-over")
         done = host.try_run("env", "SYSTEMCTL_SKIP_REDIRECT=yes", "/etc/init.d/quorate", "start")
         report.check("take-over: nor does the init script", done.returncode == 1 and "run quorate-take-over" in done.stderr, done)
         host.run("sh", "-c", f"mkdir {DATA} && mv {DEBIAN_DATA} {DATA}")
@@ -137,7 +137,7 @@ def check_over(report: Report, packages: dict[str, list[Path]], work: Path) -> N
             with_debians_etcd(host, f"{TWO_PORTS}\n{f'ETCD_DATA_DIR={DEBIAN_DATA}' * (number % 2)}\n")
             said = host.run("apt-get", "install", "--yes", *host.copy(*packages["deb"]))
             before = files(host, "/var/lib/etcd")
-            check_refused_start(report, host, "etcd", "quorate-etcd: the service founds no cluster beside etcd's data", "run quorate-take-over")
+            check_refused_start(report, host, "etcd", "quorate-etcd: the service bootstraps no cluster beside etcd's data", "run quorate-take-over")
             report.check("quorate-etcd: the data is untouched, as apt has said", files(host, "/var/lib/etcd") == before and "untouched" in said, said)
             check_taken(report, host, "etcd", f"quorate-etcd: it continues after {way}", host.try_run("sh", "-c", commands))
             host.run("apt-get", "purge", "--yes", "etcd-server")
@@ -152,7 +152,7 @@ def check_guide(report: Report, packages: dict[str, list[Path]], work: Path) -> 
         with Network() as network, Machine(work, f"guide-{kind}") as host:
             network.connect(host, "10.0.0.1/24")
             host.run(*command.split(), *host.copy(*packages[kind]))
-            conf = GUIDE_CONF.format(number=1, initial=founders(1), kind="new")
+            conf = GUIDE_CONF.format(number=1, initial=initial_cluster(1), kind="new")
             host.run("tee", "/etc/etcd/etcd.conf", given=conf)
             host.try_run("systemctl", "start", "etcd")
             right = host.try_etcdctl("put", "a", "1").returncode == 0 and exists(host, "/var/lib/etcd/default.etcd/member")
@@ -178,7 +178,7 @@ def check_cluster(report: Report, packages: dict[str, list[Path]], work: Path) -
         one, two, three = hosts = [running.enter_context(Machine(work, f"own{number}")) for number in (1, 2, 3)]
         for number, host in enumerate(hosts, 1):
             network.connect(host, f"10.0.0.{number}/24")
-        initial = founders(1, 2, 3)
+        initial = initial_cluster(1, 2, 3)
         one.write("/etc/etcd/etcd.conf", GUIDE_CONF.format(number=1, initial=initial, kind="new"))
         with_own_unit(one, GUIDE_UNIT.replace("/usr/bin/etcd", r"/usr/bin/etcd --max-wals=\"${WALS}\"").replace("User=", "Environment=WALS=7\nUser="))
         with_flags = GUIDE_UNIT_WITH_FLAGS.format(number=2, initial=initial, kind="new")
@@ -217,8 +217,8 @@ client-transport-security:
 
         for host in hosts:
             host.run("systemctl", "stop", "etcd")
-        check_refused_start(report, one, "quorate", "take-over: rpm: no cluster is founded beside etcd's data", "run quorate-take-over")
-        check_refused_start(report, two, "quorate", "take-over: tarball: no cluster is founded beside etcd's data", "run quorate-take-over")
+        check_refused_start(report, one, "quorate", "take-over: rpm: no cluster is bootstrapped beside etcd's data", "run quorate-take-over")
+        check_refused_start(report, two, "quorate", "take-over: tarball: no cluster is bootstrapped beside etcd's data", "run quorate-take-over")
         said = {host: host.try_run(take_over[host]) for host in hosts}
         report.check("take-over: the first member waits for the others", "still waits" in said[one].stdout, said[one])
         for host, title in zip(hosts, ("rpm, with RHEL's file", "tarball, with flags", "deb, with YAML"), strict=True):

@@ -214,7 +214,7 @@ def check_members(patient: Patient) -> None:
 
         three.kill()
         shutil.rmtree(three.data_dir)
-        three.founders = {"m3": three.peer_port}
+        three.initial_ports = {"m3": three.peer_port}
         three.start()
         patient.finds("foreign-member", ["m3"])
         three.kill()

@@ -91,33 +91,33 @@ def healthy(members: int) -> str:
     return rf"(member \w+ is healthy: got healthy result from \S+\n){{{members}}}cluster is healthy\n"
 
 
-def found(operator: Operator) -> list[GuideMember]:
+def bootstrap(operator: Operator) -> list[GuideMember]:
     service = operator.member("service")
     service.flags = ["-initial-cluster", f"default={service.peer_url}"]
     service.start()
     url = f"{service.endpoint}/v2/keys/discovery/{TOKEN}"
     operator.expect(service, f"curl -s -X PUT {url}/_config/size -d value=3", r'\{"action":"set".*"value":"3".*')
-    founders = [operator.member(f"infra{number}", f"-name infra{number} -discovery {url}") for number in range(3)]
-    for member in founders:
+    initial = [operator.member(f"infra{number}", f"-name infra{number} -discovery {url}") for number in range(3)]
+    for member in initial:
         member.spawn()
-    for member in founders:
+    for member in initial:
         member.wait_ready()
-    for member in founders:
+    for member in initial:
         operator.catch_up(member)
-    operator.expect(founders[0], "etcdctl cluster-health", healthy(3))
-    operator.expect(founders[0], "etcdctl member list", r"(\w+: name=infra\d peerURLs=\S+ clientURLs=\S+ isLeader=(true|false)\n){3}")
-    return founders
+    operator.expect(initial[0], "etcdctl cluster-health", healthy(3))
+    operator.expect(initial[0], "etcdctl member list", r"(\w+: name=infra\d peerURLs=\S+ clientURLs=\S+ isLeader=(true|false)\n){3}")
+    return initial
 
 
-def use_keys(operator: Operator, founders: list[GuideMember]) -> None:
+def use_keys(operator: Operator, initial: list[GuideMember]) -> None:
     for at, line, printed in (
         (0, "etcdctl set name first", "first\n"),
         (1, "etcdctl get name", "first\n"),
         (2, "etcdctl rm name", "PrevNode.Value: first\n"),
         (0, "etcdctl get name", r"Error:  100: Key not found \(/name\) \[\d+\]\n"),
     ):
-        operator.expect(founders[at], line, printed)
-        for member in founders:
+        operator.expect(initial[at], line, printed)
+        for member in initial:
             operator.catch_up(member)
 
 
@@ -139,14 +139,14 @@ def change_members(operator: Operator, at: GuideMember) -> None:
     operator.expect(at, f"curl -s {at.endpoint}/v2/members/{posted['id']} -XDELETE", "")
 
 
-def recover(operator: Operator, founders: list[GuideMember]) -> None:
-    old = founders[1]
+def recover(operator: Operator, initial: list[GuideMember]) -> None:
+    old = initial[1]
     operator.expect(old, "etcdctl set /dir/name saved --ttl 600", "saved\n")
     operator.expect(old, "ETCDCTL_API=3 etcdctl put name saved", "OK\n")
     old_ids = operator.ids(old)
     said = operator.expect(old, "etcdctl backup --data-dir infra1 --backup-dir backup", r".* copied cluster .*")
     operator.expect(old, "etcdctl set /dir/name lost", "lost\n")
-    for member in founders:
+    for member in initial:
         member.kill()
 
     copy = operator.member("backup", "-name infra0 -force-new-cluster").start()
@@ -173,7 +173,7 @@ def check(report: Report, options: argparse.Namespace, work: Path) -> None:
         (work / "bin" / name).symlink_to(options.server)
     with ExitStack() as members:
         operator = Operator(report, work, members)
-        founders = found(operator)
-        use_keys(operator, founders)
-        change_members(operator, founders[0])
-        recover(operator, founders)
+        initial = bootstrap(operator)
+        use_keys(operator, initial)
+        change_members(operator, initial[0])
+        recover(operator, initial)

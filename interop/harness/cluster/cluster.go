@@ -97,7 +97,7 @@ func (c *Cluster) prepare(kind Kind) *Member {
 	return m
 }
 
-// Start starts all members at once, because no founding member gets ready alone. It waits until all of them serve.
+// Start starts all members at once, because no initial member gets ready alone. It waits until all of them serve.
 func (c *Cluster) Start() {
 	c.t.Helper()
 	for _, m := range c.Members {
@@ -234,7 +234,7 @@ func (c *Cluster) Beside(program *exec.Cmd) {
 // Dir returns the folder for data and logs, where a test may store other files.
 func (c *Cluster) Dir() string { return c.dir }
 
-// Phantom adds a founding member without a process. The test itself listens on its peer URL.
+// Phantom adds an initial member without a process. The test itself listens on its peer URL.
 func (c *Cluster) Phantom(peerURL string) {
 	c.names++
 	for _, m := range c.Members {

@@ -63,10 +63,10 @@ fn draw_request(rng: &mut Rng) -> (Method, DynamicMessage) {
 
 /// Sends requests to the members of a healthy cluster without authentication.
 pub async fn sit(bench: Bench) -> Verdict {
-    bench.found().await?;
+    bench.bootstrap().await?;
     // For five seconds a new cluster is unavailable for changes of its members.
     wait(6000).await;
-    let examiners = Vec::from_iter(bench.founders().map(|host| bench.examiner(host)));
+    let examiners = Vec::from_iter(bench.initial_hosts().map(|host| bench.examiner(host)));
     let mut rng = bench.world.rng("any request");
     for _ in 0..REQUESTS {
         let ((method, request), examiner) = (draw_request(&mut rng), rng.pick(&examiners));

@@ -65,9 +65,9 @@ fn limits() -> Limits {
     Limits { depth: Depth::Full, reactors: 1, busy_percent: 0, has_tls: false, settings }
 }
 
-/// The plan of a preset whose script starts `founders` and one more member by hand.
-pub(crate) fn setup(founders: usize) -> Setup {
-    Setup { spares: 1, starts: false, has_other_writers: true, ..Setup::new(founders as u64, limits()) }
+/// The plan of a preset whose script starts `members` and one more member by hand.
+pub(crate) fn setup(members: usize) -> Setup {
+    Setup { spares: 1, starts: false, has_other_writers: true, ..Setup::new(members as u64, limits()) }
 }
 
 impl Bench {
@@ -96,7 +96,7 @@ impl Bench {
         self.world.seed / super::ALL.len() as u64 % count
     }
 
-    pub fn founders(&self) -> std::ops::Range<usize> {
+    pub fn initial_hosts(&self) -> std::ops::Range<usize> {
         0..self.hosts.len() - 1
     }
 
@@ -110,13 +110,13 @@ impl Bench {
         Examiner::new(&self.world, &self.rt, member_ip(host as u64 + 1))
     }
 
-    /// Starts the founders, and waits until each knows all others and the cluster's version.
-    pub async fn found(&self) -> Verdict {
-        self.founders().for_each(|host| self.launch(host));
-        for host in self.founders() {
+    /// Starts the initial members, and waits until each knows all others and the cluster's version.
+    pub async fn bootstrap(&self) -> Verdict {
+        self.initial_hosts().for_each(|host| self.launch(host));
+        for host in self.initial_hosts() {
             self.serves(host).await?;
         }
-        for host in self.founders() {
+        for host in self.initial_hosts() {
             let examiner = self.examiner(host);
             let is_decided = async || {
                 let versions = examiner.get("/version").await?.json()?;
@@ -213,11 +213,11 @@ impl Bench {
         Ok(self.status(host).await?.header.unwrap_or_default().member_id)
     }
 
-    /// The founders, first the leader.
+    /// The initial members, first the leader.
     pub async fn by_rank(&self) -> Verdict<Vec<usize>> {
         let leader = self.status(0).await?.leader;
         let mut ranked = Vec::new();
-        for host in self.founders() {
+        for host in self.initial_hosts() {
             ranked.push((self.id(host).await? != leader, host));
         }
         ranked.sort_unstable();

@@ -90,7 +90,7 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     same("the alarms of a healthy cluster", alarms().await?, [])?;
 
     // The odd data is as old as a backup, which only a new leader can bring up to date.
-    bench.founders().for_each(|host| bench.end(host, Death::Kill));
+    bench.initial_hosts().for_each(|host| bench.end(host, Death::Kill));
     // Only the database: peers would refuse a whole directory of another lineage.
     witness::set_apart(id);
     give_odd_data(&bench).await?;
@@ -230,7 +230,7 @@ async fn no_majority_repairs(bench: &Bench) -> Verdict {
 
 async fn odd_one_is_repaired(bench: &mut Bench) -> Verdict {
     bench.configure(|settings| settings.member.auto_repair = AutoRepair::Diverged);
-    for host in bench.founders() {
+    for host in bench.initial_hosts() {
         bench.stop(host).await?;
         bench.start(host).await?;
     }
@@ -243,13 +243,13 @@ async fn odd_one_is_repaired(bench: &mut Bench) -> Verdict {
     demand(format!("{read:?}").contains("even"), "the repaired member has its old value")
 }
 
-/// Founds a cluster in `data_dir`, writes `name`, and kills all members. Returns the last term and index.
+/// Bootstraps a cluster in `data_dir`, writes `name`, and kills all members. Returns the last term and index.
 async fn make_lineage(bench: &mut Bench, name: &str, data_dir: &Path) -> Verdict<(u64, u64)> {
     const LAST_INDEX: u64 = 20;
     bench.configure(|settings| settings.member.data_dir = data_dir.to_owned());
     // A start compares no request before the WAL's snapshot record, so only its lineage tells the database apart.
     bench.configure(|settings| settings.member.snapshot_count = LAST_INDEX);
-    bench.found().await?;
+    bench.bootstrap().await?;
     let (examiner, is_of_roles) = (bench.examiner(ODD), bench.part(8) == OF_ROLES);
     if is_of_roles {
         examiner.ask(Method::RoleAdd, &json!({"name": name})).await?;
@@ -265,6 +265,6 @@ async fn make_lineage(bench: &mut Bench, name: &str, data_dir: &Path) -> Verdict
     }
     // Long enough for a flush.
     wait(6000).await;
-    bench.founders().for_each(|host| bench.end(host, Death::Kill));
+    bench.initial_hosts().for_each(|host| bench.end(host, Death::Kill));
     Ok((status.raft_term, status.raft_index))
 }

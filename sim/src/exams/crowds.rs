@@ -26,7 +26,7 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     if bench.part(8) == 7 {
         bench.configure(|settings| settings.member.pending_bytes_max = 1 << 20);
     }
-    bench.found().await?;
+    bench.bootstrap().await?;
     match bench.part(8) {
         0 => read_slowly(&mut bench).await,
         1 => fill_the_budget(&mut bench).await,

@@ -63,7 +63,7 @@ fn write_all(bench: &Bench, files: &Files) -> Verdict {
 
 pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     bench.configure(|settings| settings.member.wal_segment_bytes = 8 << 10);
-    bench.found().await?;
+    bench.bootstrap().await?;
     let examiner = bench.examiner(0);
     for key in 0..KEYS {
         examiner.ask(Method::Put, &json!({"key": base64(format!("k{key}")), "value": base64(VALUE)})).await?;

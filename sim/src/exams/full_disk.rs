@@ -48,7 +48,7 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     if part == 0 {
         return Box::pin(session.fill_small_volumes()).await;
     }
-    session.bench.found().await?;
+    session.bench.bootstrap().await?;
     session.examiner.ask(Method::Put, &key("kept")).await?;
     match part {
         1..4 => Box::pin(session.step_aside()).await?,
@@ -140,7 +140,7 @@ impl Session {
         })
         .await?;
         bench.end(full, Death::PowerFailure);
-        bench.cut(full, bench.founders());
+        bench.cut(full, bench.initial_hosts());
         self.leave_room(&[full], None);
         [full, third].into_iter().for_each(|host| bench.launch(host));
         wait(A_WHILE_MS).await;
@@ -160,7 +160,7 @@ impl Session {
         let index = bench.status(OTHER).await?.raft_index;
         bench.examiner(0).refuses(Method::Put, &large, Error::NoSpace).await?;
         same("the last index", bench.status(OTHER).await?.raft_index, index)?;
-        bench.cut(0, bench.founders());
+        bench.cut(0, bench.initial_hosts());
         wait(A_WHILE_MS).await;
         other.ask(Method::Alarm, &alarm("DEACTIVATE")).await?;
         let put = bench.examiner(0).begin(Method::Put, &large).await?;
@@ -189,7 +189,7 @@ impl Session {
         demand(said.contains("the log's first segment takes 4.2 MB"), &said)?;
         bench.disk(0).replace();
         self.leave_room(&[0, OTHER, FULL], Some(180_000_000));
-        bench.found().await?;
+        bench.bootstrap().await?;
         self.examiner.ask(Method::Put, &key("kept")).await?;
         bench.end(FULL, Death::PowerFailure);
         bench.start(FULL).await?;
@@ -200,7 +200,7 @@ impl Session {
         let revision = deleted.header.unwrap_or_default().revision;
         self.examiner.ask(Method::Compact, &json!({"revision": revision, "physical": true})).await?;
         wait(A_WHILE_MS).await;
-        for host in bench.founders() {
+        for host in bench.initial_hosts() {
             bench.examiner(host).ask(Method::Defragment, &json!({})).await?;
         }
         self.then_puts(true).await

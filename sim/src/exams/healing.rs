@@ -14,7 +14,7 @@ use crate::world::cluster::REMOVED;
 use crate::world::disk::Death;
 use crate::world::mishap::Mishap;
 
-/// The host that is no founder.
+/// The host that is no initial member.
 const SPARE: usize = 3;
 
 /// Longer than a member waits for a majority.
@@ -26,12 +26,12 @@ const ROUND_MS: u64 = 20_000;
 pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     thresholds::switch_to(&[ThresholdOverride { name: "erase-round", values: vec![Some(ROUND_MS * 1000)] }]);
     bench.configure(|settings| (settings.member.auto_join, settings.member.auto_promote) = (true, true));
-    // A majority of the founders is not enough.
+    // A majority of the initial members is not enough.
     (0..2).for_each(|host| bench.launch(host));
     wait(6000).await;
     is_waiting(&bench, 0).await?;
     bench.launch(2);
-    for host in bench.founders() {
+    for host in bench.initial_hosts() {
         bench.serves(host).await?;
     }
     has(log, 3, "bootstrapping the cluster")?;

@@ -25,13 +25,13 @@ fn put(key: &str, bytes: usize) -> Bytes {
 }
 
 pub async fn sit(mut bench: Bench) -> Verdict {
-    if bench.founders().len() > 1 {
+    if bench.initial_hosts().len() > 1 {
         return take_all_descriptors(bench).await;
     } else if bench.world.rng("limit").below(3) == 0 {
         return fall_behind(bench).await;
     }
     bench.configure(|settings| settings.member.inflight_bytes_max = BUDGET_BYTES);
-    bench.found().await?;
+    bench.bootstrap().await?;
     Box::pin(stop_in_streams(&mut bench)).await
 }
 
@@ -40,7 +40,7 @@ async fn take_all_descriptors(mut bench: Bench) -> Verdict {
     let limit = bench.rng.between(151, 300) as usize;
     bench.configure(|settings| settings.member.wal_segment_bytes = 32 << 10);
     bench.hosts.iter().for_each(|host| bench.world.net.limit_descriptors(host.machine.machine, limit));
-    bench.found().await?;
+    bench.bootstrap().await?;
     let ranked = bench.by_rank().await?;
     let (examiner, mut crowd) = (bench.examiner(ranked[0]), Vec::new());
     examiner.response(Method::Put, put("a", 1)).await?;
@@ -67,7 +67,7 @@ async fn fall_behind(mut bench: Bench) -> Verdict {
     const KEYS: usize = 5;
     // Current events reach a stream in responses of any size. Here old ones do.
     bench.configure(|host| host.member.watch_limits.response_bytes_max = 16 << 20);
-    bench.found().await?;
+    bench.bootstrap().await?;
     let examiner = bench.examiner(0);
     for key in 0..KEYS {
         examiner.response(Method::Put, put(&format!("k{key}"), 840_000)).await?;

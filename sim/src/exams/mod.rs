@@ -40,7 +40,7 @@ type OnBench = for<'a> fn(Bench, Log<'a>) -> LocalBoxFuture<'a, Verdict>;
 pub enum Exam {
     /// See [`failover`].
     Failover,
-    /// The percentage of seeds that have three founders and not one, and the script that starts them.
+    /// The percentage of seeds that have three initial members and not one, and the script that starts them.
     OnBench(u64, OnBench),
 }
 
@@ -78,8 +78,8 @@ pub(crate) fn preset(world: &Arc<World>) -> (Setup, Script) {
         stage.cluster.supervise_all();
         judge(name, verdict, &log)
     };
-    let founders = if world.rng("founders").percent(*percent) { 3 } else { 1 };
-    (bench::setup(founders), Box::new(move |stage, log| Box::pin(async move { script(stage, log).await })))
+    let members = if world.rng("founders").percent(*percent) { 3 } else { 1 };
+    (bench::setup(members), Box::new(move |stage, log| Box::pin(async move { script(stage, log).await })))
 }
 
 /// Reports the wrong response of an exam, or else its wrong warnings.

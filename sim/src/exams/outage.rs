@@ -17,7 +17,7 @@ use crate::world::clock;
 use crate::world::disk::Death;
 
 pub async fn sit(mut bench: Bench) -> Verdict {
-    bench.found().await?;
+    bench.bootstrap().await?;
     let ranked = bench.by_rank().await?;
     if bench.world.rng("void token").percent(50) {
         Box::pin(use_a_void_token(&bench, ranked[0], ranked[2])).await?;
@@ -48,7 +48,7 @@ async fn use_a_void_token(bench: &Bench, leader: usize, follower: usize) -> Verd
     lagging.token.clone_from(&informed.token);
     wait(500).await;
     lagging.ask(Method::RoleList, &json!({})).await?;
-    bench.cut(follower, bench.founders());
+    bench.cut(follower, bench.initial_hosts());
     informed.ask(Method::UserChangePassword, &root).await?;
     let mut late = lagging.begin(Method::RoleAdd, &role).await?;
     wait(10).await;

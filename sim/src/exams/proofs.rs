@@ -73,7 +73,7 @@ async fn keep_streams_without_a_proof(bench: &mut Bench) -> Verdict {
     wait(500).await;
 
     let (paused, ms): (Vec<_>, _) = match bench.rng.below(3) {
-        0 => (bench.founders().filter(|host| *host != own).collect(), 20_000),
+        0 => (bench.initial_hosts().filter(|host| *host != own).collect(), 20_000),
         1 => (vec![own], 8000),
         _ => (Vec::new(), 20_000),
     };
@@ -81,7 +81,7 @@ async fn keep_streams_without_a_proof(bench: &mut Bench) -> Verdict {
         paused.iter().for_each(|host| _ = action(*host as u64 + 1).perform(&bench.world, &bench.cluster));
     };
     act(Action::Pause);
-    bench.cut(own, bench.founders().filter(|_| paused.is_empty()));
+    bench.cut(own, bench.initial_hosts().filter(|_| paused.is_empty()));
     wait(ms).await;
     if paused != [own] {
         refuses_a_streamed_list(bench, own).await?;
@@ -110,8 +110,8 @@ async fn move_go_clients_with_a_proof(bench: &mut Bench) -> Verdict {
     let mut strict = bench.examiner(own).with("hasleader", "true").begin(Method::Watch, &request).await?;
     strict.more().await?;
     let put: pb::PutResponse = bench.examiner(own).call(Method::Put, &json!({"key": base64("b")})).await?;
-    bench.world.net.spare_port(bench.founders().map(|host| host as u64 + 1).collect(), CLIENT_PORT);
-    bench.cut(own, bench.founders());
+    bench.world.net.spare_port(bench.initial_hosts().map(|host| host as u64 + 1).collect(), CLIENT_PORT);
+    bench.cut(own, bench.initial_hosts());
     let began = clock::now();
 
     let progress: pb::WatchResponse = moved.read().await?;
@@ -140,12 +140,12 @@ async fn give_an_old_snapshot_only_without_a_proof(bench: &mut Bench) -> Verdict
     let save = async |bench: &Bench| -> Verdict {
         Ok(bench.examiner(own).begin(Method::Snapshot, &json!({})).await?.more().await.map(drop)?)
     };
-    let others = Vec::from_iter(bench.founders().filter(|host| *host != own));
+    let others = Vec::from_iter(bench.initial_hosts().filter(|host| *host != own));
     let act = |bench: &Bench, action: fn(u64) -> Action| {
         others.iter().for_each(|host| _ = action(*host as u64 + 1).perform(&bench.world, &bench.cluster));
     };
-    bench.world.net.spare_port(bench.founders().map(|host| host as u64 + 1).collect(), CLIENT_PORT);
-    bench.cut(own, bench.founders());
+    bench.world.net.spare_port(bench.initial_hosts().map(|host| host as u64 + 1).collect(), CLIENT_PORT);
+    bench.cut(own, bench.initial_hosts());
     // Before and after the proof that ends streams.
     for ms in [3000, 8000] {
         wait(ms).await;
@@ -166,8 +166,8 @@ async fn keep_a_watch_that_no_peer_could_resume(bench: &mut Bench) -> Verdict {
     let ranked = bench.by_rank().await?;
     let (own, leader) = (ranked[2], bench.examiner(ranked[0]));
     let mut kept = watch(&of_go(bench, own)).await?;
-    bench.world.net.spare_port(bench.founders().map(|host| host as u64 + 1).collect(), CLIENT_PORT);
-    bench.cut(own, bench.founders());
+    bench.world.net.spare_port(bench.initial_hosts().map(|host| host as u64 + 1).collect(), CLIENT_PORT);
+    bench.cut(own, bench.initial_hosts());
     leader.ask(Method::Put, &key()).await?;
     let put: pb::PutResponse = leader.call(Method::Put, &json!({"key": base64("b")})).await?;
     leader.ask(Method::Compact, &json!({"revision": put.header.map_or(0, |header| header.revision)})).await?;

@@ -26,7 +26,7 @@ const CAUSED: &[(&str, &str, &str)] = &[
     ("could not publish this member", "", "outage corruption"),
     ("lost TCP streaming connection", "outage", CLUSTERS),
     ("peer became inactive", "outage", CLUSTERS),
-    // The refusal of a founder that is still starting can arrive after that founder's own first stream.
+    // The refusal of an initial member that is still starting can arrive after its own first stream.
     ("the peer does not know this member yet", "", CLUSTERS),
     ("messages from the peer are dropped", "", CLUSTERS),
     ("failed to find remote peer in cluster", "", "healing"),

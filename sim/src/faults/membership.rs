@@ -373,7 +373,7 @@ impl Operator {
             self.stage.cluster.retire(machine);
             self.stage.pause(lingers).await;
             self.stage.act(&Action::Kill(machine.machine));
-            // A machine without data would start as a founder, which is another member than the removed one.
+            // A machine without data would start as an initial member, which is another member than the removed one.
             if self.rng.percent(30) && machine.has_run() {
                 // The removed member is started again by mistake, with all its data. It must not influence the cluster.
                 self.stage.deeds.note(Deed::Act(Action::Start(MachineSelector::Machine(machine.machine))));

@@ -132,7 +132,7 @@ async fn play(
         log.keep_files(&cluster);
     }
     if plan.is_restored {
-        cluster.restore_founders();
+        cluster.restore_initial_members();
     }
     for machine in cluster.machines.iter().filter(|_| plan.starts) {
         cluster.start(machine);
@@ -182,10 +182,10 @@ async fn play(
             client
         }));
     }
-    let founding = plan.has_users.then(|| {
-        let mut founder = new_client(client_count + 4);
+    let auth_setup = plan.has_users.then(|| {
+        let mut admin = new_client(client_count + 4);
         let node = world.new_node("founder of authentication");
-        node.spawn(async move { auth::found(&mut founder).await })
+        node.spawn(async move { auth::set_up(&mut admin).await })
     });
     let changes_members = plan.faults.iter().any(|fault| fault.name() == membership::NAME);
     let self_heals = is_random && plan.limits.settings.scrub_interval.is_some_and(|every| every < RECOVERY_LIMIT);
@@ -223,8 +223,8 @@ async fn play(
     stage.minority().iter().for_each(|machine| cluster.machine(*machine).clock.set_rate(0));
     heal(&world, &cluster);
     let healed_at = clock::now();
-    if let Some(founding) = founding {
-        by(healed_at.plus(RECOVERY_LIMIT), founding).await;
+    if let Some(auth_setup) = auth_setup {
+        by(healed_at.plus(RECOVERY_LIMIT), auth_setup).await;
     }
     world.tell("all faults are over");
     let mut operator = Operator::new(&stage, AUDITING_OPERATOR, world.rng("operator at the end"));

@@ -16,7 +16,7 @@ pub struct Options {
     pub seconds: Option<u64>,
     /// The least number of acknowledged operations. `None`: the seed decides.
     pub operations: Option<u64>,
-    /// The number of founders. `None`: the seed decides.
+    /// The number of initial members. `None`: the seed decides.
     pub members: Option<u64>,
     /// The number of clients. `None`: the seed decides.
     pub clients: Option<u64>,

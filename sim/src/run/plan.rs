@@ -39,7 +39,7 @@ pub struct Plan {
     pub pace: Pace,
     /// Each link has a latency of its own, up to this.
     pub distance_max: Duration,
-    /// The number of members that found the cluster.
+    /// The number of initial members.
     pub members: u64,
     /// The workload of each client, by the client's number. `None` if there is no such client.
     pub clients: Vec<Option<Box<dyn Workload>>>,
@@ -49,13 +49,13 @@ pub struct Plan {
     pub faults: Vec<Box<dyn Fault>>,
     /// The settings of the members and their processes.
     pub limits: Limits,
-    /// The number of machines beside those of founders. Members may be added there.
+    /// The number of machines beside those of initial members. Members may be added there.
     pub spares: u64,
-    /// True if the founders are started at the beginning of the run.
+    /// True if the initial members are started at the beginning of the run.
     pub starts: bool,
     /// True if authentication is on. The shared users of [`workloads::users`] are made at the beginning of the run.
     pub has_users: bool,
-    /// True if the founders were restored from a backup: see [`crate::world::restored`].
+    /// True if the initial members were restored from a backup: see [`crate::world::restored`].
     pub is_restored: bool,
     /// The thresholds of the product that differ from production.
     pub thresholds: Vec<ThresholdOverride>,
@@ -121,7 +121,7 @@ const STANDBY_PERCENT: u64 = 30;
 /// The percentage of runs in full depth that have an audit log.
 const AUDIT_PERCENT: u64 = 60;
 
-/// The number of machines beside those of founders, unless a scenario sets it.
+/// The number of machines beside those of initial members, unless a scenario sets it.
 const SPARE_MACHINES: u64 = 2;
 
 impl Plan {
@@ -260,7 +260,7 @@ impl Plan {
             if options.loses_data || is_production || has_short_logs { &[3, 3, 5] } else { &[1, 1, 3, 3, 3, 5] };
         let members = options.members.unwrap_or(*rng.pick(sizes));
         let loses_data = faults.iter().any(|fault| fault.name() == lost_data::NAME);
-        // A sole founder's flags name no peer. Without its database, it finds them only by the streams that they open.
+        // A sole member's flags name no peer. Without its database, it finds them only by the streams that they open.
         if members == 1 && loses_data && options.depth.is_none() {
             limits.depth = Depth::Full;
         }
@@ -314,7 +314,7 @@ impl Plan {
             length: Length::default(),
             pace: Pace::default(),
             distance_max: Duration::ZERO,
-            members: scenario.founders,
+            members: scenario.members,
             clients: named_clients(seed, load.clients.iter().copied()),
             client_options,
             faults: Vec::new(),
@@ -371,7 +371,7 @@ impl Plan {
             title: String::new(),
             source: "found by the simulator".to_owned(),
             then: String::new(),
-            founders: self.members,
+            members: self.members,
             spares: self.spares,
             has_users: self.has_users,
             has_tls: self.limits.has_tls,

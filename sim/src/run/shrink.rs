@@ -85,7 +85,7 @@ fn told(report: &RunReport) -> Option<Scenario> {
 pub fn is_fair(candidate: &Scenario, whole: &Scenario) -> bool {
     let is_missing = |word: &str| {
         word.starts_with('m')
-            && machine_number(word).is_some_and(|number| number > candidate.founders + candidate.spares)
+            && machine_number(word).is_some_and(|number| number > candidate.members + candidate.spares)
     };
     let names_missing = |line: &TimelineLine| line.deed.to_string().split([' ', ',']).any(is_missing);
     // A forced start loses writes on purpose. The lines that tell the checkers so must stay as long as it does.
@@ -192,11 +192,11 @@ impl<F: Fn(usize)> Shrinker<'_, F> {
         self.try_change(|scenario| scenario.load.clients.truncate(last));
     }
 
-    /// Tries fewer founders, and then no spare machines. The numbers of spare machines follow those of founders, so a
+    /// Tries fewer initial members, and then no spare machines. The numbers of spare machines follow theirs, so a
     /// line may then name another machine.
     fn drop_members(&mut self) {
-        for founders in [1, 3] {
-            if founders < self.best_scenario().founders && self.try_change(|scenario| scenario.founders = founders) {
+        for members in [1, 3] {
+            if members < self.best_scenario().members && self.try_change(|scenario| scenario.members = members) {
                 break;
             }
         }

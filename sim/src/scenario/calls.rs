@@ -290,7 +290,7 @@ impl TimelineCaller {
     async fn change_users(&mut self, change: &UserChange, at: Option<MachineId>) -> Result<(), String> {
         let mark = self.client.mark();
         let requests = match change {
-            UserChange::Enable => users::founding(),
+            UserChange::Enable => users::auth_setup(),
             UserChange::Disable => vec![AuthRequest::Disable],
             UserChange::AddUser(user) => vec![users::add_user(user, user)],
             UserChange::DeleteUser(user) => vec![users::delete_user(user)],

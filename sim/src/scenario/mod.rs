@@ -52,15 +52,15 @@ pub struct Scenario {
     pub source: String,
     /// What went wrong in the incident: the text after `then:` in the header.
     pub then: String,
-    /// The number of founders: the initial members of the cluster.
-    pub founders: u64,
+    /// The number of initial members.
+    pub members: u64,
     /// The number of further machines, on which members can be added.
     pub spares: u64,
     /// True if authentication is on from the beginning.
     pub has_users: bool,
     /// True if clients and members connect to members with TLS.
     pub has_tls: bool,
-    /// True if the founders are started at the beginning. Otherwise lines of the timeline start them.
+    /// True if the initial members are started at the beginning. Otherwise lines of the timeline start them.
     pub starts: bool,
     /// The settings of members that are not the defaults.
     pub settings: Vec<Setting>,
@@ -91,7 +91,7 @@ impl Default for Scenario {
             title: String::new(),
             source: String::new(),
             then: String::new(),
-            founders: 3,
+            members: 3,
             spares: 0,
             has_users: false,
             has_tls: false,

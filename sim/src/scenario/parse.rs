@@ -107,7 +107,7 @@ fn header_key(number: usize, text: &str) -> Result<&'static str, ScenarioError> 
 fn header_words(scenario: &mut Scenario, key: &str, mut words: LineWords) -> Result<(), ScenarioError> {
     match key {
         "cluster" => {
-            scenario.founders = words.number("a number of members")?;
+            scenario.members = words.number("a number of members")?;
             words.one_of("`members`", ["members", "member"])?;
             if words.take("and") {
                 scenario.spares = words.number("a number of spare machines")?;

@@ -8,7 +8,7 @@ use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_member::ids::founding_member_id;
+use quorate_member::ids::initial_member_id;
 use quorate_runtime::{BoxFuture, witness};
 
 use super::budget::Impact;
@@ -229,7 +229,7 @@ impl Player {
                     self.processes.restore(machine.machine, backup.clone()).await;
                     if is_apart {
                         self.stage.cluster.retire(&machine);
-                        found_apart(&machine, machine.cluster_token());
+                        bootstrap_apart(&machine, machine.cluster_token());
                     }
                 }
             }
@@ -391,7 +391,7 @@ impl Player {
                 if let Some(token) = flags.iter().find(|flag| flag.name == "initial-cluster-token")
                     && machine.is_spare()
                 {
-                    found_apart(&machine, &token.value);
+                    bootstrap_apart(&machine, &token.value);
                 }
                 self.processes.start(machine.machine, flags, *wanted != WantedResult::Success).await?;
                 if let WantedResult::Failure(words) = wanted {
@@ -479,7 +479,7 @@ fn demand(wanted: &WantedResult, result: Result<(), String>) -> LineResult {
     }
 }
 
-/// Tells the checkers that the founder on this spare machine belongs to another cluster.
-fn found_apart(machine: &MemberMachine, token: &str) {
-    witness::set_apart(founding_member_id(std::slice::from_ref(&machine.peer_url), token).0);
+/// Tells the checkers that the initial member on this spare machine belongs to another cluster.
+fn bootstrap_apart(machine: &MemberMachine, token: &str) {
+    witness::set_apart(initial_member_id(std::slice::from_ref(&machine.peer_url), token).0);
 }

@@ -25,7 +25,7 @@ impl Display for Scenario {
         header("title", &self.title)?;
         header("source", &self.source)?;
         header("then", &self.then)?;
-        let mut cluster = count(self.founders as usize, "member");
+        let mut cluster = count(self.members as usize, "member");
         if self.spares > 0 {
             cluster += &format!(" and {}", count(self.spares as usize, "spare machine"));
         }

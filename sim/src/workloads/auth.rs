@@ -55,9 +55,9 @@ const STREAMS_MAX: usize = 3;
 const STREAM_ENDS: u64 = 5;
 
 /// Makes the shared users and enables authentication. Retries each request until it succeeds or the faults have ended.
-pub async fn found(client: &mut SimClient) {
+pub async fn set_up(client: &mut SimClient) {
     let exists = [Error::UserAlreadyExist, Error::RoleAlreadyExist];
-    let (requests, mut done, mut losses) = (users::founding(), 0, client.recorder.losses().len());
+    let (requests, mut done, mut losses) = (users::auth_setup(), 0, client.recorder.losses().len());
     while done < requests.len() && client.goes_on() {
         match client.auth(requests[done].clone()).await {
             Outcome::Served(_) => done += 1,

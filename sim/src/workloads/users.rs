@@ -96,7 +96,7 @@ impl UserLogin {
 }
 
 /// The changes that make the shared users and then enable authentication. Each may be repeated.
-pub(crate) fn founding() -> Vec<AuthRequest> {
+pub(crate) fn auth_setup() -> Vec<AuthRequest> {
     let everything = KeyRange { key: "\0".into(), range_end: "\0".into() };
     vec![
         add_user(ROOT, ROOT),

@@ -4,7 +4,7 @@
 //! member is a process of its own: a madsim node with the real gRPC server on a simulated listener. The product does
 //! not know that it is simulated.
 //!
-//! There are more machines than founders of the cluster. The others are spare until an operator adds a member for them
+//! There are more machines than initial members. The others are spare until an operator adds a member for them
 //! (see `faults::membership`). A machine whose member was removed is spare again. [`Cluster::start`] starts no spare
 //! machine.
 //!
@@ -126,7 +126,7 @@ pub struct Cluster {
     pub machines: Vec<Arc<MemberMachine>>,
     /// The store of the archive, if the members have one.
     pub bucket: Option<Arc<SimBucket>>,
-    /// Where founders find each other; `None` if their settings name them.
+    /// Where initial members find each other; `None` if their settings name them.
     discovery_url: OnceLock<String>,
     forced_starts: AtomicU64,
     /// The members that a forced start has removed without a call.
@@ -170,11 +170,11 @@ pub enum StopOutcome {
     Other,
 }
 
-/// Whether a machine has a founder, a joining member, or no member.
+/// Whether a machine has an initial member, a joining member, or no member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum MachineRole {
-    /// Its member is a founder of the cluster.
-    Founder,
+    /// It has an initial member.
+    Initial,
     /// Its member joins an existing cluster. Holds the peer URLs of each member, as in the response to its addition.
     Joiner(Vec<Vec<String>>),
     /// The machine has no member now.
@@ -185,7 +185,7 @@ struct MachineState {
     role: MachineRole,
     /// The whole configuration of each process, if an exam has given one.
     own_config: Option<ServerConfig>,
-    /// True if a founder on this machine begins with the files that [`restored`](crate::world::restored) writes.
+    /// True if an initial member on this machine begins with the files that [`restored`](crate::world::restored) writes.
     is_restored: bool,
     /// The backup from which the next process makes its data directory.
     backup: Option<KeptBackup>,
@@ -274,7 +274,7 @@ pub(crate) const PEER_PORT: u16 = 2380;
 const OTHER_PEER_PORT: u16 = 2381;
 
 impl Cluster {
-    /// Makes the machines of `count` founders and `spare` more machines. No member is started yet.
+    /// Makes the machines of `count` initial members and `spare` more machines. No member is started yet.
     pub fn new(world: &Arc<World>, count: u64, spare: u64, limits: &Limits) -> Arc<Self> {
         let addresses = |number| [CLIENT_PORT, PEER_PORT].map(|port| SocketAddr::new(member_ip(number), port));
         Self::at(world, count, spare, limits, &addresses)
@@ -297,7 +297,7 @@ impl Cluster {
         let name = machine_name;
         let scheme = limits.scheme();
         let peer_url = |number| format!("{scheme}://{}", addresses(number)[1]);
-        let founders: Vec<_> = (1..=count).map(|number| (name(number), vec![peer_url(number)])).collect();
+        let initial_members: Vec<_> = (1..=count).map(|number| (name(number), vec![peer_url(number)])).collect();
         let machines = (1..=count + spare).map(|number| {
             let (name, ip) = (name(number), member_ip(number));
             world.net.add_machine(number, &name, ip);
@@ -323,7 +323,7 @@ impl Cluster {
                 auto_promote: limits.settings.auto_promote && !is_standby,
                 name: config.name,
                 data_dir: config.data_dir,
-                initial_cluster: founders.clone(),
+                initial_cluster: initial_members.clone(),
                 advertise_peer_urls: config.advertise_peer_urls,
                 advertise_client_urls: config.advertise_client_urls,
                 ..limits.settings
@@ -337,7 +337,7 @@ impl Cluster {
                 peer_address,
                 peer_url: peer_url(number),
                 state: Mutex::new(MachineState {
-                    role: if number <= count { MachineRole::Founder } else { MachineRole::Spare },
+                    role: if number <= count { MachineRole::Initial } else { MachineRole::Spare },
                     own_config: None,
                     is_restored: false,
                     backup: None,
@@ -379,13 +379,13 @@ impl Cluster {
         })
     }
 
-    /// Makes founders find each other at `url`. Must be called before they are started.
+    /// Makes initial members find each other at `url`. Must be called before they are started.
     pub fn discover_at(&self, url: String) {
         self.discovery_url.set(url).expect("it is called once");
     }
 
-    /// Makes founders begin with data that was restored from a backup. Must be called before they are started.
-    pub(crate) fn restore_founders(&self) {
+    /// Makes initial members begin with data that was restored from a backup. Must be called before they are started.
+    pub(crate) fn restore_initial_members(&self) {
         self.machines.iter().for_each(|machine| lock(&machine.state).is_restored = true);
     }
 
@@ -464,11 +464,11 @@ impl Cluster {
         self.world.tell(format!("{} is to join", machine.name));
     }
 
-    /// Replaces the data of `machine` by `backup`. Its next process is a founder of a new cluster.
+    /// Replaces the data of `machine` by `backup`. Its next process is an initial member of a new cluster.
     pub fn restore(&self, machine: &MemberMachine, backup: KeptBackup) {
         self.wipe(machine, Death::Kill);
         let mut state = lock(&machine.state);
-        (state.role, state.is_restored, state.backup) = (MachineRole::Founder, false, Some(backup));
+        (state.role, state.is_restored, state.backup) = (MachineRole::Initial, false, Some(backup));
         // As after a forced start, what the member lacks can be declared lost.
         (state.forced, state.committed_when_forced) = (ForcedStart::Asked, None);
     }
@@ -501,7 +501,7 @@ impl Cluster {
             settings.server_version = state.release;
             state.role.clone()
         };
-        let is_founding = role == MachineRole::Founder && !machine.has_run();
+        let is_new = role == MachineRole::Initial && !machine.has_run();
         if let MachineRole::Joiner(told) = role {
             settings.initial_cluster_state = ClusterState::Existing;
             let members = self.newest_membership().filter(|members| machine.is_among(members)).unwrap_or(told);
@@ -514,8 +514,8 @@ impl Cluster {
             settings.advertise_peer_urls = own.cloned().unwrap_or(settings.advertise_peer_urls);
             settings.initial_cluster = members.into_iter().map(|urls| (name(&urls), urls)).collect();
         }
-        if settings.auto_join && self.follows_changes.load(Ordering::Relaxed) && !machine.is_spare() && !is_founding {
-            // As the manual says, each start gets the present list. Otherwise removed founders could found a cluster.
+        if settings.auto_join && self.follows_changes.load(Ordering::Relaxed) && !machine.is_spare() && !is_new {
+            // As the manual says, each start gets the present list. Otherwise removed members could bootstrap a cluster.
             let own = settings.advertise_peer_urls.clone();
             let urls =
                 |of: &MemberMachine| if of.name == machine.name { own.clone() } else { vec![of.peer_url.clone()] };
@@ -536,7 +536,7 @@ impl Cluster {
         }
         let (own, has_run) = {
             let state = lock(&machine.state);
-            (state.release, state.has_run || state.role == MachineRole::Founder)
+            (state.release, state.has_run || state.role == MachineRole::Initial)
         };
         if has_run { own } else { self.release_for_a_newcomer(machine) }
     }

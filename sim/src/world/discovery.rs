@@ -1,4 +1,4 @@
-//! A machine with a discovery server, at which founders find each other.
+//! A machine with a discovery server, at which initial members find each other.
 
 use std::net::SocketAddr;
 use std::path::Path;

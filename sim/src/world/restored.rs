@@ -1,5 +1,5 @@
-//! Founders of a cluster that was restored from a backup with a raised revision. In some runs the process of each
-//! founder (`cluster::process`) writes these files first, and does not start on an empty disk.
+//! Initial members of a cluster that was restored from a backup with a raised revision. In some runs the process of
+//! each initial member (`cluster::process`) writes these files first, and does not start on an empty disk.
 //!
 //! The files are those that `etcdutl snapshot restore --bump-revision 1 --mark-compacted` makes of an empty backup:
 //! revision 1 has a row without bytes, and everything up to it is compacted. Clients see no difference to a new
@@ -26,17 +26,17 @@ pub(crate) const COMPACTED: i64 = 1;
 /// The key of the row at revision 1.
 const MADE_UP: &[u8] = b"\0\0\0\0\0\0\0\x01_\0\0\0\0\0\0\0\0";
 
-/// A founder, and the JSON under which etcd stores it.
-struct RestoredFounder {
+/// An initial member, and the JSON under which etcd stores it.
+struct RestoredMember {
     id: MemberId,
     json: Vec<u8>,
 }
 
-/// Writes the database and the log of a founder, unless both exist. After an error the next call begins anew.
+/// Writes the database and the log of an initial member, unless both exist. After an error the next call begins anew.
 pub fn prepare(rt: &Rt, config: &MemberConfig) -> Result<(), String> {
     let wal_path = config.wal_path();
-    let founders = founders(config);
-    let applied = founders.len() as u64;
+    let initial = initial(config);
+    let applied = initial.len() as u64;
     if wal::exists(rt, &wal_path).map_err(|error| error.to_string())? {
         // The snapshot record is written last, so a log without it is incomplete. A log that cannot be read is left for
         // the member to report.
@@ -50,19 +50,19 @@ pub fn prepare(rt: &Rt, config: &MemberConfig) -> Result<(), String> {
         }
     }
     let own = config.initial_cluster.iter().find(|(name, _)| *name == config.name);
-    let own = own.map(|(_, urls)| ids::founding_member_id(urls, &config.initial_cluster_token));
+    let own = own.map(|(_, urls)| ids::initial_member_id(urls, &config.initial_cluster_token));
     let own = own.ok_or("it is not an initial member")?;
-    make_database(rt, config, &founders)?;
+    make_database(rt, config, &initial)?;
 
-    let cluster_id = ids::cluster_id(&founders.iter().map(|founder| founder.id).collect::<Vec<_>>());
+    let cluster_id = ids::cluster_id(&initial.iter().map(|member| member.id).collect::<Vec<_>>());
     let metadata = walpb::Metadata { node_id: Some(own.0), cluster_id: Some(cluster_id.0) };
     let hard_state = raftpb::HardState { term: Some(1), vote: Some(0), commit: Some(applied) };
-    let batch = Batch { hard_state: Some(hard_state), entries: entries(&founders), sync: true };
+    let batch = Batch { hard_state: Some(hard_state), entries: entries(&initial), sync: true };
     let options = WalOptions { segment_bytes: config.wal_segment_bytes, unsafe_no_fsync: config.unsafe_no_fsync };
     let mut wal =
         Wal::create_with(rt.clone(), &wal_path, metadata, &batch, options).map_err(|error| error.to_string())?;
     // The database holds state that replaying these entries would not produce, so a member that joins needs a snapshot.
-    let voters = founders.iter().map(|founder| founder.id.0).collect();
+    let voters = initial.iter().map(|member| member.id.0).collect();
     let conf_state = Some(raftpb::ConfState { voters, auto_leave: Some(false), ..raftpb::ConfState::default() });
     let record = walpb::Snapshot { index: Some(applied), term: Some(1), conf_state };
     wal.record_snapshot(record).map_err(|error| error.to_string())
@@ -73,26 +73,26 @@ fn at(path: &Path) -> impl FnOnce(io::Error) -> String {
     move |error| format!("{path}: {error}")
 }
 
-/// The founders in the order of their ids.
-fn founders(config: &MemberConfig) -> Vec<RestoredFounder> {
-    let founder = |(name, urls): &(String, Vec<String>)| {
-        let id = ids::founding_member_id(urls, &config.initial_cluster_token);
+/// The initial members in the order of their ids.
+fn initial(config: &MemberConfig) -> Vec<RestoredMember> {
+    let member = |(name, urls): &(String, Vec<String>)| {
+        let id = ids::initial_member_id(urls, &config.initial_cluster_token);
         let json = serde_json::json!({ "id": id.0, "peerURLs": urls, "name": name });
-        RestoredFounder { id, json: json.to_string().into_bytes() }
+        RestoredMember { id, json: json.to_string().into_bytes() }
     };
-    let mut founders: Vec<RestoredFounder> = config.initial_cluster.iter().map(founder).collect();
-    founders.sort_unstable_by_key(|founder| founder.id);
-    founders
+    let mut initial: Vec<RestoredMember> = config.initial_cluster.iter().map(member).collect();
+    initial.sort_unstable_by_key(|member| member.id);
+    initial
 }
 
-/// The first entries of the cluster's log: one for each founder.
-fn entries(founders: &[RestoredFounder]) -> Vec<raftpb::Entry> {
-    let entry = |(founder, index): (&RestoredFounder, u64)| {
+/// The first entries of the cluster's log: one for each initial member.
+fn entries(initial: &[RestoredMember]) -> Vec<raftpb::Entry> {
+    let entry = |(member, index): (&RestoredMember, u64)| {
         let change = raftpb::ConfChange {
             id: None,
             r#type: Some(raftpb::ConfChangeType::ConfChangeAddNode as i32),
-            node_id: Some(founder.id.0),
-            context: Some(founder.json.clone().into()),
+            node_id: Some(member.id.0),
+            context: Some(member.json.clone().into()),
         };
         raftpb::Entry {
             r#type: Some(raftpb::EntryType::EntryConfChange as i32),
@@ -101,10 +101,10 @@ fn entries(founders: &[RestoredFounder]) -> Vec<raftpb::Entry> {
             data: Some(change.encode_to_vec().into()),
         }
     };
-    founders.iter().zip(1..).map(entry).collect()
+    initial.iter().zip(1..).map(entry).collect()
 }
 
-fn make_database(rt: &Rt, config: &MemberConfig, founders: &[RestoredFounder]) -> Result<(), String> {
+fn make_database(rt: &Rt, config: &MemberConfig, initial: &[RestoredMember]) -> Result<(), String> {
     let (database, backup) = (config.database_path(), config.snap_dir().join("restored.db"));
     rt.create_dir_all(&config.snap_dir()).map_err(at(&config.snap_dir()))?;
     for left_over in [&database, &backup] {
@@ -113,7 +113,7 @@ fn make_database(rt: &Rt, config: &MemberConfig, founders: &[RestoredFounder]) -
         }
     }
     let file = rt.open(&backup, OpenMode::CreateNew).map_err(at(&backup))?;
-    file.write_all_at(&contents(founders), 0).map_err(at(&backup))?;
+    file.write_all_at(&contents(initial), 0).map_err(at(&backup))?;
     drop(file);
     let options = StoreOptions { unsafe_no_fsync: config.unsafe_no_fsync, ..StoreOptions::default() };
     import_snapshot(rt, &backup, &database, &options).map_err(|error| error.to_string())?;
@@ -126,9 +126,9 @@ fn make_database(rt: &Rt, config: &MemberConfig, founders: &[RestoredFounder]) -
 }
 
 /// The contents of the file that etcd's tool would write.
-fn contents(founders: &[RestoredFounder]) -> Vec<u8> {
-    let members = founders.iter().map(|founder| (founder.id.to_string().into_bytes(), founder.json.clone()));
-    let applied = founders.len() as u64;
+fn contents(initial: &[RestoredMember]) -> Vec<u8> {
+    let members = initial.iter().map(|member| (member.id.to_string().into_bytes(), member.json.clone()));
+    let applied = initial.len() as u64;
     let meta = [
         (b"consistent_index".to_vec(), applied.to_be_bytes().to_vec()),
         (b"scheduledCompactRev".to_vec(), MADE_UP.to_vec()),

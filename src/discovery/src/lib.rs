@@ -1,7 +1,7 @@
-//! How the founding members of a cluster find each other, if no flag names them.
+//! How the initial members of a cluster find each other, if no flag names them.
 //!
-//! A member that founds a cluster must know the peer URLs of all founders, because the member ids and the cluster id
-//! are computed from those URLs. There are three ways to find the founders, the same as in etcd:
+//! A member that bootstraps a cluster must know the peer URLs of all initial members, because the member ids and the
+//! cluster id are computed from those URLs. There are three ways to find the initial members, the same as in etcd:
 //!
 //! - [`srv`]: DNS service records name the members. Clients can find servers in the same way.
 //! - [`token`]: the members register under a common token in another cluster of etcd or Quorate, and wait there until
@@ -12,12 +12,12 @@
 
 mod backoff;
 mod form;
-mod founders;
 #[cfg(feature = "testing")]
 pub mod fuzzing;
+mod members;
 pub mod server;
 pub mod srv;
 pub mod token;
 pub mod url;
 
-pub use founders::{Founder, Founders, JoinError};
+pub use members::{InitialCluster, InitialMember, JoinError};

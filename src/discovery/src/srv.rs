@@ -13,7 +13,7 @@ use std::net::SocketAddr;
 use quorate_runtime::net::{Net, SrvRecord};
 use quorate_types::{Url, io_error_text};
 
-use crate::Founders;
+use crate::InitialCluster;
 
 /// The domain and the service name under which service records are looked up.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,32 +55,32 @@ pub async fn clients(net: &(impl Net + ?Sized), domain: &str, service_name: &str
     }
 }
 
-/// Returns the founding members of a cluster, as the records name them. `name` and `advertised` belong to this member.
+/// Returns the initial members of a cluster, as the records name them. `name` and `advertised` belong to this member.
 ///
 /// A record stands for this member if its target resolves to the same address as one of this member's peer URLs. The
 /// records do not tell the names of the others, so they are called `0`, `1` and so on, until they publish their names.
 ///
 /// # Errors
 /// No member was found, or this one is not among them. The text is etcd's.
-pub async fn founders(
+pub async fn initial_cluster(
     net: &(impl Net + ?Sized),
     place: &SrvDomain,
     name: &str,
     advertised: &[String],
-) -> Result<Founders, String> {
-    let founders = search(net, place, name, advertised).await?;
-    if !founders.iter().any(|(founder, _)| founder == name) {
+) -> Result<InitialCluster, String> {
+    let cluster = search(net, place, name, advertised).await?;
+    if !cluster.iter().any(|(member, _)| member == name) {
         return Err(format!("cannot find local etcd member \"{name}\" in SRV records"));
     }
-    Ok(founders)
+    Ok(cluster)
 }
 
-/// Returns the founding members of a cluster, as the records name them. A proxy calls this, because it is not a founder
-/// itself.
+/// Returns the initial members of a cluster, as the records name them. A proxy calls this, because it is no
+/// member.
 ///
 /// # Errors
 /// No member was found. The text is etcd's.
-pub async fn all_founders(net: &(impl Net + ?Sized), place: &SrvDomain) -> Result<Founders, String> {
+pub async fn all_members(net: &(impl Net + ?Sized), place: &SrvDomain) -> Result<InitialCluster, String> {
     search(net, place, "proxy", &[]).await
 }
 
@@ -91,7 +91,7 @@ async fn search(
     place: &SrvDomain,
     name: &str,
     advertised: &[String],
-) -> Result<Founders, String> {
+) -> Result<InitialCluster, String> {
     let mut search = MemberNamer { net, name, own: Vec::new(), next_number: 0 };
     for url in advertised {
         let url = Url::parse(url)?;
@@ -247,8 +247,8 @@ mod tests {
     fn found(names: &TestResolver, service_name: &str, name: &str, advertised: &str) -> Result<String, String> {
         let place = SrvDomain { domain: "example.org".into(), service_name: service_name.into() };
         let advertised = [advertised.to_owned()];
-        let founders = TokioRuntime::run(1, |_| founders(names, &place, name, &advertised))?;
-        let pairs = founders.iter().flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")));
+        let cluster = TokioRuntime::run(1, |_| initial_cluster(names, &place, name, &advertised))?;
+        let pairs = cluster.iter().flat_map(|(name, urls)| urls.iter().map(move |url| format!("{name}={url}")));
         Ok(pairs.collect::<Vec<_>>().join(","))
     }
 

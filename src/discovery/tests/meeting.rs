@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use quorate_discovery::server::{DiscoveryServer, Limits};
-use quorate_discovery::{Founder, JoinError, url};
+use quorate_discovery::{InitialMember, JoinError, url};
 use quorate_runtime::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use quorate_runtime::net::{Address, ListenOptions};
 use quorate_runtime::{Rt, join, select};
@@ -14,8 +14,8 @@ use quorate_types::MemberId;
 
 const LIMITS: Limits = Limits { tokens_max: 10, age_max: Duration::from_secs(3600) };
 
-fn founder(id: u64) -> Founder {
-    Founder { id: MemberId(id), name: format!("m{id}"), peer_urls: vec![format!("http://10.0.0.{id}:2380")] }
+fn initial_member(id: u64) -> InitialMember {
+    InitialMember { id: MemberId(id), name: format!("m{id}"), peer_urls: vec![format!("http://10.0.0.{id}:2380")] }
 }
 
 /// Runs `test` beside a server with its data in `dir`.
@@ -56,7 +56,7 @@ fn members_find_each_other_and_later_ones_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     with_server(dir.path(), async |rt: Rt, server: String| {
         let token = token(&rt, &server, 3).await;
-        let members = [founder(1), founder(2), founder(3), founder(4)];
+        let members = [initial_member(1), initial_member(2), initial_member(3), initial_member(4)];
         let join = |member| url::join(&rt, &token, "", member);
         let (first, second, third) = join!(join(&members[0]), join(&members[1]), join(&members[2]));
         let expected: Vec<_> =
@@ -72,8 +72,8 @@ fn two_members_with_one_name_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     with_server(dir.path(), async |rt: Rt, server: String| {
         let token = token(&rt, &server, 2).await;
-        let twin = Founder { name: "m1".into(), ..founder(2) };
-        let (member, url) = (founder(1), token.as_str());
+        let twin = InitialMember { name: "m1".into(), ..initial_member(2) };
+        let (member, url) = (initial_member(1), token.as_str());
         let both = join!(url::join(&rt, url, "", &member), url::join(&rt, url, "", &twin));
         assert_eq!(both, (Err(JoinError::DuplicateName), Err(JoinError::DuplicateName)));
     });
@@ -83,7 +83,7 @@ fn two_members_with_one_name_are_refused() {
 fn unknown_tokens_and_invalid_urls_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     with_server(dir.path(), async |rt: Rt, server: String| {
-        let member = founder(1);
+        let member = initial_member(1);
         let join = async |url: String| url::join(&rt, &url, "", &member).await;
         assert_eq!(join(format!("{server}/0123")).await, Err(JoinError::SizeNotFound));
         // The member asks for `/health/_config/size`, so the server takes `health` for an unknown token.
@@ -102,7 +102,7 @@ fn a_proxy_gets_the_whole_url() {
         // The server also responds to requests with a whole URL, whatever host that names. So it can stand for a proxy.
         let elsewhere = token.replace(&server, "http://discovery.invalid");
         let proxy = server.strip_prefix("http://").unwrap();
-        assert_eq!(url::join(&rt, &elsewhere, proxy, &founder(1)).await.unwrap().len(), 1);
+        assert_eq!(url::join(&rt, &elsewhere, proxy, &initial_member(1)).await.unwrap().len(), 1);
     });
 }
 

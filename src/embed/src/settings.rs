@@ -87,9 +87,9 @@ impl fmt::Debug for Settings {
 /// Puts the URLs of the listeners in the place of those that no flag has named.
 pub(crate) fn advertise(member: &mut MemberConfig, bound: &Urls) {
     member.has_free_peer_port = member.advertise_peer_urls == [ANY_PORT];
-    let founders = member.initial_cluster.iter_mut().map(|(_, urls)| (urls, &bound.peers));
+    let initial_members = member.initial_cluster.iter_mut().map(|(_, urls)| (urls, &bound.peers));
     let own = [(&mut member.advertise_client_urls, &bound.clients), (&mut member.advertise_peer_urls, &bound.peers)];
-    for (urls, bound) in founders.chain(own).filter(|(urls, _)| **urls == [ANY_PORT]) {
+    for (urls, bound) in initial_members.chain(own).filter(|(urls, _)| **urls == [ANY_PORT]) {
         urls.clone_from(bound);
     }
 }

@@ -271,7 +271,7 @@ pub enum Note {
     /// A member and its peer URL.
     Url(Id, String),
     /// A name and a peer URL of `--initial-cluster`.
-    Founder(String, String),
+    Initial(String, String),
     /// The data directory of a start.
     Directory(String),
     /// The beginning of the keys of a request.

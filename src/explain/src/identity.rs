@@ -177,10 +177,10 @@ pub fn members(streams: Vec<Stream>, files: &[LogFile]) -> Vec<Member> {
 /// The names of members: from their own logs, or from the URL that `--initial-cluster` has for them.
 fn names(logs: &BTreeMap<Writer, (Member, BTreeSet<String>)>) -> BTreeMap<Id, String> {
     let notes = || logs.values().flat_map(|(member, _)| member.notes());
-    let founders: BTreeMap<&String, &String> =
-        notes().filter_map(|note| if let Note::Founder(name, url) = note { Some((url, name)) } else { None }).collect();
+    let initial: BTreeMap<&String, &String> =
+        notes().filter_map(|note| if let Note::Initial(name, url) = note { Some((url, name)) } else { None }).collect();
     let by_url =
-        notes().filter_map(|note| if let Note::Url(id, url) = note { Some((*id, *founders.get(url)?)) } else { None });
+        notes().filter_map(|note| if let Note::Url(id, url) = note { Some((*id, *initial.get(url)?)) } else { None });
     let own = logs.iter().filter_map(|(writer, (member, _))| match writer {
         Writer::Id(id) => Some((*id, member.events.iter().rev().find_map(name_in)?)),
         _ => None,

@@ -211,10 +211,10 @@ pub fn outages(logs: &ClusterLogs, absences: &[(usize, Micros, Option<Micros>)])
             since = since.or(Some(at));
         }
     }
-    // A cluster that is shut down, or that is just being founded, is not missing its leader.
+    // A cluster that is shut down, or that is just being bootstrapped, is not missing its leader.
     outages.extend(since.filter(|_| is_felt).map(|since| (since, logs.end)));
-    let founded = logs.elections.first().filter(|first| first.previous.is_none()).map(|first| first.at);
-    outages.retain(|(from, until)| founded.is_none_or(|founded| *from > founded || until - from > 60 * SECOND));
+    let began = logs.elections.first().filter(|first| first.previous.is_none()).map(|first| first.at);
+    outages.retain(|(from, until)| began.is_none_or(|began| *from > began || until - from > 60 * SECOND));
     outages.extend(
         logs.elections.iter().filter(|election| !election.is_planned).map(|election| (election.missed, election.at)),
     );

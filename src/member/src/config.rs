@@ -29,10 +29,10 @@ const APPLY_GAP_MAX: u64 = 5000;
 /// About the most bytes of writes that are admitted and not applied yet.
 const QUOTA_SLACK_BYTES_MAX: u64 = 64 << 20;
 
-/// Whether a member without data founds a cluster or joins one.
+/// Whether a member without data bootstraps a cluster or joins one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterState {
-    /// Found a cluster.
+    /// Bootstrap a cluster.
     New,
     /// Join a running cluster.
     Existing,
@@ -111,7 +111,7 @@ pub struct MemberConfig {
     pub wal_dir: Option<PathBuf>,
     /// The names and peer URLs of the first members, including this one, as given. Used only if there is no log yet.
     pub initial_cluster: Vec<(String, Vec<String>)>,
-    /// Whether this member founds a cluster or joins one. Used only if there is no log yet.
+    /// Whether this member bootstraps a cluster or joins one. Used only if there is no log yet.
     pub initial_cluster_state: ClusterState,
     /// An input of the hash that makes the ids, so that two clusters with the same members have different ids.
     pub initial_cluster_token: String,
@@ -120,7 +120,8 @@ pub struct MemberConfig {
     pub force_new_cluster: bool,
     /// How much a forced start adds to the revision; `None` for the default margin, and 0 to keep the revisions.
     pub bump_revision: Option<u64>,
-    /// Without a usable log, found the cluster with all founders or be admitted by a majority. Also admit others.
+    /// Without a usable log, bootstrap the cluster with all initial members or be admitted by a majority. Also admit
+    /// others.
     pub auto_join: bool,
     /// A member that an operator has removed joins again if this differs from when it last served. Empty for never.
     pub auto_join_instance: String,

@@ -10,9 +10,9 @@ use quorate_runtime::clock::WallTime;
 use quorate_types::{ClusterId, MemberId};
 use sha1::{Digest, Sha1};
 
-/// The id of a founding member: the first eight bytes of the SHA-1 of its peer URLs (sorted and concatenated) and the
+/// The id of an initial member: the first eight bytes of the SHA-1 of its peer URLs (sorted and concatenated) and the
 /// cluster's token.
-pub fn founding_member_id(peer_urls: &[String], token: &str) -> MemberId {
+pub fn initial_member_id(peer_urls: &[String], token: &str) -> MemberId {
     let mut urls: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
     urls.sort_unstable();
     let mut hash = Sha1::new();
@@ -23,16 +23,16 @@ pub fn founding_member_id(peer_urls: &[String], token: &str) -> MemberId {
     MemberId(first_eight(&hash.finalize()))
 }
 
-/// The id of a member that is added at `now`. It is derived like [`founding_member_id`], with the Unix time in seconds
+/// The id of a member that is added at `now`. It is derived like [`initial_member_id`], with the Unix time in seconds
 /// instead of the token.
 pub(crate) fn added_member_id(peer_urls: &[String], now: WallTime) -> MemberId {
-    founding_member_id(peer_urls, &(now.unix_millis() / 1000).to_string())
+    initial_member_id(peer_urls, &(now.unix_millis() / 1000).to_string())
 }
 
-/// The id of a cluster: the first eight bytes of the SHA-1 of its founding members' ids, in ascending order and
+/// The id of a cluster: the first eight bytes of the SHA-1 of its initial members' ids, in ascending order and
 /// big-endian.
-pub fn cluster_id(founders: &[MemberId]) -> ClusterId {
-    let mut ids: Vec<u64> = founders.iter().map(|id| id.0).collect();
+pub fn cluster_id(initial_members: &[MemberId]) -> ClusterId {
+    let mut ids: Vec<u64> = initial_members.iter().map(|id| id.0).collect();
     ids.sort_unstable();
     let mut hash = Sha1::new();
     for id in ids {
@@ -76,19 +76,16 @@ mod tests {
 
     #[test]
     fn ids_are_those_that_etcd_prints() {
-        let localhost = founding_member_id(&urls(&["http://localhost:2380"]), "etcd-cluster");
+        let localhost = initial_member_id(&urls(&["http://localhost:2380"]), "etcd-cluster");
         assert_eq!(localhost.to_string(), "8e9e05c52164694d");
-        assert_eq!(
-            founding_member_id(&urls(&["http://10.0.8.4:2380"]), "etcd-cluster").to_string(),
-            "a7a710e533cab390"
-        );
+        assert_eq!(initial_member_id(&urls(&["http://10.0.8.4:2380"]), "etcd-cluster").to_string(), "a7a710e533cab390");
         assert_eq!(cluster_id(&[localhost]).to_string(), "cdf818194e3a8c32");
     }
 
     #[test]
     fn the_order_of_urls_does_not_matter() {
-        let one = founding_member_id(&urls(&["http://b:1", "http://a:1"]), "t");
-        assert_eq!(one, founding_member_id(&urls(&["http://a:1", "http://b:1"]), "t"));
+        let one = initial_member_id(&urls(&["http://b:1", "http://a:1"]), "t");
+        assert_eq!(one, initial_member_id(&urls(&["http://a:1", "http://b:1"]), "t"));
     }
 
     #[test]

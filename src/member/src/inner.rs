@@ -2,7 +2,7 @@
 
 pub use crate::auth::root_header;
 pub use crate::bootstrap::{
-    Examined, FoundingPlan, JoinPlan, Plan, check_finished, examine, is_compatible, plan_founding, plan_joining,
+    BootstrapPlan, Examined, JoinPlan, Plan, check_finished, examine, is_compatible, plan_bootstrap, plan_joining,
     wal_options,
 };
 pub use crate::files::{data_dir, kept};

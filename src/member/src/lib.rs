@@ -135,7 +135,7 @@ impl From<Arc<MemberParts>> for Member {
 
 /// Starting and stopping.
 impl Member {
-    /// Founds or recovers the member, or has it join a cluster, and starts its loops on the reactor that calls this.
+    /// Bootstraps or recovers the member, or has it join a cluster, and starts its loops on the reactor that calls this.
     /// Returns once they run; a leader may come later (see [`Member::ready`]). Such a member has no steward, so it is for tests.
     ///
     /// # Errors
@@ -145,7 +145,7 @@ impl Member {
             let config = start::fit_to_volumes(&rt, config, &rt.worker("flush")).await;
             let plan = match config.initial_cluster_state {
                 _ if files::data_dir::has_member(&rt, &config)? => bootstrap::Plan::Restart,
-                ClusterState::New => bootstrap::Plan::Found(bootstrap::plan_founding(&rt, &config).await?),
+                ClusterState::New => bootstrap::Plan::Bootstrap(bootstrap::plan_bootstrap(&rt, &config).await?),
                 ClusterState::Existing => bootstrap::Plan::Join(bootstrap::plan_joining(&rt, &config).await?),
             };
             let opened = start::open(rt, config, plan, Vec::new()).await?;

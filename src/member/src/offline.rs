@@ -2,7 +2,7 @@
 
 pub use crate::auth::redact::{Redacted, without_credentials};
 pub use crate::bootstrap::{
-    FORCING_NEW_CLUSTER, FoundingPlan, StoppedMember, check_finished, plan_founding, plan_restored,
+    BootstrapPlan, FORCING_NEW_CLUSTER, StoppedMember, check_finished, plan_bootstrap, plan_restored,
 };
 pub use crate::files::data_dir::{
     DbFile, DirContent, LOCK, Listing, UNFINISHED, claim, has_member, is_locked, lock, sync_names,

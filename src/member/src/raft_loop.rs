@@ -459,8 +459,8 @@ impl RaftLoop {
         if let Some(message) = self.held_snapshot.take() {
             self.on_snapshot(*message);
         }
-        // The first entry of a founder's log makes it a voter. If it is alone, it can lead at once, without waiting for
-        // a tick.
+        // The first entry of an initial member's log makes it a voter. If it is alone, it can lead at once, without
+        // waiting for a tick.
         self.node.campaign_if_alone();
     }
 

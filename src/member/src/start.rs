@@ -80,12 +80,12 @@ pub fn open(
     rt: Rt,
     config: Arc<MemberConfig>,
     plan: Plan,
-    founders: Vec<u64>,
+    first_volumes: Vec<u64>,
 ) -> BoxFuture<'static, Result<Box<Opened>, StartError>> {
     Box::pin(async move {
         let archive = archiving::open(&rt, &config).map_err(StartError::Archive)?;
         let flush_worker = rt.worker("flush");
-        let data = bootstrap::open(&rt, &config, &flush_worker, plan, founders).await?;
+        let data = bootstrap::open(&rt, &config, &flush_worker, plan, first_volumes).await?;
         Ok(Box::new(Opened { rt, config, archive, flush_worker, data }))
     })
 }

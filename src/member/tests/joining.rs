@@ -1,5 +1,5 @@
-//! Tests what a member without data asks the other members before it founds or joins a cluster, and how it decides from
-//! their responses.
+//! Tests what a member without data asks the other members before it bootstraps or joins a cluster, and how it decides
+//! from their responses.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -275,7 +275,7 @@ fn joining_is_refused_in_etcds_words() {
 #[test]
 fn a_member_that_has_been_running_before_does_not_found_a_cluster_again() {
     with_ports(2, async |rt, dir, ports| {
-        let own = quorate_member::ids::founding_member_id(&[OWN.to_owned()], "etcd-cluster");
+        let own = quorate_member::ids::initial_member_id(&[OWN.to_owned()], "etcd-cluster");
         // One member does not respond. The other knows this member as one that has been running.
         let client_urls = r#","name":"m1","clientURLs":["http://127.0.0.1:22000"]"#;
         ports[1].respond_with(PeerResponses::with(format!("[{}]", shown(own.0, OWN, client_urls))));

@@ -1,4 +1,4 @@
-//! Tests a member on real files: founding, stopping, restarting, and each reason to refuse a start.
+//! Tests a member on real files: bootstrapping, stopping, restarting, and each reason to refuse a start.
 
 use std::fs;
 use std::path::Path;
@@ -70,7 +70,7 @@ fn keys_and_ids_are_the_same_after_a_restart() {
         assert_eq!(member.propose(Box::new(put("c", "3"))).await, Err(Error::Stopped));
         drop(member);
 
-        // A restart ignores the flags about founding.
+        // A restart ignores the flags about bootstrapping.
         let other = MemberConfig { name: "other".to_owned(), ..config(&path) };
         let member = start(&rt, other).await.unwrap();
         assert_eq!((member.id(), member.cluster_id()), ids);
@@ -134,11 +134,11 @@ fn the_log_begins_with_the_entries_that_etcd_writes() {
         let positions: Vec<_> =
             log.entries.iter().map(|entry| (entry.index(), entry.term(), entry.r#type() as i32)).collect();
         assert_eq!(positions, [(1, 1, 1), (2, 2, 0), (3, 2, 0), (4, 2, 0)]);
-        let founding = String::from_utf8_lossy(log.entries[0].data()).into_owned();
+        let bootstrap = String::from_utf8_lossy(log.entries[0].data()).into_owned();
         assert!(
-            founding
+            bootstrap
                 .contains(&format!(r#"{{"id":{},"peerURLs":["http://127.0.0.1:2380"],"name":"m1"}}"#, member.id().0)),
-            "{founding}"
+            "{bootstrap}"
         );
     });
 }
@@ -206,7 +206,7 @@ fn a_directory_with_only_the_log_or_only_the_database_is_refused() {
 }
 
 #[test]
-fn an_interrupted_founding_is_finished_by_the_next_start() {
+fn an_interrupted_bootstrap_is_finished_by_the_next_start() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().to_path_buf();
     TokioRuntime::run(1, |rt| async move {

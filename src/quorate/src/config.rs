@@ -176,7 +176,7 @@ pub fn build(settings: &Settings, default_host: impl Fn() -> Result<IpAddr, Stri
     let initial_cluster = match settings.text("initial-cluster") {
         // Discovery will find the others.
         _ if discovery.is_some() => vec![(name.clone(), urls::texts(&advertise_peer))],
-        // With `--name` but without `--initial-cluster`, the default founding member has the given name.
+        // With `--name` but without `--initial-cluster`, the default initial member has the given name.
         cluster if name != DEFAULT_NAME && cluster == default_cluster() => {
             vec![(name.clone(), urls::texts(&advertise_peer))]
         }

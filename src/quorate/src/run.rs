@@ -47,11 +47,11 @@ pub async fn run(rt: Rt, config: Config, found: DataDirContent) -> ExitReason {
         Ok(server) => server,
         Err(StartFailure::Member(StartError::Removed { .. })) => return removed(),
         #[cfg(feature = "tools")]
-        Err(StartFailure::NotAFounder(error @ quorate_discovery::JoinError::Full)) if config.proxy.is_fallback => {
+        Err(StartFailure::NotInitialMember(error @ quorate_discovery::JoinError::Full)) if config.proxy.is_fallback => {
             tracing::warn!(fallback_type = "proxy", %error, "discovery cluster is full, falling back to proxy");
             return crate::proxies::v2::run_until(signal, rt, config).await;
         }
-        Err(StartFailure::NotAFounder(error)) => {
+        Err(StartFailure::NotInitialMember(error)) => {
             discovery::log_failure(&error, config.server.discovery.as_ref(), &config.server.member);
             return ExitReason::Status(1);
         }

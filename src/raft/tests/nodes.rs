@@ -72,19 +72,19 @@ fn entry(number: u8) -> Bytes {
 }
 
 impl TestNode {
-    /// A node that founds a cluster of `founders`. Without founders, it joins and gets everything from a leader.
-    fn new(id: u64, founders: &[u64]) -> Self {
-        let entries: Vec<_> = founders
+    /// A node that bootstraps a cluster of `voters`. Without any, it joins and gets everything from a leader.
+    fn new(id: u64, voters: &[u64]) -> Self {
+        let entries: Vec<_> = voters
             .iter()
             .zip(1..)
-            .map(|(founder, index)| raftpb::Entry {
+            .map(|(voter, index)| raftpb::Entry {
                 r#type: Some(raftpb::EntryType::EntryConfChange as i32),
                 term: Some(1),
                 index: Some(index),
-                data: Some(add(*founder).encode_to_vec().into()),
+                data: Some(add(*voter).encode_to_vec().into()),
             })
             .collect();
-        let founded = !founders.is_empty();
+        let bootstrapped = !voters.is_empty();
         let config = NodeConfig {
             id: MemberId(id),
             election_ticks: ELECTION_TICKS,
@@ -93,7 +93,7 @@ impl TestNode {
             applied: LogIndex(0),
             base: EntryId::default(),
             hard_state: raftpb::HardState {
-                term: Some(u64::from(founded)),
+                term: Some(u64::from(bootstrapped)),
                 vote: Some(0),
                 commit: Some(entries.len() as u64),
             },
@@ -116,20 +116,20 @@ impl TestNode {
 }
 
 impl Group {
-    /// `count` founders without a leader.
-    fn founded(count: u64) -> Self {
-        let founders: Vec<u64> = (1..=count).collect();
+    /// `count` initial members without a leader.
+    fn bootstrapped(count: u64) -> Self {
+        let voters: Vec<u64> = (1..=count).collect();
         let mut group = Self::default();
-        for id in &founders {
-            group.peers.insert(*id, TestNode::new(*id, &founders));
+        for id in &voters {
+            group.peers.insert(*id, TestNode::new(*id, &voters));
         }
         group.settle();
         group
     }
 
-    /// `count` founders. The first one leads.
+    /// `count` initial members. The first one leads.
     fn led(count: u64) -> Self {
-        let mut group = Self::founded(count);
+        let mut group = Self::bootstrapped(count);
         group.node(1).campaign();
         group.settle();
         assert_eq!(group.leader(), Some(1));
@@ -246,8 +246,8 @@ impl Group {
 }
 
 #[test]
-fn three_founders_elect_one_leader_and_apply_the_same() {
-    let mut group = Group::founded(3);
+fn three_initial_members_elect_one_leader_and_apply_the_same() {
+    let mut group = Group::bootstrapped(3);
     group.tick_until(2 * ELECTION_TICKS, |group| group.leader().is_some());
     let leader = group.leader().unwrap();
     assert!((1..=3).all(|id| group.status(id).leader == Some(MemberId(leader))));

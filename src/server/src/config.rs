@@ -29,7 +29,7 @@ pub struct ServerConfig {
     pub listen_metrics: Vec<Url>,
     /// TLS of listeners, and of connections to peers.
     pub tls: TlsConfig,
-    /// How to find the other founding members; `None` if `member` names them.
+    /// How to find the other initial members; `None` if `member` names them.
     pub discovery: Option<Discovery>,
     /// Socket options of all listeners.
     pub listen: ListenOptions,

@@ -1,12 +1,12 @@
-//! Finds the founding members before the member starts, if the flags do not name them: by DNS, by a token or by a URL.
+//! Finds the initial members before the member starts, if the flags do not name them: by DNS, by a token or by a URL.
 //! `quorate-discovery` has the protocols.
 //!
-//! A member that already has a log skips discovery. Nothing is written to the data directory before the founders are
-//! known.
+//! A member that already has a log skips discovery. Nothing is written to the data directory before the initial members
+//! are known.
 
 use quorate_discovery::srv::{self, SrvDomain};
 use quorate_discovery::token::{self, TokenSettings};
-use quorate_discovery::{Founder, Founders, JoinError, url};
+use quorate_discovery::{InitialCluster, InitialMember, JoinError, url};
 use quorate_member::{ClusterState, MemberConfig, ids};
 use quorate_raft::wal;
 use quorate_runtime::Rt;
@@ -14,7 +14,7 @@ use quorate_runtime::Rt;
 use crate::failure::StartFailure;
 use crate::tls::ListenerTls;
 
-/// How to find the founders.
+/// How to find the initial members.
 #[derive(Clone, Debug)]
 pub enum Discovery {
     /// By DNS (`--discovery-srv`).
@@ -40,13 +40,13 @@ impl Discovery {
         }
     }
 
-    /// Looks up the founders by DNS, if the flags ask for that. Errors have etcd's texts.
+    /// Looks up the initial members by DNS, if the flags ask for that. Errors have etcd's texts.
     pub(crate) async fn look_up(&self, rt: &Rt, member: &mut MemberConfig, tls: &ListenerTls) -> Result<(), String> {
         let Discovery::Srv(place) = self else { return Ok(()) };
         if has_log(rt, member)? {
             return Ok(());
         }
-        let found = srv::founders(&**rt, place, &member.name, &member.advertise_peer_urls).await;
+        let found = srv::initial_cluster(&**rt, place, &member.name, &member.advertise_peer_urls).await;
         member.initial_cluster = found.map_err(|error| format!("error setting up initial cluster: {error}"))?;
         if member.initial_cluster.iter().flat_map(|(_, urls)| urls).any(|url| url.starts_with("https://")) {
             tls.expect_peers_of(&place.domain);
@@ -54,7 +54,7 @@ impl Discovery {
         Ok(())
     }
 
-    /// Registers the member, and waits for the other founders, if the flags ask for that.
+    /// Registers the member, and waits for the other initial members, if the flags ask for that.
     pub(crate) async fn join(&self, rt: &Rt, member: &mut MemberConfig) -> Result<(), StartFailure> {
         let Some(token) = self.token() else { return Ok(()) };
         if has_log(rt, member).map_err(StartFailure::Discovery)? {
@@ -69,8 +69,8 @@ impl Discovery {
             return Err(StartFailure::Discovery(error.into()));
         }
         token.clone_into(&mut member.initial_cluster_token);
-        let founder = Founder {
-            id: ids::founding_member_id(&member.advertise_peer_urls, token),
+        let initial_member = InitialMember {
+            id: ids::initial_member_id(&member.advertise_peer_urls, token),
             name: member.name.clone(),
             peer_urls: member.advertise_peer_urls.clone(),
         };
@@ -78,24 +78,24 @@ impl Discovery {
             Discovery::Srv(_) => return Ok(()),
             Discovery::Token(settings) => {
                 tracing::info!("Bootstrapping cluster using v3 discovery.");
-                token::join(rt, settings, &founder).await
+                token::join(rt, settings, &initial_member).await
             }
-            Discovery::Url { url, proxy } => url::join(rt, url, proxy, &founder).await,
+            Discovery::Url { url, proxy } => url::join(rt, url, proxy, &initial_member).await,
         };
-        member.initial_cluster = joined.map_err(StartFailure::NotAFounder)?;
+        member.initial_cluster = joined.map_err(StartFailure::NotInitialMember)?;
         Ok(())
     }
 
-    /// Waits until all founders are known, and returns them. A proxy calls this: it is not a founder, so it does not
+    /// Waits until all initial members are known, and returns them. A proxy calls this: it is no member, so it does not
     /// register. Errors have etcd's texts.
-    pub async fn all_founders(&self, rt: &Rt) -> Result<Founders, String> {
+    pub async fn all_members(&self, rt: &Rt) -> Result<InitialCluster, String> {
         let found = match self {
             Discovery::Srv(place) => {
-                let found = srv::all_founders(&**rt, place).await;
+                let found = srv::all_members(&**rt, place).await;
                 return found.map_err(|error| format!("error setting up initial cluster: {error}"));
             }
-            Discovery::Token(settings) => token::all_founders(rt, settings).await,
-            Discovery::Url { url, proxy } => url::all_founders(rt, url, proxy).await,
+            Discovery::Token(settings) => token::all_members(rt, settings).await,
+            Discovery::Url { url, proxy } => url::all_members(rt, url, proxy).await,
         };
         found.map_err(|error| error.to_string())
     }
@@ -105,7 +105,7 @@ fn has_log(rt: &Rt, member: &MemberConfig) -> Result<bool, String> {
     wal::exists(rt, &member.wal_path()).map_err(|error| error.to_string())
 }
 
-/// Logs what etcd logs when a member could not join the founders.
+/// Logs what etcd logs when a member could not join the initial members.
 pub fn log_failure(error: &JoinError, discovery: Option<&Discovery>, member: &MemberConfig) {
     let discovery_token = discovery.and_then(Discovery::token).unwrap_or_default();
     match error {

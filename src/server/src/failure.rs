@@ -12,12 +12,12 @@ pub enum StartFailure {
     /// An address cannot be bound.
     #[error("{0}")]
     Listen(String),
-    /// The founders cannot be looked for.
+    /// The initial members cannot be looked for.
     #[error("{0}")]
     Discovery(String),
-    /// The discovery service does not accept the member as a founder.
+    /// The discovery service does not accept the member as an initial member.
     #[error(transparent)]
-    NotAFounder(JoinError),
+    NotInitialMember(JoinError),
     /// The member cannot open its data, or join its cluster.
     #[error(transparent)]
     Member(#[from] StartError),
@@ -29,7 +29,7 @@ impl StartFailure {
         match self {
             Self::Tls(_) => "cannot set up TLS",
             Self::Listen(_) => "cannot listen",
-            Self::Discovery(_) | Self::NotAFounder(_) => "discovery failed",
+            Self::Discovery(_) | Self::NotInitialMember(_) => "discovery failed",
             Self::Member(_) => "cannot start the member",
         }
     }
@@ -42,7 +42,7 @@ impl StartFailure {
                 "the address must belong to this machine, and be free: stop the process that has it, which may be \
                  etcd, or change the --listen-*-urls",
             ),
-            Self::Discovery(_) | Self::NotAFounder(_) => None,
+            Self::Discovery(_) | Self::NotInitialMember(_) => None,
             Self::Member(error) => error.advice(),
         }
     }

@@ -31,7 +31,7 @@ type FreeDescriptors<'a> = dyn Fn() -> usize + Sync + 'a;
 
 /// A server whose listeners are bound, and whose member has not started. Connections wait until it has.
 pub struct Listening {
-    /// The configuration, with the founders that DNS has named.
+    /// The configuration, with the initial members that DNS has named.
     pub config: ServerConfig,
     rt: Rt,
     tls: ListenerTls,
@@ -41,7 +41,7 @@ pub struct Listening {
 }
 
 impl Listening {
-    /// Binds all listeners of `config`, and looks up the founders if DNS has them.
+    /// Binds all listeners of `config`, and looks up the initial members if DNS has them.
     pub fn open(rt: &Rt, config: ServerConfig) -> BoxFuture<'_, Result<Self, StartFailure>> {
         Box::pin(Self::bind_all(rt, config))
     }

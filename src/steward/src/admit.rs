@@ -68,7 +68,7 @@ async fn admit(parts: &Parts, request: Result<JoinRequest, Refusal>) -> Result<A
     trust::check(parts, request.proof)?;
     // The members are read before the call back. So none of them can be what that process has become since.
     let view = core.reader.view();
-    let (members, id) = (view.members().to_vec(), ids::founding_member_id(peer_urls, &format!("volume {volume}")));
+    let (members, id) = (view.members().to_vec(), ids::initial_member_id(peer_urls, &format!("volume {volume}")));
     match members.iter().find(|member| member.id == id) {
         Some(added) if added.name.is_empty() => return Ok(admission(id.0, members)),
         None if !view.removed().contains(&id) => drop(view),

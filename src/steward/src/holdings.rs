@@ -17,7 +17,7 @@ pub fn read(rt: &Rt, config: &MemberConfig) -> Result<Lineage, Refusal> {
     let saved = lineage_file::read(rt, config).map_err(|error| unreadable(&error))?;
     let (mut is_known, mut held) = (saved.is_some(), saved.map(|(_, lineage)| lineage).unwrap_or_default());
     let (outline, commit, visited) = LogOutline::read(rt, config);
-    held.note_founders(&Record::read(rt, config).map_err(|error| unreadable(&error))?.founders);
+    held.note_first_volumes(&Record::read(rt, config).map_err(|error| unreadable(&error))?.first_volumes);
     match visited {
         Ok(()) => is_known = true,
         Err(error @ WalError::Io { .. }) => return Err(unreadable(&error)),

@@ -35,7 +35,7 @@ pub fn standing(parts: &Parts) -> Running {
     let is_current = parts.member.read_age().is_some_and(|age| age <= core.config.election_timeout());
     let told = Running::of(&core.config, core.own.0, &core.lineage.get(), core.reader.view().members());
     Running {
-        founders: parts.record.founders.clone(),
+        first_volumes: parts.record.first_volumes.clone(),
         promises: core.status.promises.borrow().clone().into_iter().collect(),
         is_damaged: core.stopping.damage().is_some(),
         is_spent: check_count(parts).is_err(),

@@ -27,8 +27,9 @@ pub struct Record {
     pub volume_at: Vec<String>,
     /// A member's data disappeared from this place while the member ran.
     pub has_vanished: bool,
-    /// The numbers of the volumes with which this cluster was founded.
-    pub founders: Vec<u64>,
+    /// The numbers of the volumes with which this cluster was bootstrapped.
+    #[serde(rename = "founders")]
+    pub first_volumes: Vec<u64>,
     /// What a running member or a peer has found out about the files, with its description.
     #[serde(rename = "due")]
     pub finding: Option<(Finding, String)>,

@@ -26,12 +26,12 @@ pub fn names_a_backup(desired: &DesiredState) -> bool {
     desired.restore.as_ref().is_some_and(|from| *from != Restore::default())
 }
 
-/// When all founders are empty: what this member restores, or `None` for an empty cluster. The error says why it waits.
+/// When all volumes are empty: what this member restores, or `None` for an empty cluster. The error says why it waits.
 pub async fn backup_to_restore(starter: &Starter<'_>, desired: DesiredState) -> Result<Option<Restore>, String> {
     if !names_a_backup(&desired) && !archiving::has_data(starter.rt, &starter.config).await? {
         return Ok(None);
     }
-    // All founders have the same list, in any order.
+    // All initial members have the same list, in any order.
     let first = starter.config.initial_cluster.iter().map(|(name, _)| name).min().expect("this member is listed");
     match desired.restore {
         Some(from) if *first == starter.config.name => Ok(Some(from)),

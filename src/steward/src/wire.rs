@@ -26,10 +26,11 @@ pub type Response = Result<Standing, Refusal>;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "is", rename_all = "snake_case")]
 pub enum Standing {
-    /// It waits. `founds` is the id of the cluster that it would found; `None` if it founds none.
+    /// It waits. `bootstraps` is the id of the cluster that it would bootstrap; `None` if it bootstraps none.
     Joining {
         volume: u64,
-        founds: Option<u64>,
+        #[serde(rename = "founds")]
+        bootstraps: Option<u64>,
         /// `None` if it has no files.
         waits: Option<Box<Waits>>,
     },
@@ -66,7 +67,8 @@ pub struct Waits {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Running {
-    pub founders: Vec<u64>,
+    #[serde(rename = "founders")]
+    pub first_volumes: Vec<u64>,
     /// See `promises::Promises`.
     pub promises: Vec<(u64, (u64, u64))>,
     pub id: u64,

@@ -14,7 +14,7 @@ const TERMS_MAX: usize = 128;
 pub struct Lineage {
     /// The id of the last bootstrap or restore.
     origin: u64,
-    /// What that began with: a revision, the founders' volumes, or [`UPGRADED`].
+    /// What that began with: a revision, the initial members' volumes, or [`UPGRADED`].
     base: u64,
     /// A hash of the data that it began with. Two snapshots can have the same revision.
     content: u64,
@@ -72,7 +72,7 @@ impl Lineage {
 
     /// Notes the random numbers of the volumes with which `--auto-join` has bootstrapped. Release 0.3.0 records them too, so
     /// they tell its directories from a later bootstrap.
-    pub fn note_founders(&mut self, volumes: &[u64]) {
+    pub fn note_first_volumes(&mut self, volumes: &[u64]) {
         if let Some(volume) = volumes.iter().min().filter(|_| self.origin == 0 && self.base <= 1) {
             self.base = volume | 1 << 63;
         }
@@ -358,25 +358,25 @@ mod tests {
         let (mut unknown, log) = (Lineage::default(), with_term(&newborn(1), 2, 100, 50));
         unknown.reach(20, 2);
         assert!(log.conflict(&unknown).is_none() && !log.contains(&unknown));
-        unknown.note_founders(&[7, 8, 9]);
+        unknown.note_first_volumes(&[7, 8, 9]);
         assert_conflict(&log, &unknown);
     }
 
     #[test]
     fn a_joiner_is_related_to_all_members_whatever_they_remember_of_the_bootstrap() {
-        let mut with_founders = newborn(1);
-        with_founders.note_founders(&[7]);
-        let [remembers, has_forgotten] = [with_founders, newborn(1)].map(|log| with_term(&log, 2, 100, 5));
+        let mut with_first_volumes = newborn(1);
+        with_first_volumes.note_first_volumes(&[7]);
+        let [remembers, has_forgotten] = [with_first_volumes, newborn(1)].map(|log| with_term(&log, 2, 100, 5));
         assert_eq!(remembers.conflict(&has_forgotten.up_to(0)), None);
     }
 
     #[test]
     fn a_log_knows_the_revision_with_which_it_began() {
-        let mut with_founders = newborn(1);
-        with_founders.note_founders(&[7]);
+        let mut with_first_volumes = newborn(1);
+        with_first_volumes.note_first_volumes(&[7]);
         let fitting = |log: &Lineage| [1, 7, 40].map(|revision| log.may_begin_with(revision, 0));
         assert_eq!(fitting(&newborn(40)), [false, false, true]);
-        assert_eq!(fitting(&with_founders), [true, false, false]);
+        assert_eq!(fitting(&with_first_volumes), [true, false, false]);
         assert_eq!(fitting(&Lineage::default()), [true; 3]);
     }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use prost::Message as _;
 use quorate_bolt::{PAGE_BYTES, Planner, Reader, Writer};
 use quorate_member::MemberConfig;
-use quorate_member::offline::{FoundingPlan, plan_restored};
+use quorate_member::offline::{BootstrapPlan, plan_restored};
 use quorate_proto::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, PutRequest, Request,
 };
@@ -34,7 +34,7 @@ pub struct MemberHistory {
     /// The cluster's token, from which the ids are computed.
     pub token: &'static str,
     pub term: u64,
-    /// Entries after the founding.
+    /// Entries after the bootstrap.
     pub entries: u64,
     /// The number of entries at the end of the log that the database does not contain.
     pub behind: u64,
@@ -70,9 +70,9 @@ pub async fn write_member(rt: &Rt, data_dir: &Path, history: MemberHistory) {
         initial_cluster_token: history.token.to_owned(),
         ..MemberConfig::single("m1", data_dir, "http://127.0.0.1:2380", "http://127.0.0.1:2379")
     };
-    let founding = plan_restored(rt, &config).await.unwrap();
+    let bootstrap = plan_restored(rt, &config).await.unwrap();
     fs::create_dir_all(config.snap_dir()).unwrap();
-    let mut entries = founding.batch().entries;
+    let mut entries = bootstrap.batch().entries;
     for number in 1..=history.entries {
         let index = entries.len() as u64 + 1;
         let data = Some(request(number, history).encode_to_vec().into());
@@ -83,9 +83,9 @@ pub async fn write_member(rt: &Rt, data_dir: &Path, history: MemberHistory) {
         let (index, data) = (Some(entries.len() as u64 + 1), Some(request.encode_to_vec().into()));
         entries.push(Entry { r#type: Some(0), term: Some(history.term), index, data });
     }
-    write_log(rt, &config, &founding, &entries, history);
+    write_log(rt, &config, &bootstrap, &entries, history);
     let mut store = Store::create(rt, &config.database_path(), StoreOptions::default()).unwrap();
-    let voters: Vec<u64> = [founding.own.0].into_iter().chain(history.stray_voter).collect();
+    let voters: Vec<u64> = [bootstrap.own.0].into_iter().chain(history.stray_voter).collect();
     for entry in &entries[..entries.len() - history.behind as usize] {
         apply(&mut store, entry, &voters);
     }
@@ -96,13 +96,13 @@ pub async fn write_member(rt: &Rt, data_dir: &Path, history: MemberHistory) {
     fs::write(data_dir.join("member/quorate.lock"), "").unwrap();
 }
 
-fn write_log(rt: &Rt, config: &MemberConfig, founding: &FoundingPlan, entries: &[Entry], history: MemberHistory) {
-    let metadata = walpb::Metadata { node_id: Some(founding.own.0), cluster_id: Some(founding.cluster_id.0) };
+fn write_log(rt: &Rt, config: &MemberConfig, bootstrap: &BootstrapPlan, entries: &[Entry], history: MemberHistory) {
+    let metadata = walpb::Metadata { node_id: Some(bootstrap.own.0), cluster_id: Some(bootstrap.cluster_id.0) };
     let options = WalOptions { segment_bytes: SEGMENT_BYTES, ..WalOptions::default() };
-    let mut wal = Wal::create_with(rt.clone(), &config.wal_path(), metadata, &founding.batch(), options).unwrap();
+    let mut wal = Wal::create_with(rt.clone(), &config.wal_path(), metadata, &bootstrap.batch(), options).unwrap();
     for batch in entries[1..].chunks(7) {
         let commit = batch.last().map(Entry::index);
-        let hard_state = Some(HardState { term: Some(history.term), vote: Some(founding.own.0), commit });
+        let hard_state = Some(HardState { term: Some(history.term), vote: Some(bootstrap.own.0), commit });
         wal.append(&Batch { hard_state, entries: batch.to_vec(), sync: true }).unwrap();
     }
 }

@@ -26,7 +26,7 @@ type advisory struct {
 	requests []Request
 }
 
-// advisories need the users of listFounding. They do not include the flaws of `etcd gateway` and `etcd grpc-proxy`, which
+// advisories need the users of listAuthSetup. They do not include the flaws of `etcd gateway` and `etcd grpc-proxy`, which
 // quorate does not have. The comments name the seeded bugs that bring a flaw back. The group `flaws` checks that the tests then
 // fail.
 func advisories() []advisory {
@@ -68,7 +68,7 @@ func advisories() []advisory {
 func TestAdvisories(t *testing.T) {
 	t.Parallel()
 	pair, tally := startUsers(t), newTally()
-	compareList(t, pair, listFounding(), tally)
+	compareList(t, pair, listAuthSetup(), tally)
 	for _, advisory := range advisories() {
 		t.Run(advisory.id, func(t *testing.T) {
 			t.Log(advisory.flaw)
@@ -170,7 +170,7 @@ func TestSimpleTokensAreRandom(t *testing.T) {
 	d.Flags = []string{cheapPasswords, "--unsafe-no-fsync"}
 	d.Start(t)
 	server := newTarget("quorate", daemon.Dial(t, d.Endpoint))
-	for _, r := range listFounding() {
+	for _, r := range listAuthSetup() {
 		if response := server.Ask(&r); response.Code != codes.OK {
 			t.Fatalf("%s: %s", r.String(), response.String())
 		}
@@ -208,7 +208,7 @@ func TestSimpleTokensAreRandom(t *testing.T) {
 func TestManyLongTokens(t *testing.T) {
 	t.Parallel()
 	pair, tally := startAuth(t), newTally()
-	compareList(t, pair, listFounding(), tally)
+	compareList(t, pair, listAuthSetup(), tally)
 	const calls, bytesEach, limit = 200, 7000, 10 * time.Second
 	began := time.Now()
 	for number, target := range pair {

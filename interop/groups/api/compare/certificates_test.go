@@ -203,7 +203,7 @@ func TestNamesInCertificates(t *testing.T) {
 		return
 	}
 	tally := newTally()
-	compareList(t, pair, listFounding(), tally)
+	compareList(t, pair, listAuthSetup(), tally)
 	requests := asks(get("a", ""), get("b", ""), put("e", "x"), users, seeUser("ann"), remaining(1), leases)
 	requests = append(requests, keepAlive(1), watch(on("a", ""), on("b", ""), on("b", "\x00")))
 	for client := range pair[0].Conns {

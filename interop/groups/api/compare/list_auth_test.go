@@ -31,18 +31,18 @@ func TestChosenAuthRequests(t *testing.T) {
 		lists [][]Request
 	}{
 		{"accounts", startUsers, [][]Request{listAccounts(), listPermissions(), listManyPermissions(), listRoot(), listPasswords()}},
-		{"rights", startUsers, [][]Request{listFounding(), listRights()}},
-		{"watches", startUsers, [][]Request{listFounding(), listWatchRights()}},
-		{"tokens", startUsers, [][]Request{listFounding(), listTokens(), listGateway()}},
+		{"rights", startUsers, [][]Request{listAuthSetup(), listRights()}},
+		{"watches", startUsers, [][]Request{listAuthSetup(), listWatchRights()}},
+		{"tokens", startUsers, [][]Request{listAuthSetup(), listTokens(), listGateway()}},
 		{"expiry", func(t *testing.T) Pair {
 			return single(t, cheapPasswords, fmt.Sprint("--auth-token-ttl=", tokenTTLSecs))
 		},
-			[][]Request{listFounding(), listExpiry()}},
-		{"signed tokens", startAuth, [][]Request{listFounding(), listSignedTokens()}},
+			[][]Request{listAuthSetup(), listExpiry()}},
+		{"signed tokens", startAuth, [][]Request{listAuthSetup(), listSignedTokens()}},
 		{"expiry of signed tokens", func(t *testing.T) Pair {
 			return single(t, cheapPasswords, signedTokens(t, fmt.Sprintf(",ttl=%ds", tokenTTLSecs)))
 		},
-			[][]Request{listFounding(), listExpiry()}},
+			[][]Request{listAuthSetup(), listExpiry()}},
 	}
 	// The last lines need JWTs.
 	if !hasSignedTokens(t) {
@@ -218,8 +218,8 @@ func listPasswords() []Request {
 	return append(list, asksBy("root", newPassword("short", "a"), newPassword("short", longest+"x"))...)
 }
 
-// listFounding creates users with different rights, and logs them in. `ann` may read and write some keys, `eve` none.
-func listFounding() []Request {
+// listAuthSetup creates users with different rights, and logs them in. `ann` may read and write some keys, `eve` none.
+func listAuthSetup() []Request {
 	list := asks(addUser("root", "root"), addRole("root"), grantRole("root", "root"), addUser("ann", "ann"), addUser("eve", "eve"), addSecretless("bob", ""),
 		addRole("some"), addRole("more"), grantRole("ann", "some"), grantRole("ann", "more"), permit("some", readOnly, "b", ""), permit("some", writeOnly, "c", ""),
 		permit("more", readWrite, "d", "f"), permit("more", readWrite, "f", "h"), permit("more", readOnly, "dir/", "dir0"), permit("some", readWrite, "door/", "door0"),

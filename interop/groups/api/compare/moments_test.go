@@ -45,7 +45,7 @@ var moments = []moment{
 	{"succession", led(), changeLeaders, map[string][]string{"a reader": {"ErrGRPCLeaderChanged"}}},
 	{"removal", led("--strict-reconfig-check=false"), removeWhileAsked, map[string][]string{"an operator": {"ErrGRPCStopped"}}},
 	{"transfer", led(), transferInVain, map[string][]string{"an operator": {"errors.ErrTimeoutLeaderTransfer", resetByServer}}},
-	{"foundation", founded, askForVersion, map[string][]string{"an operator": {"ErrGRPCClusterVersionUnavailable"}}},
+	{"foundation", bootstrapped, askForVersion, map[string][]string{"an operator": {"ErrGRPCClusterVersionUnavailable"}}},
 }
 
 // beat is longer than a request that needs a response of a peer, which comes within about a heartbeat.
@@ -284,9 +284,9 @@ func pileUp(s *stage) {
 	s.ask("a writer", momentCalls, write(0))
 }
 
-// founded starts two of three founding members. For the third one, the test accepts connections but never responds. The
-// leader waits for its version before it decides the cluster's version.
-func founded(t *testing.T, name string, kind cluster.Kind) *stage {
+// bootstrapped starts two of three initial members. For the third one, the test accepts connections but never responds.
+// The leader waits for its version before it decides the cluster's version.
+func bootstrapped(t *testing.T, name string, kind cluster.Kind) *stage {
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -69,7 +69,7 @@ func TestGeneratedRights(t *testing.T) {
 func (p phase) petition(t *testing.T, signedTokens bool, seed int64, count int, limit time.Duration) map[verdict]int {
 	pair := p.start(t)
 	g := petitioner{newGenerator(seedOf(seed, "rights "+p.name)), newRights(signedTokens)}
-	g.queue = founding()
+	g.queue = authSetup()
 	for _, target := range pair {
 		target.tokens[forger] = "forgedforgedforg.1"
 	}
@@ -98,8 +98,8 @@ func (p phase) petition(t *testing.T, signedTokens bool, seed int64, count int, 
 	return verdicts
 }
 
-// founding creates users and roles, and switches authentication on.
-func founding() []Request {
+// authSetup creates users and roles, and switches authentication on.
+func authSetup() []Request {
 	list := asks(addUser("root", "root"), addRole("root"), grantRole("root", "root"), addRole("r1"), addRole("r2"), addRole("r3"))
 	for number, user := range []string{"ann", "ben", "eve"} {
 		list = append(list, asks(addUser(user, user), grantRole(user, fmt.Sprint("r", number+1)))...)

@@ -295,7 +295,7 @@ func smallEnough(t *testing.T, m *cluster.Member) {
 	}
 }
 
-// One of three founding members responds to every request with garbage, for example with an endless stream of frames.
+// One of three initial members responds to every request with garbage, for example with an endless stream of frames.
 // The other two are a majority, and must serve.
 func TestMemberThatRespondsWithGarbage(t *testing.T) {
 	rng := drawSeed(t)

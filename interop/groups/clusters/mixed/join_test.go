@@ -15,9 +15,9 @@ const installedLine = "applied snapshot"
 
 // join is a case: a member of one kind joins a cluster of another kind.
 type join struct {
-	name     string
-	founders []cluster.Kind
-	joiner   cluster.Kind
+	name    string
+	initial []cluster.Kind
+	joiner  cluster.Kind
 	// bySnapshot is true if the log no longer has all entries, so that the member needs a snapshot.
 	bySnapshot bool
 	// voter is true if the member does not join as a learner first.
@@ -54,7 +54,7 @@ func TestJoin(t *testing.T) {
 				flags = []string{"--snapshot-count", "100", "--snapshot-catchup-entries", "20"}
 				puts = 400
 			}
-			c := cluster.New(t, flags, join.founders...)
+			c := cluster.New(t, flags, join.initial...)
 			c.Start()
 			step := &steps{t: t, c: c}
 			fewPuts(step, puts)

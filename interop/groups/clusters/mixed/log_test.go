@@ -13,8 +13,8 @@ import (
 	"quorate/interop/harness/cluster"
 )
 
-// foundingTerm is the term of the entries that founding members write without an election.
-const foundingTerm = 1
+// bootstrapTerm is the term of the entries that initial members write without an election.
+const bootstrapTerm = 1
 
 // committedLog reads the log of a stopped member with etcd's own package. It begins at the oldest snapshot record whose
 // segment still exists, and ends at the last entry that the member knew to be committed.
@@ -82,11 +82,11 @@ func equalLogs(t *testing.T, members []*cluster.Member, entriesMin int) {
 }
 
 // describe formats an entry without the zeros that etcd 3.6 writes and 3.7 does not. They can be in any entry, and in
-// the initial configuration changes, which each founding member creates itself. A proposed configuration change has the
+// the initial configuration changes, which each initial member creates itself. A proposed configuration change has the
 // same bytes on all members.
 func describe(entry *raftpb.Entry) string {
 	var change raftpb.ConfChange
-	if entry.GetType() == raftpb.EntryConfChange && entry.GetTerm() == foundingTerm && proto.Unmarshal(entry.Data, &change) == nil {
+	if entry.GetType() == raftpb.EntryConfChange && entry.GetTerm() == bootstrapTerm && proto.Unmarshal(entry.Data, &change) == nil {
 		return fmt.Sprintf("term %d, founding %s of %x, %s", entry.GetTerm(), change.GetType(), change.GetNodeId(), change.Context)
 	}
 	return fmt.Sprintf("term %d, %s, %x", entry.GetTerm(), entry.GetType(), entry.Data)

@@ -170,7 +170,7 @@ pub fn steps(logs: &ClusterLogs, cast: &Cast) -> (Vec<Step>, Vec<String>) {
     let mut gone = BTreeSet::new();
     acts.retain(|act| match act.member {
         Some(member) if gone.contains(&member) => false,
-        Some(_) if act.is_final && 2 * (gone.len() + 1) >= cast.founders => {
+        Some(_) if act.is_final && 2 * (gone.len() + 1) >= cast.initial => {
             left_out.insert("the loss of a majority for good".to_owned());
             false
         }
@@ -194,7 +194,7 @@ fn timeline(logs: &ClusterLogs, cast: &Cast, mut acts: Vec<Act>) -> Vec<Step> {
         // A member needs five election timeouts to learn how regular its leader is.
         let from = act.from() - if steps.is_empty() { 6 * logs.election_timeout } else { SECOND };
         let leader = logs.leader_at(act.from() - SECOND / 2).and_then(|leader| cast.machine(leader));
-        if let Some(leader) = leader.filter(|_| calm_since < from - SECOND && cast.founders > 1) {
+        if let Some(leader) = leader.filter(|_| calm_since < from - SECOND && cast.initial > 1) {
             steps.extend(Act::default().at(from, format!("try move leader to {leader}"), None).steps);
         }
         // A step that is still to come, such as the return of a member, does not disturb a transfer.
@@ -244,7 +244,7 @@ fn of_trouble(logs: &ClusterLogs, cast: &Cast, trouble: &Trouble) -> Option<Act>
             return Some(Act::default());
         }
         Cause::MemberDown if is_played_as_down => return Some(Act::default()),
-        // The founders are not started at the same instant.
+        // The initial members are not started at the same instant.
         _ if is_away && !trouble.matters() && logs.leader_at(from).is_none() && trouble.is_over => {
             return Some(Act::default());
         }

@@ -3,13 +3,13 @@
 use quorate_explain::{Cause, ClusterLogs, Member, Micros, Standing};
 
 /// Further members get no machine.
-const FOUNDERS_MAX: usize = 9;
+const INITIAL_MAX: usize = 9;
 const SPARES_MAX: usize = 4;
 
 /// The machines of a scenario.
 pub struct Cast {
     /// The number of members at the beginning.
-    pub founders: usize,
+    pub initial: usize,
     /// The number of members that are added later.
     pub spares: usize,
     /// The number of each member's machine, by the member's index.
@@ -17,7 +17,7 @@ pub struct Cast {
 }
 
 impl Cast {
-    /// The founders come first, in the order of their names.
+    /// The initial members come first, in the order of their names.
     pub fn of(logs: &ClusterLogs) -> Self {
         let calls_again = |at: usize| {
             logs.troubles.iter().any(|trouble| trouble.cause == Cause::RemovedMember && trouble.members == [at])
@@ -27,14 +27,14 @@ impl Cast {
         };
         let (mut first, mut later): (Vec<_>, Vec<_>) =
             logs.members.iter().enumerate().filter(takes_part).partition(|(_, member)| member.joined.is_none());
-        first.truncate(FOUNDERS_MAX);
+        first.truncate(INITIAL_MAX);
         later.truncate(SPARES_MAX);
-        let founders = first.len().max(logs.voters_and_quorum(logs.begin).0).min(FOUNDERS_MAX);
+        let initial = first.len().max(logs.voters_and_quorum(logs.begin).0).min(INITIAL_MAX);
         let mut numbers = vec![None; logs.members.len()];
-        for ((at, _), number) in first.iter().zip(1..).chain(later.iter().zip(founders + 1..)) {
+        for ((at, _), number) in first.iter().zip(1..).chain(later.iter().zip(initial + 1..)) {
             numbers[*at] = Some(number);
         }
-        Self { founders, spares: later.len(), numbers }
+        Self { initial, spares: later.len(), numbers }
     }
 
     /// The machine of a member, such as `m2`.

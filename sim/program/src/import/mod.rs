@@ -229,7 +229,7 @@ fn write(draft: &Draft<'_>, remarks: &[String]) -> (String, Vec<Option<usize>>) 
     ];
     lines.extend(left_out.iter().map(|what| format!("         Not played: {what}.")));
     let spares = if cast.spares == 0 { String::new() } else { format!(" and {}", count(cast.spares, "spare machine")) };
-    lines.push(format!("cluster: {}{spares}", count(cast.founders, "member")));
+    lines.push(format!("cluster: {}{spares}", count(cast.initial, "member")));
     lines.extend(acts::settings(logs).into_iter().map(|setting| format!("option:  {setting}")));
     let values = if logs.troubles.iter().any(Trouble::is_of_large_packets) { "pods" } else { "padding 100" };
     lines.push(format!("load:    2 register at 20 calls a second {values}"));

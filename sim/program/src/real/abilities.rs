@@ -46,7 +46,7 @@ pub struct Limits {
 /// Compares `scenario` with the abilities of `programs`.
 pub fn limits(scenario: &Scenario, programs: &Programs) -> Limits {
     let mut limits = Limits::default();
-    let machines = 1..=scenario.founders + scenario.spares;
+    let machines = 1..=scenario.members + scenario.spares;
     let used: Vec<_> = machines.clone().map(|machine| programs.of(machine)).collect();
     for machine in programs.named_machines().filter(|machine| !machines.contains(machine)) {
         limits.impossible.push(format!("--real names {}, and there is no such machine", machine_name(machine)));

@@ -102,7 +102,7 @@ impl Members {
     }
 
     /// Starts all members at the same time, and waits for them.
-    pub async fn found(&self) -> Result<(), String> {
+    pub async fn bootstrap(&self) -> Result<(), String> {
         for machine in self.cluster().members() {
             self.launch(machine.machine, &[], false).await?;
         }

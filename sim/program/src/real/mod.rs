@@ -115,7 +115,7 @@ impl Worlds {
 
     /// The programs that play `scenario`, each once. There are none in the simulator.
     fn programs_for(&self, scenario: &Scenario) -> Vec<&program::Program> {
-        let machines = 1..=scenario.founders + scenario.spares;
+        let machines = 1..=scenario.members + scenario.spares;
         let Some(setup) = self.setup_for(scenario) else { return Vec::new() };
         let mut programs: Vec<_> = machines.map(|machine| setup.programs.of(machine)).collect();
         programs.sort_by_key(|program| &program.path);

@@ -138,7 +138,7 @@ async fn play(
     };
 
     if plan.starts {
-        members.found().await.map_err(io::Error::other)?;
+        members.bootstrap().await.map_err(io::Error::other)?;
     }
     let mut host = None;
     if let Some((invitation, guest)) = invitation.zip(guest) {
@@ -158,8 +158,8 @@ async fn play(
         }));
     }
     if plan.has_users {
-        let mut founder = client_of(auditor_number + 4, &recorder);
-        playing.push(tokio::spawn(async move { auth::found(&mut founder).await }));
+        let mut admin = client_of(auditor_number + 4, &recorder);
+        playing.push(tokio::spawn(async move { auth::set_up(&mut admin).await }));
     }
     let outsider = client_of(auditor_number + 2, &Recorder::new(world.trace.clone()));
     let caller = TimelineCaller::new(&stage, rt.clone(), client_of(auditor_number + 1, &recorder), outsider);
@@ -275,8 +275,8 @@ impl<'a> Host<'a> {
         scenario: &Scenario,
         folder: &Path,
     ) -> io::Result<Self> {
-        let founders = &members.machines[..scenario.founders as usize];
-        for machine in founders.iter().filter(|_| scenario.starts) {
+        let initial_members = &members.machines[..scenario.members as usize];
+        for machine in initial_members.iter().filter(|_| scenario.starts) {
             while !machine.observer.serves().await {
                 if guest.now() > SERVES_WITHIN || machine.process().is_none() {
                     return Err(io::Error::other(format!(
@@ -289,7 +289,7 @@ impl<'a> Host<'a> {
             }
         }
         let (taps, log): (Vec<_>, _) =
-            (founders.iter().map(|it| it.ports.tap.advertised).collect(), folder.join("program.txt"));
+            (initial_members.iter().map(|it| it.ports.tap.advertised).collect(), folder.join("program.txt"));
         let process = Guest::start(invitation, &taps, &log)?;
         let guard = Guest::guard(&process)?;
         quorate_runtime::select! {

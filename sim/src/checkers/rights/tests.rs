@@ -12,7 +12,7 @@ use crate::checkers::doctored::*;
 use crate::history::KvRequest;
 use crate::history::access::ROOT;
 use crate::workloads::users::{
-    add_role, add_user, change_password, delete_role, delete_user, founding, grant_permission, grant_role,
+    add_role, add_user, auth_setup, change_password, delete_role, delete_user, grant_permission, grant_role,
     revoke_permission, revoke_role,
 };
 
@@ -35,7 +35,7 @@ fn local_get(key: &'static str) -> KvRequest {
 /// Authentication is on, and `ann` has the role `b`, which may read and write the key `b` alone.
 fn history() -> DoctoredHistory {
     let mut history = DoctoredHistory::default();
-    for change in founding() {
+    for change in auth_setup() {
         history.change(change);
     }
     history.change(add_role("b")).change(grant_permission("b", PermissionType::Readwrite, keys("b", "")));

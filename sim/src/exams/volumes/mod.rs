@@ -13,7 +13,7 @@ mod site;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_member::ids::founding_member_id;
+use quorate_member::ids::initial_member_id;
 use quorate_runtime::disk::OpenMode;
 
 use self::site::{HEALS_SECS, HOSTS, NEARBY, Site};
@@ -230,8 +230,9 @@ async fn strike(site: &mut Site, mishap: Mishap, hosts: [usize; 3], count: usize
             site.start(hosts[0]);
             site.pass(4).await?;
             let (config, original) = (&site.bench.hosts[NEARBY].settings.member, &site.bench.hosts[hosts[0]].machine);
-            let founder = founding_member_id(&config.advertise_peer_urls, &config.initial_cluster_token);
-            site.lineages.set_nearby(original.last_member().filter(|_| count > 1).or(Some(founder)).map(|id| id.0));
+            let initial_member = initial_member_id(&config.advertise_peer_urls, &config.initial_cluster_token);
+            site.lineages
+                .set_nearby(original.last_member().filter(|_| count > 1).or(Some(initial_member)).map(|id| id.0));
             site.mount(NEARBY, Some(clone).filter(|_| count > 1))?;
             site.bench.hosts[NEARBY].settings.member.force_new_cluster = count == 3;
             if site.bench.world.rng("the original is down").percent(50) {

@@ -157,7 +157,7 @@ impl MemberMachine {
         self.limits.settings.database_path()
     }
 
-    /// The token from which a founder on this machine derives its ids, unless a flag gives another one.
+    /// The token from which an initial member on this machine derives its ids, unless a flag gives another one.
     pub(crate) fn cluster_token(&self) -> &str {
         &self.limits.settings.initial_cluster_token
     }

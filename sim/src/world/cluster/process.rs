@@ -225,7 +225,7 @@ async fn refused(cluster: &Arc<Cluster>, machine: &Arc<MemberMachine>, number: u
         StartFailure::Member(_) if machine.is_healing() && !machine.may_refuse() => {
             cluster.ended(machine, number, &how, true).await;
         }
-        // A founder that is late finds data in the archive, and no member that tells it whose they are.
+        // An initial member that is late finds data in the archive, and no member that tells it whose they are.
         StartFailure::Member(StartError::Archive(_)) if !machine.has_run() => {
             cluster.ended(machine, number, &how, true).await
         }

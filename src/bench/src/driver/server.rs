@@ -63,12 +63,12 @@ impl ServerKind {
         let scheme = if setup.security.is_some() { "https" } else { "http" };
         let peer_url = |client| peer_url(client).replacen("http", scheme, 1);
         let (client, peer) = (format!("{scheme}://{client}"), peer_url(client));
-        let founder = |(member, client): (usize, &SocketAddr)| format!("{}={}", member_name(member), peer_url(*client));
-        let founders: Vec<_> = addresses.iter().enumerate().map(founder).collect();
+        let listed = |(member, client): (usize, &SocketAddr)| format!("{}={}", member_name(member), peer_url(*client));
+        let initial: Vec<_> = addresses.iter().enumerate().map(listed).collect();
         command.arg("--data-dir").arg(setup.member_dir(self, member)).args(["--name", &member_name(member)]);
         command.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
         command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
-        command.args(["--initial-cluster", &founders.join(",")]);
+        command.args(["--initial-cluster", &initial.join(",")]);
         command.args((!is_embedded).then_some("--log-level=error"));
         command.arg(format!("--quota-backend-bytes={}", setup.quota_bytes)).args(&setup.flags);
         if let Some(security) = &setup.security {

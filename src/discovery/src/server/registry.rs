@@ -62,10 +62,10 @@ impl RegistryError {
     }
 }
 
-/// A cluster that is being founded.
+/// A cluster that is being bootstrapped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenCluster {
-    /// The number of its founders.
+    /// The number of the initial members.
     pub size: usize,
     /// The index at which the token was made.
     pub index: u64,

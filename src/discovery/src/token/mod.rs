@@ -2,12 +2,12 @@
 //!
 //! | key in that cluster | value |
 //! |---|---|
-//! | `/_etcd/registry/TOKEN/_config/size` | the number of founders. The operator puts it there |
+//! | `/_etcd/registry/TOKEN/_config/size` | the number of initial members. The operator puts it there |
 //! | `/_etcd/registry/TOKEN/members/ID` | `name=url,name=url`. Each member puts its own |
 //!
-//! The first `size` members that register become the founders. A member reads the list, registers, and then reads the
-//! list again after each change, until all founders are in it. If the other cluster cannot be reached, the member tries
-//! again and again.
+//! The first `size` members that register become the initial members. A member reads the list, registers, and then
+//! reads the list again after each change, until all initial members are in it. If the other cluster cannot be reached,
+//! the member tries again and again.
 //!
 //! Source: etcd `server/etcdserver/api/v3discovery/discovery.go`.
 
@@ -22,8 +22,8 @@ use quorate_tls::TlsSettings;
 use quorate_types::GoDuration;
 
 use crate::backoff::Backoff;
-use crate::founders::{founders, has_place};
-use crate::{Founder, Founders, JoinError};
+use crate::members::{has_place, initial_cluster};
+use crate::{InitialCluster, InitialMember, JoinError};
 use service::{ServiceClient, ServiceError};
 
 /// The settings for reaching the cluster that serves discovery.
@@ -31,7 +31,7 @@ use service::{ServiceClient, ServiceError};
 pub struct TokenSettings {
     /// The servers of the other cluster.
     pub endpoints: Vec<String>,
-    /// The token of the cluster that is founded.
+    /// The token of the cluster that is bootstrapped.
     pub token: String,
     /// The user; `None` for an anonymous client.
     pub login: Option<Login>,
@@ -70,20 +70,20 @@ const REGISTRIES: &str = "/_etcd/registry";
 /// The pause after a watch that ended without reporting a change.
 const WATCH_PAUSE: Duration = Duration::from_secs(1);
 
-/// Registers `founder`, waits until all founders have come, and returns them.
+/// Registers `member`, waits until all initial members have come, and returns them.
 ///
 /// # Errors
-/// The member cannot become a founder. A service that cannot be reached is no error: the member waits for it.
-pub async fn join(rt: &Rt, settings: &TokenSettings, founder: &Founder) -> Result<Founders, JoinError> {
-    let own_key = join_path(&[REGISTRIES, &settings.token, "members", &founder.id.to_string()]);
+/// The member cannot become an initial member. A service that cannot be reached is no error: the member waits for it.
+pub async fn join(rt: &Rt, settings: &TokenSettings, member: &InitialMember) -> Result<InitialCluster, JoinError> {
+    let own_key = join_path(&[REGISTRIES, &settings.token, "members", &member.id.to_string()]);
     let mut joining = TokenDiscovery::new(rt, settings, Some(own_key.clone()))?;
     let (token, endpoints) = (settings.token.clone(), settings.endpoints.join(","));
-    let joined = joining.join(&own_key, &founder.registration()).await;
+    let joined = joining.join(&own_key, &member.registration()).await;
     match &joined {
-        Ok(founders) => tracing::info!(
+        Ok(cluster) => tracing::info!(
             discovery_token = token,
             discovery_endpoints = endpoints,
-            cluster = ?founders,
+            cluster = ?cluster,
             "discovery joined cluster successfully"
         ),
         Err(error) => tracing::error!(
@@ -96,12 +96,12 @@ pub async fn join(rt: &Rt, settings: &TokenSettings, founder: &Founder) -> Resul
     joined
 }
 
-/// Waits until all founders have registered, and returns them. A proxy calls this, because it is not a founder itself.
+/// Waits until all initial members have registered, and returns them. A proxy calls this, because it is no member.
 ///
 /// # Errors
 /// Returns the errors of [`join`], except that a full cluster is no error.
-pub async fn all_founders(rt: &Rt, settings: &TokenSettings) -> Result<Founders, JoinError> {
-    TokenDiscovery::new(rt, settings, None)?.all_founders().await
+pub async fn all_members(rt: &Rt, settings: &TokenSettings) -> Result<InitialCluster, JoinError> {
+    TokenDiscovery::new(rt, settings, None)?.all_members().await
 }
 
 /// Go's `path.Join`, with which etcd makes the keys. A token may contain any number of slashes.
@@ -151,13 +151,13 @@ impl TokenDiscovery {
         })
     }
 
-    async fn join(&mut self, own_key: &str, registration: &str) -> Result<Founders, JoinError> {
+    async fn join(&mut self, own_key: &str, registration: &str) -> Result<InitialCluster, JoinError> {
         self.registry().await?;
         self.register(own_key, registration).await?;
-        self.all_founders().await
+        self.all_members().await
     }
 
-    async fn all_founders(&mut self) -> Result<Founders, JoinError> {
+    async fn all_members(&mut self) -> Result<InitialCluster, JoinError> {
         loop {
             let TokenMembers { size, mut members, revision } = self.registry().await?;
             let found_peers = members.len();
@@ -165,7 +165,7 @@ impl TokenDiscovery {
                 tracing::info!(cluster_size = size, found_peers, "found all needed peers from discovery service");
                 members.truncate(size);
                 let registrations: Vec<String> = members.into_iter().map(|(_, registration)| registration).collect();
-                return founders(&registrations, size);
+                return initial_cluster(&registrations, size);
             }
             tracing::info!(cluster_size = size, found_peers, "waiting for peers from discovery service");
             if let Err(error) = self.service.wait_for_change(&self.members_key, revision + 1).await {

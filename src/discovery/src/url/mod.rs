@@ -4,12 +4,12 @@
 //!
 //! | path below the URL | value |
 //! |---|---|
-//! | `_config/size` | the number of founders |
+//! | `_config/size` | the number of initial members |
 //! | `ID` | `name=url,name=url`. Each member creates its own |
 //!
-//! The first `size` members that register become the founders. A member reads the directory, registers, and then reads
-//! the directory again after each change, until all founders are in it. If the service cannot be reached, the member
-//! tries again and again.
+//! The first `size` members that register become the initial members. A member reads the directory, registers, and then
+//! reads the directory again after each change, until all initial members are in it. If the service cannot be reached,
+//! the member tries again and again.
 //!
 //! Source: etcd 3.4 `etcdserver/api/v2discovery/discovery.go`.
 
@@ -23,8 +23,8 @@ use quorate_runtime::Rt;
 use quorate_types::GoDuration;
 
 use crate::backoff::Backoff;
-use crate::founders::{founders, has_place};
-use crate::{Founder, Founders, JoinError};
+use crate::members::{has_place, initial_cluster};
+use crate::{InitialCluster, InitialMember, JoinError};
 use keys::{KEY_EXISTS, KEY_NOT_FOUND, KeysError, Node, TokenDirectory};
 use requests::HttpClient;
 
@@ -34,26 +34,26 @@ const CONFIG: &str = "_config";
 /// The pause after a wait that ended without a new member.
 const WAIT_PAUSE: Duration = Duration::from_secs(1);
 
-/// Registers `founder` at `url`, waits until all founders have come, and returns them. `proxy` is the HTTP proxy for
-/// all requests; it may be empty.
+/// Registers `member` at `url`, waits until all initial members have come, and returns them. `proxy` is the HTTP proxy
+/// for all requests; it may be empty.
 ///
 /// # Errors
-/// The member cannot become a founder. A service that cannot be reached is no error: the member waits for it.
-pub async fn join(rt: &Rt, url: &str, proxy: &str, founder: &Founder) -> Result<Founders, JoinError> {
-    let own = founder.id.to_string();
+/// The member cannot become an initial member. A service that cannot be reached is no error: the member waits for it.
+pub async fn join(rt: &Rt, url: &str, proxy: &str, member: &InitialMember) -> Result<InitialCluster, JoinError> {
+    let own = member.id.to_string();
     let mut joining = UrlDiscovery::new(rt, url, proxy, Some(own.clone()))?;
     let before = joining.registry("cluster status check").await?;
-    joining.register(&own, &founder.registration(), before.has(&own)).await?;
-    joining.all_founders().await
+    joining.register(&own, &member.registration(), before.has(&own)).await?;
+    joining.all_members().await
 }
 
-/// Waits until all founders have registered at `url`, and returns them. A proxy calls this, because it is not a founder
-/// itself.
+/// Waits until all initial members have registered at `url`, and returns them. A proxy calls this, because it is no
+/// member.
 ///
 /// # Errors
 /// Returns the errors of [`join`], except that a full cluster is no error.
-pub async fn all_founders(rt: &Rt, url: &str, proxy: &str) -> Result<Founders, JoinError> {
-    UrlDiscovery::new(rt, url, proxy, None)?.all_founders().await
+pub async fn all_members(rt: &Rt, url: &str, proxy: &str) -> Result<InitialCluster, JoinError> {
+    UrlDiscovery::new(rt, url, proxy, None)?.all_members().await
 }
 
 struct UrlDiscovery {
@@ -90,7 +90,7 @@ impl UrlDiscovery {
         Ok(Self { rt: rt.clone(), directory, own, backoff: Backoff::default(), seen: BTreeSet::new() })
     }
 
-    async fn all_founders(&mut self) -> Result<Founders, JoinError> {
+    async fn all_members(&mut self) -> Result<InitialCluster, JoinError> {
         let mut found_before = 0;
         loop {
             let DirectoryMembers { size, mut members, index } = self.registry("waiting for other nodes").await?;
@@ -101,7 +101,7 @@ impl UrlDiscovery {
                 tracing::info!(discovery_url, found_peers = found, "found all needed peers from discovery server");
                 members.truncate(size);
                 let registrations: Vec<String> = members.into_iter().map(|(_, registration)| registration).collect();
-                return founders(&registrations, size);
+                return initial_cluster(&registrations, size);
             }
             if found == found_before {
                 self.rt.sleep(WAIT_PAUSE).await;

@@ -49,7 +49,7 @@ fn ends_it(kind: Kind) -> bool {
     matches!(kind, Kind::Healing(Step::Repaired | Step::LogShed | Step::Joined) | Kind::Started(_))
 }
 
-/// `lines` are those of one repair. There is no trouble if a new member has only founded or joined its cluster.
+/// `lines` are those of one repair. There is no trouble if a new member has only bootstrapped or joined its cluster.
 fn judge(logs: &ClusterLogs, name: &str, lines: &[Line<'_>]) -> Option<Trouble> {
     let line = |step| lines.iter().find(|(_, event)| event.fact.kind == Kind::Healing(step));
     let (&(first, begin), &(last, end)) = (lines.first()?, lines.last()?);

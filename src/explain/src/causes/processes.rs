@@ -249,7 +249,7 @@ fn of_down(logs: &ClusterLogs, at: usize, down: &Down) -> Option<Trouble> {
             grave(Cause::WipedMember, what).doubting(NO_DATA)
         }
         Exit::Failed(Ending::LogTooShort) => {
-            // A new log has one entry for each founder.
+            // A new log has one entry for each initial member.
             let is_empty = start.is_some_and(|(_, event)| event.fact.kind == Kind::Started(Start::Empty));
             if is_empty || logs.event(down.proof).fact.value <= 9 {
                 let what = format!(

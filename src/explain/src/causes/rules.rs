@@ -19,7 +19,7 @@ pub fn check(logs: &ClusterLogs) -> Vec<Trouble> {
     let members = (0..logs.members.len())
         .filter(|&member| logs.members[member].standing == Standing::Member && logs.members[member].id != 0);
     let mut troubles: Vec<Trouble> = members.flat_map(|member| forgotten(logs, member, &counted)).collect();
-    // After a restore, or when a cluster is founded anew, all members count their terms from the beginning.
+    // After a restore, or when a cluster is bootstrapped anew, all members count their terms from the beginning.
     let mut beginnings: Vec<Micros> = troubles
         .iter()
         .filter(|trouble| trouble.cause == Cause::ForcedNewCluster)

@@ -220,8 +220,8 @@ impl Found<'_> {
             switch("pre-vote"),
             switch("fast-failover"),
         ];
-        let founders = founders(get("initial-cluster").unwrap_or_default());
-        Some(Fact::new(Kind::Boot).notes(notes.into_iter().flatten()).notes(founders))
+        let initial = initial(get("initial-cluster").unwrap_or_default());
+        Some(Fact::new(Kind::Boot).notes(notes.into_iter().flatten()).notes(initial))
     }
 
     pub fn setting(&self, name: &'static str) -> Option<Fact> {
@@ -234,8 +234,8 @@ fn term(text: &str) -> Option<u64> {
     text.split(|letter: char| !letter.is_ascii_alphanumeric()).next()?.parse().ok()
 }
 
-pub fn founders(list: &str) -> impl Iterator<Item = Note> {
-    list.split(',').filter_map(|pair| pair.split_once('=')).filter_map(|(a, b)| Some(Note::Founder(word(a)?, word(b)?)))
+pub fn initial(list: &str) -> impl Iterator<Item = Note> {
+    list.split(',').filter_map(|pair| pair.split_once('=')).filter_map(|(a, b)| Some(Note::Initial(word(a)?, word(b)?)))
 }
 
 pub fn about(notes: impl IntoIterator<Item = Note>) -> Option<Fact> {

@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use aho_corasick::{AhoCorasick, AhoCorasickKind, MatchKind};
 
 use super::fields::{Fields, unescaped};
-use super::found::{Found, PEER_FIELDS, about, ended, founders, id, just, number, past, word};
+use super::found::{Found, PEER_FIELDS, about, ended, id, initial, just, number, past, word};
 use super::line::{Line, Writer};
 use super::stamp::duration;
 use crate::event::{Act, Delay, Ending, Fact, Kind, Note, Role, SECOND, Start, Step};
@@ -243,7 +243,7 @@ const COMMON: &[(&[&str], Meaning)] = &[
     (&["heartbeat = "], |m| m.setting("heartbeat-interval")),
     (&["election = "], |m| m.setting("election-timeout")),
     (&["snapshot count = "], |m| m.setting("snapshot-count")),
-    (&["initial cluster = "], |m| about(founders(m.after))),
+    (&["initial cluster = "], |m| about(initial(m.after))),
     (&["failed to read "], |m| m.failed(Kind::Unreachable, true).filter(|fact| fact.peer != 0 && m.after.contains(" on "))),
     (&["failed to dial ", "failed to write ", "failed to heartbeat "],
         |m| m.failed(Kind::Unreachable, false).filter(|fact| fact.peer != 0 && m.after.contains(" on "))),

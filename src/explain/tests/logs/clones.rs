@@ -14,7 +14,7 @@ fn with_stale_start(more: Vec<Line>) -> ClusterLogs {
         (2, 60.5, "tocommit(700) is out of range [lastIndex(640)]"),
     ]);
     let stale = log(&start, &text) + "panic: tocommit(700) is out of range [lastIndex(640)]\n";
-    explain(&[files(&[founding(), more].concat(), &text), vec![stale]].concat())
+    explain(&[files(&[bootstrap(), more].concat(), &text), vec![stale]].concat())
 }
 
 #[test]

@@ -50,7 +50,7 @@ fn slowness_outweighs_the_warnings_that_cannot_have_caused_it() {
     assert_eq!(blamed(&logs_with([slowness(0), syncs, skew()].concat())), "slow-disk ash");
     let round_trips = every(100.0, 20.0, 6, |at| (0, at, format!("prober found high round-trip time {} 0.8s", IDS[1])));
     let form = |line: &Line| json(line).replace(" 0.8s\"", "\",\"rtt\":\"0.8s\"");
-    assert_eq!(blamed(&explain(&files(&[founding(), slowness(0), round_trips].concat(), &form))), "slow-network");
+    assert_eq!(blamed(&explain(&files(&[bootstrap(), slowness(0), round_trips].concat(), &form))), "slow-network");
 }
 
 #[test]
@@ -84,7 +84,7 @@ fn an_error_that_the_process_outlives_is_not_its_end() {
     let error = lines(&[(1, 60.0, "failed to find database snapshot file")]);
     assert_says(&logs_with([error.clone(), alive(90.0)].concat()), &["no fault was found"], &["birch is down"]);
     let fatal = |line: &Line| if line.1 == 60.0 { text(line).replace(" I | ", " C | ") } else { text(line) };
-    let texts = files(&[founding(), error.clone(), alive(90.0)].concat(), &fatal);
+    let texts = files(&[bootstrap(), error.clone(), alive(90.0)].concat(), &fatal);
     assert_eq!(blamed(&explain(&texts)), "corrupt-data birch");
     // This line is the first of the next process.
     let restart = lines(&[(1, 90.5, "etcd Version: 3.4.1")]);
@@ -131,14 +131,14 @@ fn a_large_read_is_blamed_only_if_its_size_explains_the_wait() {
 fn a_missing_file_is_no_wrong_configuration_once_the_member_has_served() {
     let error = "save snapshot error: open /d/member/snap/1.snap: no such file or directory";
     let form = |line: &Line| if line.2 == error { text(line).replace(" I | ", " C | ") } else { text(line) };
-    let logs = explain(&files(&[founding(), alive(50.0), vec![(0, 60.0, error.to_owned())]].concat(), &form));
+    let logs = explain(&files(&[bootstrap(), alive(50.0), vec![(0, 60.0, error.to_owned())]].concat(), &form));
     assert_says(&logs, &["Cause unknown", "ash exited with an error", "1.snap"], &["refused to start"]);
 }
 
 #[test]
 fn an_entry_that_cannot_be_decoded_proves_no_corruption() {
     let stop = lines(&[(0, 60.0, "received terminated signal, shutting down..."), (0, 61.0, "etcd Version: 3.7.1")]);
-    let mut texts = files(&[founding(), stop].concat(), &text);
+    let mut texts = files(&[bootstrap(), stop].concat(), &text);
     texts[0] += "panic: unmarshal should never fail (proto: cannot parse invalid wire-format data)\n";
     assert_says(&explain(&texts), &["could not decode", "another version"], &["data corruption"]);
 }
@@ -252,13 +252,17 @@ fn a_forced_member_leads_alone_when_the_others_exit_as_removed() {
         (0, 61.0, "$a became leader at term 3"),
         (0, 61.0, "raft.node: $a elected leader $a at term 3"),
     ]);
-    assert_says(&explain(&files(&[founding(), forced].concat(), &text)), &["is up", "a forced new cluster"], &["DOWN"]);
+    assert_says(
+        &explain(&files(&[bootstrap(), forced].concat(), &text)),
+        &["is up", "a forced new cluster"],
+        &["DOWN"],
+    );
 }
 
 #[test]
 fn a_removal_that_most_members_believe_and_none_has_logged_is_not_blamed() {
     let exits = [0, 1, 2].map(|member| (member, 60.0, "the member has been permanently removed from the cluster"));
-    let logs = explain(&files(&[founding(), lines(&exits)].concat(), &text));
+    let logs = explain(&files(&[bootstrap(), lines(&exits)].concat(), &text));
     assert_says(&logs, &["Cause unknown", "HTTP_PROXY"], &["Keep it stopped"]);
 }
 
@@ -293,7 +297,7 @@ fn a_member_that_looks_in_another_directory_has_lost_no_data() {
 }
 
 #[test]
-fn a_member_that_founds_another_cluster_does_not_lead_this_one() {
+fn a_member_that_bootstraps_another_cluster_does_not_lead_this_one() {
     let start = [
         (2, 62.2, "starting member $c in cluster 1234567812345678"),
         (2, 62.3, "$c became follower at term 1"),
@@ -308,14 +312,14 @@ fn a_restart_explains_the_warnings_just_after_it() {
         let start = restarted(&[(2, 62.2, "restarting member $c in cluster 77aa77aa77aa77aa")]);
         let warnings = every(63.0, step, 30, |at| (0, at, "cannot sign".to_owned()));
         let form = |line: &Line| text(line).replace(" I | etcdserver: cannot", " W | etcdserver: cannot");
-        explain(&files(&[founding(), start, warnings, alive(71.0)].concat(), &form))
+        explain(&files(&[bootstrap(), start, warnings, alive(71.0)].concat(), &form))
     };
     assert_says(&with(0.1), &["no fault was found"], &[]);
 }
 
 #[test]
 fn a_stack_dump_shows_the_signal_that_ended_a_member() {
-    let mut texts = files(&[founding(), alive(50.0)].concat(), &text);
+    let mut texts = files(&[bootstrap(), alive(50.0)].concat(), &text);
     texts[2] += "SIGQUIT: quit\nPC=0x4723a1 m=0 sigcode=0\n";
     assert_says(&explain(&texts), &["cedar was killed", "SIGQUIT"], &["without a log line"]);
 }
@@ -354,7 +358,7 @@ fn refused_connections_are_no_partition() {
 fn a_panic_after_a_defragmentation_without_room_is_a_full_disk() {
     let with = |error: &str| {
         let failed = vec![(2, 55.0, format!("failed to defragment the storage backend (write db.tmp.1: {error})"))];
-        let mut texts = files(&[founding(), alive(50.0), failed].concat(), &text);
+        let mut texts = files(&[bootstrap(), alive(50.0), failed].concat(), &text);
         texts[2] += "panic: runtime error: invalid memory address or nil pointer dereference\n";
         explain(&texts)
     };
@@ -370,7 +374,7 @@ fn a_panic_after_a_defragmentation_without_room_is_a_full_disk() {
 fn a_server_that_closes_before_a_fatal_line_has_got_no_signal() {
     let start =
         restarted(&[(2, 62.2, "restarting member $c in cluster 77aa77aa77aa77aa"), (2, 62.3, "closing etcd server")]);
-    let lines = [founding(), start, vec![(2, 62.4, "no key for the metrics".to_owned())], alive(61.0)].concat();
+    let lines = [bootstrap(), start, vec![(2, 62.4, "no key for the metrics".to_owned())], alive(61.0)].concat();
     let form = |line: &Line| text(line).replace(" I | etcdserver: no key", " C | etcdserver: no key");
     assert_says(&explain(&files(&lines, &form)), &["cedar exited with an error", "no key for the metrics"], &[]);
 }

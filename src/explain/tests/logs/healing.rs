@@ -10,7 +10,7 @@ pub fn logs_with(more: Vec<Line>) -> ClusterLogs {
         Some((message, fields)) => json(&(line.0, line.1, message.to_owned())).replace('}', &format!(",{fields}}}")),
         None => json(line),
     };
-    explain(&files(&[founding(), more].concat(), &form))
+    explain(&files(&[bootstrap(), more].concat(), &form))
 }
 
 fn boot(second: f64) -> Vec<Line> {
@@ -70,7 +70,7 @@ fn a_replacement_is_named_with_the_new_id() {
 }
 
 #[test]
-fn waiting_for_the_founders_is_no_trouble_once_they_came() {
+fn waiting_for_the_initial_members_is_no_trouble_once_they_came() {
     let waits = lines(&[(2, 0.15, "waiting for a majority of the cluster, or for all founders")]);
     assert_eq!(blamed(&logs_with(waits)), "");
 }

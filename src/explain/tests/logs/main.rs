@@ -45,7 +45,7 @@ fn election(second: f64, term: u64, winner: usize, voter: usize) -> Vec<Line> {
 }
 
 /// Three members start, and ash leads.
-fn founding() -> Vec<Line> {
+fn bootstrap() -> Vec<Line> {
     let start = |at: usize| {
         [
             (at, 0.0, "etcd Version: 3.4.1".to_owned()),
@@ -66,7 +66,7 @@ fn slow_disk() -> Vec<Line> {
         (0, 62.0, "sync duration of 3.25s, expected less than 1s"),
         (2, 90.0, "the clock difference against peer $b is too high [1.2s > 1s]"),
     ]);
-    [founding(), trouble, election(60.0, 3, 1, 2)].concat()
+    [bootstrap(), trouble, election(60.0, 3, 1, 2)].concat()
 }
 
 fn clock(second: f64) -> String {
@@ -257,10 +257,10 @@ fn a_warning_that_caused_nothing_is_not_blamed() {
         (0, 3720.0, "etcd Version: 3.4.1"),
     ]);
     assert_eq!(
-        blamed(&explain(&files(&[founding(), crash, election(3701.0, 3, 1, 2)].concat(), &text))),
+        blamed(&explain(&files(&[bootstrap(), crash, election(3701.0, 3, 1, 2)].concat(), &text))),
         "member-crashed ash"
     );
-    assert_eq!(blamed(&explain(&files(&founding(), &text))), "");
+    assert_eq!(blamed(&explain(&files(&bootstrap(), &text))), "");
 }
 
 #[test]
@@ -271,7 +271,7 @@ fn one_log_tells_a_stopped_leader_from_a_killed_one() {
             (2, closed, "lost the TCP streaming connection with peer $a (stream Message reader)"),
             (2, 65.0, "peer $a became active"),
         ]);
-        blamed(&explain(&files(&[founding(), lost, election(60.0, 3, 1, 2)].concat(), &text)[2..]))
+        blamed(&explain(&files(&[bootstrap(), lost, election(60.0, 3, 1, 2)].concat(), &text)[2..]))
     };
     assert_eq!(seen_by_cedar(60.5), "");
     assert_eq!(seen_by_cedar(59.0), format!("member-unreachable {}", IDS[0]));
@@ -391,7 +391,7 @@ fn what_is_no_log_gets_a_clear_sentence() {
 
 #[test]
 fn of_two_clusters_one_is_explained_and_the_other_is_named() {
-    let other = files(&founding(), &|line| text(line).replace("a1", "d4").replace("b2", "e5").replace("77aa", "88bb"));
+    let other = files(&bootstrap(), &|line| text(line).replace("a1", "d4").replace("b2", "e5").replace("77aa", "88bb"));
     let heap = [files(&slow_disk(), &text), other[..2].to_vec()].concat();
     let logs = explain(&heap);
     assert_slow_disk(&logs, "two clusters");

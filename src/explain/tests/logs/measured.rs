@@ -76,7 +76,7 @@ fn a_stall_without_evidence_is_unexplained() {
 /// just after another line. Its log is rotated at second 100.
 fn stepped_logs(before: f64, after: f64) -> Vec<String> {
     let step = (0, 50.05, format!(r#"the clock of this machine was stepped|"by":"{}s""#, after - before));
-    let mut all = [founding(), alive(45.0), alive(50.0), vec![step], pause(113.5), alive(130.0)].concat();
+    let mut all = [bootstrap(), alive(45.0), alive(50.0), vec![step], pause(113.5), alive(130.0)].concat();
     all.sort_by(|one, other| one.1.total_cmp(&other.1));
     let mut files = vec![String::new(); 4];
     for (member, second, text) in all {

@@ -3,7 +3,7 @@
 use super::*;
 
 pub fn logs_with(more: Vec<Line>) -> ClusterLogs {
-    explain(&files(&[founding(), more].concat(), &text))
+    explain(&files(&[bootstrap(), more].concat(), &text))
 }
 
 #[track_caller]
@@ -38,7 +38,7 @@ fn week() -> Vec<String> {
     let killed =
         [0, 1].map(|at| (at, 9000.0, "etcd.service: Main process exited, code=killed, status=9/KILL".to_owned()));
     let form = |line: &Line| if line.1 > 8000.0 { text(line).replace("05-06", "05-12") } else { text(line) };
-    files(&[founding(), quota, killed.to_vec(), alone(2, 9001.0)].concat(), &form)
+    files(&[bootstrap(), quota, killed.to_vec(), alone(2, 9001.0)].concat(), &form)
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn a_member_that_is_stopped_after_each_start_is_an_incident() {
 #[test]
 fn starts_that_die_of_a_flag_get_no_forced_cluster() {
     let stops = [0, 1].map(|at| (at, 60.0, "received terminated signal, shutting down...".to_owned()));
-    let mut texts = files(&[founding(), stops.to_vec(), alone(2, 61.0)].concat(), &text);
+    let mut texts = files(&[bootstrap(), stops.to_vec(), alone(2, 61.0)].concat(), &text);
     texts[..2]
         .iter_mut()
         .for_each(|log| *log += &"flag provided but not defined: -enable-v2\nUsage:\n\n  etcd [flags]\n".repeat(3));
@@ -134,7 +134,7 @@ fn a_start_that_dies_of_a_value_names_the_flag() {
         "flag needs an argument: -size",
     ] {
         let stop = lines(&[(0, 60.0, "received terminated signal, shutting down...")]);
-        let mut texts = files(&[founding(), stop].concat(), &text);
+        let mut texts = files(&[bootstrap(), stop].concat(), &text);
         texts[0] += &format!("{error}\nUsage:\n");
         assert_says(&explain(&texts), &["--size has no valid value", error], &[]);
     }
@@ -143,7 +143,7 @@ fn a_start_that_dies_of_a_value_names_the_flag() {
 #[test]
 fn an_exit_shows_its_last_lines_and_no_guess() {
     let mut texts =
-        files(&[founding(), start(2, 60.0, 2), lines(&[(2, 61.0, "polishing the widget")])].concat(), &text);
+        files(&[bootstrap(), start(2, 60.0, 2), lines(&[(2, 61.0, "polishing the widget")])].concat(), &text);
     let before = texts[2].clone();
     let stack = "panic: runtime error: index out of range [3]\n\ngoroutine 1 [running]:\ngo.etcd.io/etcd/server/v3/lease.(*lessor).Grant(0x0)\n";
     texts[2] += stack;
@@ -162,7 +162,7 @@ fn the_kernel_tells_of_a_member_and_is_none() {
         "May  6 12:05:00 birch kernel: etcd invoked oom-killer: gfp_mask=0xcc0",
     ] {
         assert_eq!(explain(&[line]).cause().unwrap().cause, Cause::OutOfMemory, "{line}");
-        let logs = explain(&[files(&founding(), &text), vec![line.to_owned()]].concat());
+        let logs = explain(&[files(&bootstrap(), &text), vec![line.to_owned()]].concat());
         assert_eq!(logs.voters_and_quorum(logs.end), (3, 2));
         assert_eq!(
             blamed(&logs),
@@ -199,7 +199,7 @@ fn large_reads_are_blamed_with_their_heaviest_prefix() {
 fn a_flood_of_unknown_warnings_is_shown_and_left_open() {
     let flood = (0..40).map(|at| (1, 60.0 + f64::from(at), format!("widget {at} is crooked")));
     let form = |line: &Line| if line.2.contains("widget") { text(line).replace(" I | ", " W | ") } else { text(line) };
-    let logs = explain(&files(&[founding(), flood.collect()].concat(), &form));
+    let logs = explain(&files(&[bootstrap(), flood.collect()].concat(), &form));
     assert_says(&logs, &["a warning that may name it", "40x birch: etcdserver: widget"], &["no fault was found"]);
     let one = r#"{"level":"warn","ts":1714996800,"caller":"etcdserver/a.go:1","msg":"the widget is crooked"}"#;
     assert_says(&explain(&[format!("a\nb\n{one}\n")]), &["a warning that may name it", "widget"], &[]);
@@ -425,9 +425,9 @@ fn short_excerpts_get_their_kind() {
 #[test]
 fn days_without_power_do_not_make_an_old_cause_recent() {
     let quota = lines(&[(0, 20.0, "alarm NOSPACE raised by peer $a"), (0, 30.0, "alarm disarmed")]);
-    let anew = founding().into_iter().map(|(member, second, text)| (member, second + 9000.0, text)).collect();
+    let anew = bootstrap().into_iter().map(|(member, second, text)| (member, second + 9000.0, text)).collect();
     let form = |line: &Line| if line.1 > 8000.0 { text(line).replace("05-06", "05-12") } else { text(line) };
-    let logs = explain(&files(&[founding(), quota, anew].concat(), &form));
+    let logs = explain(&files(&[bootstrap(), quota, anew].concat(), &form));
     assert_says(&logs, &["Likely cause: a missing WAL", "Earlier: an exceeded space quota"], &[]);
 }
 
@@ -488,7 +488,7 @@ fn an_error_just_before_an_error_status_is_the_cause() {
 fn a_timeout_during_an_outage_is_not_called_harmless() {
     let timed_out = |second: f64| {
         let timeout = lines(&[(2, second, "timed out waiting for read index response")]);
-        explain(&files(&[founding(), alone(2, 300.0), timeout].concat(), &text)[2..])
+        explain(&files(&[bootstrap(), alone(2, 300.0), timeout].concat(), &text)[2..])
     };
     assert_says(&timed_out(304.0), &["Cause unknown"], &["Not the cause"]);
     assert_says(&timed_out(100.0), &["Not judged, 12:01:40: cedar logged 1 timeout"], &["Not the cause"]);

@@ -30,9 +30,9 @@ pub struct Examined {
 ///
 /// # Errors
 /// The files are damaged or do not belong together, or the member was removed.
-pub fn examine(rt: &Rt, config: &MemberConfig, founders: &[u64]) -> Result<Examined, StartError> {
+pub fn examine(rt: &Rt, config: &MemberConfig, first_volumes: &[u64]) -> Result<Examined, StartError> {
     match data_dir::claim(rt, config)? {
-        (DirContent::Member, lock) => Examined::of(rt, config, founders, lock),
+        (DirContent::Member, lock) => Examined::of(rt, config, first_volumes, lock),
         (DirContent::Nothing, _) => {
             Err(StartError::mismatch(&config.wal_path(), "the log was there a moment ago, and is gone"))
         }
@@ -43,7 +43,7 @@ impl Examined {
     pub(super) fn of(
         rt: &Rt,
         config: &MemberConfig,
-        founders: &[u64],
+        first_volumes: &[u64],
         lock: Box<dyn FileLock>,
     ) -> Result<Self, StartError> {
         let found = StoppedMember::open(rt, config)?;
@@ -61,7 +61,7 @@ impl Examined {
                     --skip-hash-check`";
             return Err(StartError::Mismatch { path, what: what.to_owned() });
         }
-        let lineage = recover_lineage(rt, config, &found, founders)?;
+        let lineage = recover_lineage(rt, config, &found, first_volumes)?;
         let committed = found.store.durable_index().0 + 1..=found.hard_state.commit();
         let unapplied = found.entries.iter().filter(|entry| committed.contains(&entry.index()));
         unapplied.filter_map(conf_change).for_each(|change| _ = membership.apply(&change, config.max_learners));

@@ -114,7 +114,7 @@ async fn find_own(
     if listed.len() != cluster.members.len() {
         return Err("member count is unequal".to_owned());
     }
-    listed.sort_by_key(|(_, urls)| ids::founding_member_id(urls, &config.initial_cluster_token));
+    listed.sort_by_key(|(_, urls)| ids::initial_member_id(urls, &config.initial_cluster_token));
     let mut own = None;
     for member in &cluster.members {
         let (mut found, mut last_error) = (None, String::new());

@@ -1,14 +1,14 @@
-//! Opens a member's data directory: the member founds a cluster, joins one, or restarts after a stop or a crash.
+//! Opens a member's data directory: the member bootstraps a cluster, joins one, or restarts after a stop or a crash.
 //!
 //! The start of a member calls [`open`] with a [`Plan`]. `quorate_steward` has decided by then that the member may run.
 //!
-//! *Plans.* The plans for a bootstrap ([`founding`]) and for a member that was added ([`joining`]) ask the other members before
-//! anything is created. So a start that is refused, because of a wrong flag or because the member has been running before,
-//! leaves nothing behind.
+//! *Plans.* The plans for a bootstrap ([`new_cluster`]) and for a member that was added ([`joining`]) ask the other members
+//! before anything is created. So a start that is refused, because of a wrong flag or because the member has been running
+//! before, leaves nothing behind.
 //!
-//! *Founding and joining.* The database is created first, then the log. A founder's log appears together with its
-//! founding entries. A joiner's log has only the ids, and the entries come from the leader. A crash between the two
-//! steps leaves a database without a log. Then the next start founds or joins again and makes the database anew. A log
+//! *Bootstrapping and joining.* The database is created first, then the log. An initial member's log appears together with its
+//! initial entries. A joiner's log has only the ids, and the entries come from the leader. A crash between the two
+//! steps leaves a database without a log. Then the next start bootstraps or joins again and makes the database anew. A log
 //! without entries always belongs to a joiner.
 //!
 //! *Restarting.* The database knows up to which entry it durably holds the state. The log is read from its newest
@@ -19,9 +19,9 @@
 
 mod alone;
 mod examined;
-mod founding;
 mod initial_cluster;
 mod joining;
+mod new_cluster;
 mod others;
 mod peer_urls;
 mod stopped;
@@ -53,8 +53,8 @@ use crate::testify;
 pub(crate) use alone::UNKNOWN_PEER_URL;
 pub use alone::{FORCING_NEW_CLUSTER, check_finished};
 pub use examined::{Examined, examine};
-pub use founding::{FoundingPlan, plan as plan_founding, plan_restored};
 pub use joining::{JoinPlan, is_compatible, plan as plan_joining};
+pub use new_cluster::{BootstrapPlan, plan as plan_bootstrap, plan_restored};
 pub use stopped::StoppedMember;
 use stopped::content;
 
@@ -91,37 +91,37 @@ pub enum Plan {
     Restart,
     /// Restart with files that are open already.
     Resume(Box<Examined>),
-    /// Found a cluster, with others or alone.
-    Found(FoundingPlan),
+    /// Bootstrap a cluster, with others or alone.
+    Bootstrap(BootstrapPlan),
     /// Join a cluster that has added this member.
     Join(JoinPlan),
 }
 
-/// Opens the member's data, or founds or joins a cluster. Files are read and written on `worker`. `founders` are the numbers of
-/// the volumes with which the cluster was founded, if they are known.
+/// Opens the member's data, or bootstraps or joins a cluster. Files are read and written on `worker`. `first_volumes` are the
+/// numbers of the volumes with which the cluster was bootstrapped, if they are known.
 pub async fn open(
     rt: &Rt,
     config: &Arc<MemberConfig>,
     worker: &Arc<dyn Worker>,
     plan: Plan,
-    founders: Vec<u64>,
+    first_volumes: Vec<u64>,
 ) -> Result<MemberData, StartError> {
     let (rt, config) = (rt.clone(), Arc::clone(config));
-    let data = spawn::run_on(&**worker, move || boot(&rt, &config, plan, &founders)).await;
+    let data = spawn::run_on(&**worker, move || boot(&rt, &config, plan, &first_volumes)).await;
     data.unwrap_or_else(|_gone| unreachable!("the caller holds the worker"))
 }
 
 /// Carries out `plan`. Blocking.
-fn boot(rt: &Rt, config: &MemberConfig, plan: Plan, founders: &[u64]) -> Result<MemberData, StartError> {
+fn boot(rt: &Rt, config: &MemberConfig, plan: Plan, first_volumes: &[u64]) -> Result<MemberData, StartError> {
     let explain = |error| volume::explain(rt, config, error);
     let mut data = match plan {
         Plan::Resume(examined) => restart(rt, config, *examined),
         plan => match (data_dir::claim(rt, config)?, plan) {
             ((DirContent::Member, lock), Plan::Restart) => {
-                restart(rt, config, Examined::of(rt, config, founders, lock)?)
+                restart(rt, config, Examined::of(rt, config, first_volumes, lock)?)
             }
-            ((DirContent::Nothing, lock), Plan::Found(founding)) => {
-                found_cluster(rt, config, &founding, lock).map_err(explain)
+            ((DirContent::Nothing, lock), Plan::Bootstrap(new_cluster)) => {
+                bootstrap_cluster(rt, config, &new_cluster, lock).map_err(explain)
             }
             ((DirContent::Nothing, lock), Plan::Join(joining)) => {
                 join_cluster(rt, config, joining, lock).map_err(explain)
@@ -129,7 +129,7 @@ fn boot(rt: &Rt, config: &MemberConfig, plan: Plan, founders: &[u64]) -> Result<
             _ => Err(DataDirError::Changed { path: config.wal_path() }.into()),
         },
     }?;
-    data.lineage.note_founders(founders);
+    data.lineage.note_first_volumes(first_volumes);
     // A full disk must not keep a member from starting. The next start tries again.
     let opened = LineageFile::open(rt, config, (data.id, data.cluster_id));
     if let Err(error) = opened.and_then(|file| data.lineage_file.insert(file).save(&data.lineage)) {
@@ -141,15 +141,15 @@ fn boot(rt: &Rt, config: &MemberConfig, plan: Plan, founders: &[u64]) -> Result<
     Ok(data)
 }
 
-fn found_cluster(
+fn bootstrap_cluster(
     rt: &Rt,
     config: &MemberConfig,
-    founding: &FoundingPlan,
+    new_cluster: &BootstrapPlan,
     lock: Box<dyn FileLock>,
 ) -> Result<MemberData, StartError> {
-    let (own, cluster_id) = (founding.own, founding.cluster_id);
+    let (own, cluster_id) = (new_cluster.own, new_cluster.cluster_id);
     let store = new_database(rt, config)?;
-    let batch = founding.batch();
+    let batch = new_cluster.batch();
     let wal = Wal::create_with(rt.clone(), &config.wal_path(), metadata(own, cluster_id), &batch, wal_options(config))?;
     tell_start(config, own, cluster_id);
     let hard_state = batch.hard_state.unwrap_or_default();

@@ -132,7 +132,7 @@ pub(super) fn recover_lineage(
     rt: &Rt,
     config: &MemberConfig,
     found: &StoppedMember,
-    founders: &[u64],
+    first_volumes: &[u64],
 ) -> Result<Lineage, StartError> {
     let (owner, path) = ((found.id, found.cluster_id), lineage_file::path(config));
     let io = |source| DataDirError::Io { path: path.clone(), source };
@@ -148,7 +148,7 @@ pub(super) fn recover_lineage(
     } else {
         saved.up_to(if config.force_new_cluster { commit } else { last })
     };
-    lineage.note_founders(founders);
+    lineage.note_first_volumes(first_volumes);
     let kept = (lineage.end() < saved.end()).then(|| lineage.clone());
     // Without an id, the oldest entries are what tells this log from another one.
     let whole = (lineage.id() == 0).then(|| LogOutline::read(rt, config)).filter(|(.., read)| read.is_ok());

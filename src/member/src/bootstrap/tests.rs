@@ -1,4 +1,5 @@
-//! Tests of founding, joining, restarting and `--force-new-cluster`, on a disk in memory that can crash at any write.
+//! Tests of bootstrapping, joining, restarting and `--force-new-cluster`, on a disk in memory that can crash at any
+//! write.
 
 use std::path::Path;
 
@@ -18,26 +19,26 @@ use super::*;
 use crate::config::ClusterState;
 use crate::raise::Cause;
 
-/// The settings of the member `m1`, one of `founders` founders.
-fn config(founders: usize) -> MemberConfig {
+/// The settings of the member `m1`, one of `count` members.
+fn config(count: usize) -> MemberConfig {
     let url = |number| format!("http://10.0.0.{number}:2380");
     MemberConfig {
-        initial_cluster: (1..=founders).map(|number| (format!("m{number}"), vec![url(number)])).collect(),
+        initial_cluster: (1..=count).map(|number| (format!("m{number}"), vec![url(number)])).collect(),
         wal_segment_bytes: 64 << 10,
         cache_bytes: 1 << 20,
         ..MemberConfig::single("m1", Path::new("/data/m1.etcd"), &url(1), "http://10.0.0.1:2379")
     }
 }
 
-fn forced(founders: usize) -> MemberConfig {
-    MemberConfig { force_new_cluster: true, ..config(founders) }
+fn forced(count: usize) -> MemberConfig {
+    MemberConfig { force_new_cluster: true, ..config(count) }
 }
 
 /// Starts a member whose other members do not respond.
 fn boot_alone(disk: &TestDisk, config: &MemberConfig) -> Result<MemberData, StartError> {
     let plan = match data_dir::has_member(&disk.rt(), config)? {
         true => Plan::Restart,
-        false => Plan::Found(FoundingPlan::of(config)?),
+        false => Plan::Bootstrap(BootstrapPlan::of(config)?),
     };
     boot(&disk.rt(), config, plan, &[])
 }
@@ -233,40 +234,40 @@ fn node(data: &MemberData, log: Recovered) -> Node {
     Node::new(config, random::generator(&*TestDisk::default().rt())).unwrap()
 }
 
-/// The founders' ids, in ascending order.
-fn founders() -> Vec<u64> {
-    let mut founders: Vec<u64> = (1..=3)
-        .map(|number| crate::ids::founding_member_id(&[format!("http://10.0.0.{number}:2380")], "etcd-cluster").0)
+/// The initial members' ids, in ascending order.
+fn initial_members() -> Vec<u64> {
+    let mut initial_members: Vec<u64> = (1..=3)
+        .map(|number| crate::ids::initial_member_id(&[format!("http://10.0.0.{number}:2380")], "etcd-cluster").0)
         .collect();
-    founders.sort_unstable();
-    founders
+    initial_members.sort_unstable();
+    initial_members
 }
 
 #[test]
-fn a_founding_interrupted_by_a_crash_is_finished_by_the_next_start() {
+fn a_bootstrap_interrupted_by_a_crash_is_finished_by_the_next_start() {
     let whole = TestDisk::default();
     drop(boot_alone(&whole, &config(3)).unwrap());
     let expected = log(&whole);
     assert_eq!(expected.entries.len(), 3);
     assert_eq!(expected.hard_state, raftpb::HardState { term: Some(1), vote: Some(0), commit: Some(3) });
-    let mut refounded = 0;
+    let mut repeated = 0;
     for after in 0..whole.changes() {
         let disk = TestDisk::default();
         disk.fail_after(after);
         drop(boot_alone(&disk, &config(3)));
         disk.crash(&mut Rng::new(after), Torn::Garbage);
-        refounded += u64::from(!data_dir::has_member(&disk.rt(), &config(3)).unwrap());
+        repeated += u64::from(!data_dir::has_member(&disk.rt(), &config(3)).unwrap());
         let mut data = boot_alone(&disk, &config(3)).unwrap_or_else(|error| panic!("crash {after}: {error}"));
         let log = log(&disk);
         assert_eq!((log.entries, log.hard_state), (expected.entries.clone(), expected.hard_state), "crash {after}");
         run(&mut data);
         assert_eq!(ids(&data).len(), 3);
     }
-    assert!(refounded > 0 && refounded < whole.changes());
+    assert!(repeated > 0 && repeated < whole.changes());
 }
 
 #[test]
-fn a_join_interrupted_by_a_crash_is_finished_by_the_next_start_and_founds_nothing() {
+fn a_join_interrupted_by_a_crash_is_finished_by_the_next_start_and_bootstraps_nothing() {
     let whole = TestDisk::default();
     drop(boot_joiner(&whole).unwrap());
     let mut joined_again = 0;
@@ -316,7 +317,7 @@ fn a_joiner_that_starts_again_ignores_the_flags_and_waits_for_the_leader() {
 fn a_forced_member_keeps_committed_entries_and_stays_alone_after_the_next_start() {
     let (disk, own) = survivor(7, 0);
     let mut data = boot_alone(&disk, &forced(3)).unwrap();
-    let others: Vec<u64> = founders().into_iter().filter(|id| *id != own.0).collect();
+    let others: Vec<u64> = initial_members().into_iter().filter(|id| *id != own.0).collect();
     assert_eq!(data.dropped.iter().map(|id| id.0).collect::<Vec<_>>(), others);
     let written = log(&disk);
     assert_eq!(told(&written)[7..], [format!("8@3 -{:x}", others[0]), format!("9@3 -{:x}", others[1])]);
@@ -506,15 +507,15 @@ fn after_a_crash_of_a_forced_start_the_member_has_the_old_cluster_or_the_new_one
 }
 
 #[test]
-fn a_look_at_a_member_that_has_never_had_a_leader_keeps_its_founders() {
-    let (disk, config, founders) = (TestDisk::default(), config(3), [7, 8, 9]);
+fn a_look_at_a_member_that_has_never_had_a_leader_keeps_its_volumes() {
+    let (disk, config, volumes) = (TestDisk::default(), config(3), [7, 8, 9]);
     let rt = disk.rt();
-    let mut data = boot(&rt, &config, Plan::Found(FoundingPlan::of(&config).unwrap()), &founders).unwrap();
+    let mut data = boot(&rt, &config, Plan::Bootstrap(BootstrapPlan::of(&config).unwrap()), &volumes).unwrap();
     data.lineage.reach(3, 1);
     data.lineage_file.as_mut().unwrap().save(&data.lineage).unwrap();
-    let founded = data.lineage.clone();
+    let bootstrapped = data.lineage.clone();
     drop(data);
-    drop(examine(&rt, &config, &founders).unwrap());
+    drop(examine(&rt, &config, &volumes).unwrap());
     let (_, saved) = crate::lineage::file::read(&rt, &config).unwrap().unwrap();
-    assert_eq!(saved.conflict(&founded), None);
+    assert_eq!(saved.conflict(&bootstrapped), None);
 }

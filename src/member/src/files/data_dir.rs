@@ -215,7 +215,7 @@ pub fn claim(rt: &Rt, config: &MemberConfig) -> Result<(DirContent, Box<dyn File
             Ok((DirContent::Member, lock))
         }
         (false, true) => Err(DataDirError::Incomplete { present: wal, missing: database }),
-        // It is a copy that somebody has put back, and a founding would overwrite it.
+        // It is a copy that somebody has put back, and a bootstrap would overwrite it.
         (false, false) if found.db == DbFile::Redb => {
             Err(DataDirError::Incomplete { present: config.snap_dir().join("db"), missing: wal })
         }
@@ -242,7 +242,7 @@ pub fn is_locked(rt: &Rt, data_dir: &Path) -> bool {
 }
 
 /// Syncs the parents of all directories that this process may have created, so that their names survive a power
-/// failure. Every founding does this, also if the directories exist: an earlier start may have created them and died
+/// failure. Every bootstrap does this, also if the directories exist: an earlier start may have created them and died
 /// before it synced them.
 pub fn sync_names(rt: &Rt, config: &MemberConfig) -> Result<(), DataDirError> {
     for dir in [config.member_dir(), config.data_dir.clone()] {

@@ -180,7 +180,7 @@ impl Inbox for PeerInbox {
 
     fn is_stranger(&self, id: MemberId) -> bool {
         let view = self.reader.view();
-        // Members publish their client URLs after the entries of all founders.
+        // Members publish their client URLs after the entries of all initial members.
         view.members().iter().any(|member| !member.client_urls.is_empty())
             && view.members().iter().all(|member| member.id != id)
     }

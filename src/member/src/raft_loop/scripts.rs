@@ -80,14 +80,14 @@ fn change(kind: ConfChangeType, id: u64) -> ConfChange {
 
 impl Voter {
     fn new(id: u64, network: &Network) -> Self {
-        let founder = |index| raftpb::Entry {
+        let initial_member = |index| raftpb::Entry {
             r#type: Some(raftpb::EntryType::EntryConfChange as i32),
             term: Some(1),
             index: Some(index),
             data: Some(change(ConfChangeType::ConfChangeAddNode, index).encode_to_vec().into()),
         };
         let hard_state = raftpb::HardState { term: Some(1), vote: Some(0), commit: Some(3) };
-        let first = Batch { hard_state: Some(hard_state), entries: (1..=3).map(founder).collect(), sync: true };
+        let first = Batch { hard_state: Some(hard_state), entries: (1..=3).map(initial_member).collect(), sync: true };
         let (disk, own, dir) = (TestDisk::default(), MemberId(id), Path::new("/log"));
         let (rt, options) = (disk.rt(), WalOptions { segment_bytes: 1 << 16, unsafe_no_fsync: false });
         let wal = Wal::create_with(rt.clone(), dir, walpb::Metadata::default(), &first, options).unwrap();

@@ -1,7 +1,7 @@
 //! Publishes this member's name and client URLs to the cluster, by an entry of the log.
 //!
 //! A member is ready to serve once its name is in the membership. It does not wait for the cluster's version
-//! (`cluster_version`), because that may depend on a founder that does not respond.
+//! (`cluster_version`), because that may depend on an initial member that does not respond.
 //!
 //! Source: etcd `server/etcdserver/server.go` (`publishV3`).
 

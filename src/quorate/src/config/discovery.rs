@@ -1,4 +1,4 @@
-//! Reads the flags that say how founding members find each other.
+//! Reads the flags that say how initial members find each other.
 
 use std::time::Duration;
 

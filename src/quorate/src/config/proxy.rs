@@ -26,7 +26,7 @@ pub enum Mode {
 pub struct ProxyConfig {
     /// `--proxy`.
     pub mode: Mode,
-    /// Whether to run the proxy in place of a member that is too late to found its cluster.
+    /// Whether to run the proxy in place of a member that is too late to bootstrap its cluster.
     pub is_fallback: bool,
     /// How long a member that has failed gets no requests.
     pub failure_wait: Duration,

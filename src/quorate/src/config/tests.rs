@@ -138,7 +138,7 @@ fn connections_to_peers_come_from_the_first_address_that_others_can_reach() {
 }
 
 #[test]
-fn a_name_alone_renames_the_founding_member() {
+fn a_name_alone_renames_the_initial_member() {
     let cluster = |line: &[&str]| config(line).unwrap().member.initial_cluster;
     assert_eq!(cluster(&["--name=x"]), [("x".to_owned(), vec![DEFAULT_PEER_URL.to_owned()])]);
     assert_eq!(

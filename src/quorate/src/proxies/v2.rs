@@ -1,5 +1,5 @@
 //! The proxy for plain HTTP: `--proxy on` and `--proxy readonly`. With `--discovery-fallback proxy` it also runs in
-//! place of a member that came too late to found its cluster.
+//! place of a member that came too late to bootstrap its cluster.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -69,16 +69,16 @@ pub async fn run_until(mut signal: oneshot::Receiver<Signal>, rt: Rt, config: Co
 /// The peer URLs of the cluster, as the flags name them or discovery finds them. They are used only until the proxy has
 /// stored the URLs of all members in `dir`.
 async fn peer_urls(rt: &Rt, config: &ServerConfig, dir: &Path) -> Result<Vec<String>, String> {
-    let founders = match &config.discovery {
+    let initial_members = match &config.discovery {
         Some(discovery) if Cluster::is_stored(rt, dir) => {
             let ignored = if matches!(discovery, Discovery::Srv(_)) { "DNS SRV discovery" } else { "discovery token" };
             tracing::warn!("{ignored} ignored since the proxy has already been initialized; valid cluster file found");
             Vec::new()
         }
-        Some(discovery) => discovery.all_founders(rt).await?,
+        Some(discovery) => discovery.all_members(rt).await?,
         None => config.member.initial_cluster.clone(),
     };
-    Ok(founders.into_iter().flat_map(|(_, urls)| urls).collect())
+    Ok(initial_members.into_iter().flat_map(|(_, urls)| urls).collect())
 }
 
 /// Binds the listeners for clients, and serves the proxy on them.

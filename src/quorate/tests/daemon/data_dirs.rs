@@ -73,11 +73,11 @@ fn the_file_db_is_a_plain_file_with_the_data() {
     let status = utl(quorate(dir.path()), "snapshot status db --write-out=json");
     assert!(status.stdout.contains(r#""revision":2,"totalKey":1"#), "{}{}", status.stdout, status.stderr);
     sh(dir.path(), "mkdir -p data/member/snap; cp db data/member/snap");
-    assert!(refusal(dir.path(), &[]).contains("quorateutl snapshot restore"), "a founding would overwrite the copy");
+    assert!(refusal(dir.path(), &[]).contains("quorateutl snapshot restore"), "a bootstrap would overwrite the copy");
 }
 
 #[test]
-fn a_database_of_etcd_without_a_log_founds_a_cluster() {
+fn a_database_of_etcd_without_a_log_bootstraps_a_cluster() {
     let dir = tempfile::tempdir().unwrap();
     write_a_database_of_etcd(dir.path());
     for log in ["--wal-dir=", "--wal-dir=log"] {

@@ -1,4 +1,4 @@
-//! Tests that founding members find each other. Their peer URLs are unix sockets, so no test needs a certain port.
+//! Tests that initial members find each other. Their peer URLs are unix sockets, so no test needs a certain port.
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, UdpSocket};
@@ -22,7 +22,7 @@ fn new_token(server: &str, size: usize) -> String {
     get(server.strip_prefix("http://").unwrap(), &format!("/new?size={size}")).1
 }
 
-/// A founding member that has no list of the others.
+/// An initial member that has no list of the others.
 fn member(dir: &Path, name: &str, discovery: &[&str]) -> Command {
     let mut command = quorate(dir);
     command.args([&format!("--name={name}"), &format!("--data-dir=data-{name}")]);
@@ -73,7 +73,7 @@ fn three_members_find_each_other_by_url_and_the_token_is_used_up() {
     serving(&mut first);
     first.signal("-TERM");
     assert_eq!(first.wait().0, Err(SIGTERM));
-    // Without its data, the member must not found the cluster again.
+    // Without its data, the member must not bootstrap the cluster again.
     std::fs::remove_dir_all(dir.path().join("data-1")).unwrap();
     let said = run(&mut member(dir.path(), "1", &[&url]));
     let line = said.line("member has been registered with discovery service");

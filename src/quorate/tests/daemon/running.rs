@@ -141,7 +141,7 @@ fn a_member_serves_notifies_its_supervisor_and_dies_of_the_signal() {
 }
 
 #[test]
-fn a_restarted_member_keeps_its_data_and_ignores_the_founding_flags() {
+fn a_restarted_member_keeps_its_data_and_ignores_the_bootstrap_flags() {
     let dir = tempfile::tempdir().unwrap();
     let mut first = start(dir.path());
     let id = first.wait_for("now serving peer/client/metrics")["local-member-id"].clone();
@@ -217,7 +217,7 @@ fn the_log_can_go_to_a_file() {
     assert_eq!(file.lines().map(super::process::parse).collect::<Vec<_>>(), log);
 }
 
-/// The first of three founding members. The other two never run: their URLs are sockets in the test's directory.
+/// The first of three initial members. The other two never run: their URLs are sockets in the test's directory.
 const FIRST_OF_THREE: &str = "--initial-cluster=n1=http://localhost:2380,n2=unix://n2,n3=unix://n3";
 
 #[test]

@@ -24,7 +24,7 @@ impl Node {
     }
 
     /// Gives up the entries with which a cluster begins. So a member that has never heard from a leader gets a snapshot:
-    /// one that joins has no entry, and a founder has only those of the first term.
+    /// one that joins has no entry, and an initial member has only those of the first term.
     pub fn release_beginning(&mut self) {
         if self.oldest() == LogIndex(0) {
             let first_led = (1..).map(LogIndex).find(|index| self.term_of(*index) != Some(Term(1)));

@@ -6,7 +6,7 @@ use rand_chacha::rand_core::SeedableRng;
 
 const ME: MemberId = MemberId(0x8e9e_05c5_2164_694d);
 
-fn founding_entry() -> raftpb::Entry {
+fn bootstrap_entry() -> raftpb::Entry {
     let change = raftpb::ConfChange {
         id: None,
         r#type: Some(raftpb::ConfChangeType::ConfChangeAddNode as i32),
@@ -21,7 +21,7 @@ fn founding_entry() -> raftpb::Entry {
     }
 }
 
-fn founder() -> Node {
+fn voter() -> Node {
     let config = NodeConfig {
         id: ME,
         election_ticks: 10,
@@ -29,7 +29,7 @@ fn founder() -> Node {
         announces_commits: true,
         applied: LogIndex(0),
         base: EntryId::default(),
-        entries: vec![founding_entry()],
+        entries: vec![bootstrap_entry()],
         hard_state: raftpb::HardState { term: Some(1), vote: Some(0), commit: Some(1) },
         conf_state: raftpb::ConfState::default(),
     };
@@ -69,7 +69,7 @@ fn settle(node: &mut Node) -> Vec<Committed> {
 }
 
 fn leader() -> Node {
-    let mut node = founder();
+    let mut node = voter();
     settle(&mut node);
     node.campaign_if_alone();
     settle(&mut node);
@@ -78,11 +78,14 @@ fn leader() -> Node {
 }
 
 #[test]
-fn a_founder_applies_its_own_membership_then_leads_term_two() {
-    let mut node = founder();
+fn an_initial_member_applies_its_own_membership_then_leads_term_two() {
+    let mut node = voter();
     assert!(!node.status().is_sole_voter);
-    let founding = settle(&mut node);
-    assert!(matches!(founding[..], [Committed { index: LogIndex(1), term: Term(1), payload: Payload::ConfChange(_) }]));
+    let bootstrap = settle(&mut node);
+    assert!(matches!(
+        bootstrap[..],
+        [Committed { index: LogIndex(1), term: Term(1), payload: Payload::ConfChange(_) }]
+    ));
     node.campaign_if_alone();
     let first = settle(&mut node);
     assert_eq!(first, [Committed { index: LogIndex(2), term: Term(2), payload: Payload::Empty }]);
@@ -113,7 +116,7 @@ fn a_batch_is_one_append_and_counts_only_when_persisted() {
 
 #[test]
 fn nothing_is_proposed_without_a_leader() {
-    let mut node = founder();
+    let mut node = voter();
     settle(&mut node);
     assert!(!node.propose([Bytes::from_static(b"a")]));
 }
@@ -129,7 +132,7 @@ fn a_read_index_is_confirmed_at_once_by_a_sole_voter() {
 #[test]
 fn the_same_seed_draws_the_same_timeouts() {
     let draw = |seed| {
-        let mut node = founder();
+        let mut node = voter();
         node.jitter = ChaCha8Rng::from_seed([seed; 32]);
         (0..20)
             .map(|_| {
@@ -146,7 +149,7 @@ fn the_same_seed_draws_the_same_timeouts() {
 #[test]
 fn a_member_that_installs_a_snapshot_does_not_campaign_but_votes() {
     const LEADER: u64 = 7;
-    let mut node = founder();
+    let mut node = voter();
     settle(&mut node);
     let conf_state = raftpb::ConfState { voters: vec![ME.0, LEADER], ..raftpb::ConfState::default() };
     let metadata = raftpb::SnapshotMetadata { conf_state: Some(conf_state), index: Some(100), term: Some(5) };
@@ -181,7 +184,7 @@ fn a_member_that_installs_a_snapshot_does_not_campaign_but_votes() {
 #[test]
 fn a_sole_voter_leads_once_its_log_is_on_disk() {
     const LEADER: u64 = 7;
-    let mut node = founder();
+    let mut node = voter();
     settle(&mut node);
     let message = |kind: raftpb::MessageType| raftpb::Message {
         r#type: Some(kind as i32),

@@ -1,7 +1,7 @@
 //! Finds out what the volume of a starting member holds. [`Reading`] is pure, and the functions with an `Rt` block on the disk.
 
 use quorate_member::inner::data_dir::{DbFile, Listing};
-use quorate_member::inner::{self, Examined, Finding, FoundingPlan, lineage_file, record_file};
+use quorate_member::inner::{self, BootstrapPlan, Examined, Finding, lineage_file, record_file};
 use quorate_member::{AutoRepair, DataDirError, DesiredState, MemberConfig, StartError};
 use quorate_raft::wal::WalError;
 use quorate_runtime::Rt;
@@ -142,7 +142,7 @@ pub fn read(
     content(config, &found).map_err(StartError::Unusable)?;
     let (has_log, asked, noted) = (mark.0, super::asked(config, desired, &record), record.finding.clone());
     let id = mark.1.as_ref().map(|((id, _), _)| *id).filter(|_| has_log);
-    let id = id.or_else(|| FoundingPlan::of(config).ok().map(|plan| plan.own)).unwrap_or_default().0;
+    let id = id.or_else(|| BootstrapPlan::of(config).ok().map(|plan| plan.own)).unwrap_or_default().0;
     let mut volume = Volume { id, mark, record, ..Volume::default() };
     let has_database = found.has_database || found.db != DbFile::Missing;
     let mut reading = Reading { has_log, has_database, noted: noted.as_ref().map(|it| it.0), ..Reading::default() };
@@ -188,7 +188,7 @@ impl Volume {
     fn open(&mut self, rt: &Rt, config: &MemberConfig, forces: bool) -> Result<Files, StartError> {
         // A forced start accepts files that no other start would.
         let config = MemberConfig { force_new_cluster: forces, ..config.clone() };
-        let examined = inner::examine(rt, &config, &self.record.founders)?;
+        let examined = inner::examine(rt, &config, &self.record.first_volumes)?;
         let stopped = &examined.stopped;
         let files = Files {
             is_half_forced: (forces && self.record.forces.is_some()) || inner::check_finished(rt, &config).is_err(),

@@ -6,7 +6,7 @@ pub mod disk;
 pub mod hashes;
 pub mod peers;
 
-use quorate_member::inner::{Finding, FoundingPlan};
+use quorate_member::inner::{BootstrapPlan, Finding};
 use quorate_member::{ClusterState, DesiredState, MemberConfig};
 use quorate_store::Member as StoredMember;
 use quorate_types::MemberId;
@@ -101,7 +101,7 @@ impl Own<'_> {
     pub fn would_bootstrap(&self, files: Option<Files>) -> Option<u64> {
         let may_begin = !self.record.has_vanished || self.desired.is_some_and(|state| state.restore.is_some());
         let would = files.is_none() && self.asked().may_bootstrap && may_begin;
-        let plan = would.then(|| FoundingPlan::of(self.config))?.ok()?;
+        let plan = would.then(|| BootstrapPlan::of(self.config))?.ok()?;
         // A member that is to restore does not count for one with an outdated desired state, which would begin empty.
         Some(plan.cluster_id.0 ^ u64::from(self.desired.is_some_and(restore::names_a_backup)))
     }
@@ -118,7 +118,7 @@ impl Own<'_> {
             },
         });
         let volume = self.record.volume.unwrap_or_default();
-        Standing::Joining { volume, founds: self.would_bootstrap(files), waits: waits.map(Box::new) }
+        Standing::Joining { volume, bootstraps: self.would_bootstrap(files), waits: waits.map(Box::new) }
     }
 
     fn advertises(&self, urls: &[String]) -> bool {

@@ -39,11 +39,11 @@ impl Around {
     }
 
     /// The numbers of the volumes with which the volume `own` bootstraps a cluster.
-    pub fn founders(&self, own: u64) -> Vec<u64> {
+    pub fn first_volumes(&self, own: u64) -> Vec<u64> {
         let mut empty = vec![own];
         for (peer, (_, standing)) in self.peers.iter().zip(&self.responses) {
             match standing {
-                Ok(Standing::Running(its)) if its.founders.contains(&own) => return its.founders.clone(),
+                Ok(Standing::Running(its)) if its.first_volumes.contains(&own) => return its.first_volumes.clone(),
                 Ok(Standing::Joining { volume, .. }) if peer.is_in_flags => empty.push(*volume),
                 _ => {}
             }
@@ -70,11 +70,11 @@ impl Around {
     }
 }
 
-/// Asks at all [`addresses`]. `founds` is the cluster that this member would bootstrap.
-pub async fn ask(rt: &Rt, own: Own<'_>, callers: &[String], founds: Option<u64>, limit: Duration) -> Around {
+/// Asks at all [`addresses`]. `bootstraps` is the cluster that this member would bootstrap.
+pub async fn ask(rt: &Rt, own: Own<'_>, callers: &[String], bootstraps: Option<u64>, limit: Duration) -> Around {
     let addresses = addresses(own, callers);
     let responses = join_all(addresses.iter().map(|urls| standing_at(rt, own, urls, limit))).await;
-    let peers = facts(own, callers, founds, addresses.iter().zip(responses.iter().map(|(_, response)| response)));
+    let peers = facts(own, callers, bootstraps, addresses.iter().zip(responses.iter().map(|(_, response)| response)));
     Around { peers, responses }
 }
 
@@ -125,7 +125,7 @@ pub fn addresses(own: Own<'_>, callers: &[String]) -> Vec<Vec<String>> {
 pub fn facts<'a>(
     own: Own<'_>,
     callers: &[String],
-    founds: Option<u64>,
+    bootstraps: Option<u64>,
     responses: impl Iterator<Item = (&'a Vec<String>, &'a Response)>,
 ) -> Vec<Peer> {
     let mut volumes = Vec::from_iter(own.record.volume);
@@ -155,11 +155,11 @@ pub fn facts<'a>(
                     if waits.would_vote { Activity::Waits { forces: waits.forces } } else { Activity::Stuck };
                 PeerResponse::Member(told(own, &address, &waits.with, activity))
             }
-            Ok(Standing::Joining { volume, founds: its, .. }) => {
+            Ok(Standing::Joining { volume, bootstraps: its, .. }) => {
                 // Two names in the flags may lead to one process.
                 let is_new = !volumes.contains(volume);
                 volumes.extend(name.map(|_| *volume));
-                PeerResponse::Empty { would_bootstrap: is_new && its.is_some() && *its == founds }
+                PeerResponse::Empty { would_bootstrap: is_new && its.is_some() && *its == bootstraps }
             }
             Ok(Standing::Repairing { .. }) => PeerResponse::Member(Told::default()),
             Err(Refusal::NotHere(_)) => PeerResponse::Etcd,
@@ -216,7 +216,7 @@ fn told(own: Own<'_>, address: &KnownAddress<'_>, its: &Running, activity: Activ
         is_meant: address.name.is_some_and(|name| *name == its.name)
             || others_in_flags(own).any(|(name, urls)| lists(name, urls))
             || (others_in_flags(own).next().is_none() && here.is_some_and(|it| it.name == own.config.name)),
-        knows_volume: own.record.volume.is_some_and(|volume| its.founders.contains(&volume)),
+        knows_volume: own.record.volume.is_some_and(|volume| its.first_volumes.contains(&volume)),
         knows_token: wish.is_some_and(|wish| used.has_used(&wish.token)),
         has_left: used.has_left(continued),
         supersedes: used.supersedes(continued, own.desired),

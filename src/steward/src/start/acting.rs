@@ -9,11 +9,11 @@ use crate::wire::Refusal;
 use crate::{join, repair};
 
 impl Starting<'_> {
-    pub(super) async fn begin_cluster(&mut self, founders: Vec<u64>) -> Result<(), Refusal> {
+    pub(super) async fn begin_cluster(&mut self, first_volumes: Vec<u64>) -> Result<(), Refusal> {
         // A new cluster has no earlier loss of a quorum to continue from.
         let tokens = self.desired.iter().flat_map(|state| &state.continue_from).map(|wish| wish.token.clone());
         let continued = Continued { tokens: tokens.collect(), forced: Vec::new() };
-        self.note(|record| (record.founders, record.continued) = (founders, continued)).await
+        self.note(|record| (record.first_volumes, record.continued) = (first_volumes, continued)).await
     }
 
     /// Checks that the files may be replaced at all.

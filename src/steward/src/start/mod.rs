@@ -226,7 +226,7 @@ impl Starting<'_> {
                 let uses_flag = starter.config.force_new_cluster && starter.config.initial_cluster.len() == 1;
                 self.note(move |record| {
                     // They may be those of another lineage.
-                    record.founders.clear();
+                    record.first_volumes.clear();
                     record.has_used_flag |= uses_flag;
                 })
                 .await?;
@@ -235,8 +235,8 @@ impl Starting<'_> {
             Action::Bootstrap => {
                 assert!(self.lock.is_some(), "another process could show this volume's number");
                 let around = self.around.as_ref().expect("they were asked");
-                let founders = around.founders(self.volume.record.volume.expect("it was drawn"));
-                self.begin_cluster(founders).await?;
+                let first_volumes = around.first_volumes(self.volume.record.volume.expect("it was drawn"));
+                self.begin_cluster(first_volumes).await?;
                 witness::recovers(self.volume.id, 1, 0, 0);
                 mark!("founded_with_all");
                 tracing::info!(
@@ -396,17 +396,17 @@ async fn launch(
     let plan = match ready {
         Ready::With(plan) => plan,
         Ready::Forced => Plan::Restart,
-        Ready::Bootstrapping => Plan::Found(Box::pin(inner::plan_founding(starter.rt, &starter.config)).await?),
+        Ready::Bootstrapping => Plan::Bootstrap(Box::pin(inner::plan_bootstrap(starter.rt, &starter.config)).await?),
         Ready::Added => Plan::Join(Box::pin(inner::plan_joining(starter.rt, &starter.config)).await?),
     };
     let is_new = matches!(plan, Plan::Join(_));
     let change = async |change: Box<dyn FnOnce(&mut Record) + Send>| {
         starter.change(change).await.map_err(|what| starter.mismatch(what))
     };
-    let founders = change(Box::new(move |record| record.founders.retain(|_| !is_new))).await?.founders;
+    let first_volumes = change(Box::new(move |record| record.first_volumes.retain(|_| !is_new))).await?.first_volumes;
     let config = Arc::new(MemberConfig { force_new_cluster: forces, ..MemberConfig::clone(&starter.config) });
-    let opened = inner::open(starter.rt.clone(), config, plan, founders).await?;
-    // The log may make promises from now on, so no founder may take this volume for an empty one any more.
+    let opened = inner::open(starter.rt.clone(), config, plan, first_volumes).await?;
+    // The log may make promises from now on, so no initial member may take this volume for an empty one any more.
     let record = change(Box::new(move |record| record.begin_to_run(has_flag, forces))).await?;
     let started = inner::run(opened, carrier).await?;
     Ok(running::spawn(started, record, has_flag))

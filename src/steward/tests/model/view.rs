@@ -52,7 +52,7 @@ pub struct Decision {
     pub action: Action,
     pub way_out: WayOut,
     pub yields_to: Option<(String, String)>,
-    pub founders: Vec<u64>,
+    pub initial_members: Vec<u64>,
 }
 
 /// A [`Local`] in the product's terms.
@@ -123,7 +123,7 @@ impl Product {
         let mut facts =
             Facts { asked: own.asked(), disk: disk(Resident::Unknown), peers: None, archive: Archive::Unknown, phase };
         let mut decision =
-            Decision { action: Action::Serve, way_out: way_out(&facts), yields_to: None, founders: Vec::new() };
+            Decision { action: Action::Serve, way_out: way_out(&facts), yields_to: None, initial_members: Vec::new() };
         let settle = |facts: &mut Facts<'_>| loop {
             match (self.decider)(facts) {
                 Action::AskArchive => facts.archive = view.archive,
@@ -154,9 +154,12 @@ impl Product {
         // One by one, because far fewer pairs differ than views.
         let peers = Vec::from_iter(addresses.iter().map(|(at, urls)| {
             self.peers.get(&(this.key, at, &view.reached[*at], view.callers), || {
-                let founds =
-                    if let Ok(Standing::Joining { founds, .. }) = *self.response(Some(local)) { founds } else { None };
-                peers::facts(own, &callers(), founds, [(urls, &*response(*at))].into_iter())[0]
+                let bootstraps = if let Ok(Standing::Joining { bootstraps, .. }) = *self.response(Some(local)) {
+                    bootstraps
+                } else {
+                    None
+                };
+                peers::facts(own, &callers(), bootstraps, [(urls, &*response(*at))].into_iter())[0]
             })
         }));
         decision.action = settle(&mut Facts { disk: disk(resident), peers: Some(&peers), ..facts });
@@ -164,7 +167,9 @@ impl Product {
         let around = || Around { peers, responses: responses.collect() };
         match &mut decision.action {
             Action::Join(via) => via.iter_mut().for_each(|index| *index = addresses[*index].0),
-            Action::Bootstrap => decision.founders = around().founders(own.record.volume.expect("it was drawn")),
+            Action::Bootstrap => {
+                decision.initial_members = around().initial_members(own.record.volume.expect("it was drawn"))
+            }
             Action::Wait(reason @ Reason::InTheWay(_)) | Action::Stop(reason @ Reason::InTheWay(_)) => {
                 decision.yields_to = around().in_the_way(*reason);
             }
@@ -186,7 +191,7 @@ impl Loaded {
             Process::Running { is_ready, .. } => {
                 let leader = local.leader.map(|id| MemberId(id.into()));
                 Ok(Standing::Running(Box::new(Running {
-                    founders: own.record.founders.clone(),
+                    initial_members: own.record.initial_members.clone(),
                     intent: Intent { continued: own.record.continued.clone(), ..Intent::default() },
                     ..Running::of(own.config, own.id, own.lineage, own.members).with_leader(
                         leader,

@@ -137,8 +137,8 @@ fn body(response: Result<Event, v2::Error>) -> Value {
     }
 }
 
-/// Founds a cluster of one, as the recorded etcd was one.
-fn found(bench: &mut TestBench) {
+/// Bootstraps a cluster of one, as the recorded etcd was one.
+fn bootstrap(bench: &mut TestBench) {
     let context = br#"{"id":7,"peerURLs":["http://a:2380"]}"#;
     let change = ConfChange {
         id: Some(1),
@@ -159,7 +159,7 @@ fn found(bench: &mut TestBench) {
 #[expect(clippy::disallowed_methods, reason = "fixtures are real files")]
 fn requests_get_the_responses_that_etcd_gives() {
     let mut bench = bench();
-    found(&mut bench);
+    bootstrap(&mut bench);
     let file = std::fs::read("fixtures/v2/answers.jsonl.gz").unwrap();
     let (mut requests, mut differences) = (0, Vec::new());
     for line in BufReader::new(GzDecoder::new(&file[..])).lines() {
@@ -237,7 +237,7 @@ fn requests_get_the_responses_that_etcd_gives() {
 /// A store with files, directories, a hidden key, keys that expire, a refreshed key, and the readers.
 pub(super) fn with_v2_keys() -> TestBench {
     let mut bench = bench();
-    found(&mut bench);
+    bootstrap(&mut bench);
     set(&mut bench, "/a/b/c", "1");
     set(&mut bench, "/a/b/c", "2");
     set(&mut bench, "/a/_hidden", "3");

@@ -46,12 +46,12 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
     drop(store);
     let bump = options.revision_bump.unwrap_or(0);
     config.initial_cluster_token = format!("{}/{}/{}/{bump}", options.initial_cluster_token, series.id, reached.index);
-    let founding = restore::plan(rt, &config).await?;
-    let (owner, parent) = ((founding.own, founding.cluster_id), archive.lineage(series.id).await?.id());
+    let bootstrap = restore::plan(rt, &config).await?;
+    let (owner, parent) = ((bootstrap.own, bootstrap.cluster_id), archive.lineage(series.id).await?.id());
     begin_restored_lineage(rt, &config, owner, parent)
         .map_err(crate::failure::Failure::io("write in", &config.member_dir()))?;
     let highest = catalog.series.iter().filter_map(Series::reached).fold(0, |most, end| most.max(end.revision));
-    let revision = restore::write_member(rt, &config, &founding, new, &exported, options.revision_bump, highest)?;
+    let revision = restore::write_member(rt, &config, &bootstrap, new, &exported, options.revision_bump, highest)?;
 
     let mut exact = vec![format!("--series {}", series.id), format!("--to-index {}", reached.index)];
     exact.extend(options.revision_bump.map(|bump| format!("--bump-revision {bump}")));
@@ -59,7 +59,7 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
         return say(json!({
             "series": series.id.to_string(), "index": reached.index, "revision": reached.revision,
             "time": Utc(reached.time_ms).to_string(), "newRevision": revision.0, "bumpRevision": bump,
-            "clusterId": founding.cluster_id.to_string(), "dataDir": options.data_dir.to_string_lossy(), "flaws": flaws,
+            "clusterId": bootstrap.cluster_id.to_string(), "dataDir": options.data_dir.to_string_lossy(), "flaws": flaws,
         })
         .to_string());
     }
@@ -71,7 +71,7 @@ pub async fn run(rt: &Rt, values: &Values, options: &RestoreOptions, say: Say<'_
         Some(_) if highest < revision.0 => format!("begins with revision {revision} or a higher one"),
         _ => "raises the revision at its first start".to_owned(),
     };
-    say(format!("The new cluster {} {then}.", founding.cluster_id))?;
+    say(format!("The new cluster {} {then}.", bootstrap.cluster_id))?;
     flaws.iter().try_for_each(|flaw| say(wrapped(&format!("Note: {flaw}."))))?;
     if config.initial_cluster.len() > 1 {
         say("\nRestore the same state on each other member:".to_owned())?;

@@ -1,7 +1,7 @@
 //! Brings a data directory that etcd or a script for etcd has left into the form on which a member starts.
 //!
-//! etcd founds a new cluster whenever it finds no log, and keeps the keys of a database that is there. Scripts rely on
-//! that: they copy a snapshot to `member/snap/db`, or restore without the `--wal-dir` with which the member runs.
+//! etcd bootstraps a new cluster whenever it finds no log, and keeps the keys of a database that is there. Scripts rely
+//! on that: they copy a snapshot to `member/snap/db`, or restore without the `--wal-dir` with which the member runs.
 
 use std::path::Path;
 
@@ -49,7 +49,7 @@ pub fn prepare_start<'a>(
                 return Ok(());
             }
             prepare_tls()?;
-            found_on(&writing, config, &database, is_snapshot).await.map_err(text)?
+            bootstrap_on(&writing, config, &database, is_snapshot).await.map_err(text)?
         } else if needs_conversion(rt, data_dir, wal_dir, has_asked) {
             prepare_tls()?;
             let is_restored = is_just_restored(rt, data_dir, wal_dir);
@@ -96,8 +96,8 @@ fn move_restored_log(rt: &Rt, data_dir: &Path, wal_dir: &Path) -> Outcome {
     Ok(())
 }
 
-/// Makes the founder that `config` describes from `database`, which has no log.
-async fn found_on(rt: &Rt, config: &MemberConfig, database: &Path, is_snapshot: bool) -> Outcome<Original> {
+/// Makes the initial member that `config` describes from `database`, which has no log.
+async fn bootstrap_on(rt: &Rt, config: &MemberConfig, database: &Path, is_snapshot: bool) -> Outcome<Original> {
     let refusal = |advice: &str| {
         let what = format!("{} has no log in {}", database.display(), config.wal_path().display());
         Failure::new(what)
@@ -116,7 +116,7 @@ async fn found_on(rt: &Rt, config: &MemberConfig, database: &Path, is_snapshot: 
     }
     snapshot::refuse_live(rt, database)?;
     restore::check_version(rt, database)?;
-    let founding = offline::plan_founding(rt, config).await?;
+    let bootstrap = offline::plan_bootstrap(rt, config).await?;
     if let Some(dir) = &config.wal_dir {
         rt.create_dir_all(dir).map_err(Failure::io("mkdir", dir))?;
     }
@@ -128,8 +128,8 @@ async fn found_on(rt: &Rt, config: &MemberConfig, database: &Path, is_snapshot: 
     let write = || -> Outcome<(_, Revision)> {
         let new = swap.begin(rt)?;
         let path = new.snap.join(offline::DATABASE);
-        let (revision, conf_state) = restore::write_database(rt, &founding, database, &path, 0)?;
-        restore::write_log(rt, &founding, conf_state, &new.wal, segment_bytes)?;
+        let (revision, conf_state) = restore::write_database(rt, &bootstrap, database, &path, 0)?;
+        restore::write_log(rt, &bootstrap, conf_state, &new.wal, segment_bytes)?;
         if hashkv::of_file(rt, database, 0)? != hashkv::of_file(rt, &path, 0)? {
             return Err(differs("it has other keys"));
         }
@@ -139,7 +139,7 @@ async fn found_on(rt: &Rt, config: &MemberConfig, database: &Path, is_snapshot: 
     swap.commit(rt, &new)?;
     tracing::warn!(
         revision = revision.0,
-        cluster_id = %founding.cluster_id,
+        cluster_id = %bootstrap.cluster_id,
         "the database has no log; bootstrapping a new cluster with its keys. Later writes, and keys of the v2 API, \
          are not in it"
     );

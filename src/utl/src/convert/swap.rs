@@ -11,7 +11,7 @@
 //! wrong name, which the next conversion renames.
 //!
 //! A file system that cannot exchange two names needs two steps. Between them there is no `member`. An empty marker in
-//! the data directory then keeps a member from starting there, and from founding a new cluster.
+//! the data directory then keeps a member from starting there, and from bootstrapping a new cluster.
 //!
 //! Some files are replaced [in place](super::in_place), so that they stay on their disk:
 //!

@@ -7,7 +7,7 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_member::offline::{self, FoundingPlan, plan_restored};
+use quorate_member::offline::{self, BootstrapPlan, plan_restored};
 use quorate_member::{MemberConfig, SERVER_VERSION};
 use quorate_proto::{raftpb, walpb};
 use quorate_raft::wal::{Wal, WalOptions};
@@ -52,7 +52,7 @@ pub const EXPORTED: &str = "restored.db";
 /// Restores a snapshot. After an error nothing is left of the new directory.
 pub async fn run(rt: &Rt, options: &RestoreOptions) -> Outcome {
     let config = member_config(rt, options)?;
-    let founding = plan(rt, &config).await?;
+    let bootstrap = plan(rt, &config).await?;
     NewDir::check(rt, &config)?;
     let file = Decrypted::open(rt, &options.snapshot, &options.identity).map_err(Failure::new)?;
     let kind = check_file(rt, &file.path, options.skip_hash_check).map_err(|failure| file.blame(failure))?;
@@ -64,13 +64,13 @@ pub async fn run(rt: &Rt, options: &RestoreOptions) -> Outcome {
         DatabaseKind::Bolt => &file.path,
         DatabaseKind::Redb => export(rt, &file.path, &exported).map(|()| &exported)?,
     };
-    let revision = write_member(rt, &config, &founding, new, snapshot, options.revision_bump, 0)?;
+    let revision = write_member(rt, &config, &bootstrap, new, snapshot, options.revision_bump, 0)?;
     tracing::info!(
         snapshot = %options.snapshot.display(),
         data_dir = %options.data_dir.display(),
         revision = revision.0,
-        local_member_id = %founding.own,
-        cluster_id = %founding.cluster_id,
+        local_member_id = %bootstrap.own,
+        cluster_id = %bootstrap.cluster_id,
         "restored snapshot"
     );
     Ok(())
@@ -90,7 +90,7 @@ pub fn member_config(rt: &Rt, options: &RestoreOptions) -> Outcome<MemberConfig>
 }
 
 /// Computes the ids of the new cluster.
-pub async fn plan(rt: &Rt, config: &MemberConfig) -> Outcome<FoundingPlan> {
+pub async fn plan(rt: &Rt, config: &MemberConfig) -> Outcome<BootstrapPlan> {
     plan_restored(rt, config).await.map_err(|error| match error {
         quorate_member::StartError::NameNotFound { .. } => Failure::new(error).advise(
             "Give --initial-cluster too: it lists all members of the new cluster as name=peer-url, and this one must be \
@@ -105,7 +105,7 @@ pub async fn plan(rt: &Rt, config: &MemberConfig) -> Outcome<FoundingPlan> {
 pub fn write_member(
     rt: &Rt,
     config: &MemberConfig,
-    founding: &FoundingPlan,
+    bootstrap: &BootstrapPlan,
     new: NewDir<'_>,
     snapshot: &Path,
     revision_bump: Option<u64>,
@@ -113,7 +113,7 @@ pub fn write_member(
 ) -> Outcome<Revision> {
     check_version(rt, snapshot)?;
     let (revision, conf_state) =
-        write_database(rt, founding, snapshot, &config.database_path(), revision_bump.unwrap_or(0))?;
+        write_database(rt, bootstrap, snapshot, &config.database_path(), revision_bump.unwrap_or(0))?;
     if revision_bump == Some(0) {
         files::write(rt, &offline::keeps_revisions_marker(config), b"")?;
     }
@@ -122,9 +122,9 @@ pub fn write_member(
     note.write(rt, config).map_err(Failure::io("write in", &config.member_dir()))?;
     let old_ids = member_ids_of_file(rt, snapshot)?;
     files::remove(rt, &config.snap_dir().join(EXPORTED))?;
-    write_log(rt, founding, conf_state, &config.wal_path(), config.wal_segment_bytes)?;
+    write_log(rt, bootstrap, conf_state, &config.wal_path(), config.wal_segment_bytes)?;
     new.finish()?;
-    if old_ids.len() > 1 && founding.stored_members().iter().any(|member| old_ids.contains(&member.id)) {
+    if old_ids.len() > 1 && bootstrap.stored_members().iter().any(|member| old_ids.contains(&member.id)) {
         tracing::warn!(
             "the restored cluster has the ids of the cluster that the snapshot is from. If a member of that cluster comes \
              back with its old data, it is accepted and can undo the restore. Restore on every member, or restore again \
@@ -137,13 +137,13 @@ pub fn write_member(
 /// Writes the database of a new member from a snapshot. Returns its revision and its voters.
 pub fn write_database(
     rt: &Rt,
-    founding: &FoundingPlan,
+    bootstrap: &BootstrapPlan,
     snapshot: &Path,
     database: &Path,
     revision_bump: u64,
 ) -> Outcome<(Revision, raftpb::ConfState)> {
-    let members = founding.stored_members();
-    let index = LogIndex(founding.batch().entries.len() as u64);
+    let members = bootstrap.stored_members();
+    let index = LogIndex(bootstrap.batch().entries.len() as u64);
     let restoration = Restoration { members, index, term: Term(1), revision_bump };
     let len_bytes = rt.metadata(snapshot).map_err(Failure::io("stat", snapshot))?.len_bytes;
     let bar = progress::bar("restoring", len_bytes);
@@ -155,13 +155,13 @@ pub fn write_database(
 /// Writes the log that belongs to the database of [`write_database`].
 pub fn write_log(
     rt: &Rt,
-    founding: &FoundingPlan,
+    bootstrap: &BootstrapPlan,
     conf_state: raftpb::ConfState,
     dir: &Path,
     segment_bytes: u64,
 ) -> Outcome {
-    let metadata = walpb::Metadata { node_id: Some(founding.own.0), cluster_id: Some(founding.cluster_id.0) };
-    let (first, options) = (founding.batch(), WalOptions { segment_bytes, ..WalOptions::default() });
+    let metadata = walpb::Metadata { node_id: Some(bootstrap.own.0), cluster_id: Some(bootstrap.cluster_id.0) };
+    let (first, options) = (bootstrap.batch(), WalOptions { segment_bytes, ..WalOptions::default() });
     let mut wal = Wal::create_with(rt.clone(), dir, metadata, &first, options)?;
     if !bug!("restored-log-looks-complete") {
         wal.record_snapshot(walpb::Snapshot {

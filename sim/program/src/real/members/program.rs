@@ -102,7 +102,7 @@ impl Members {
                 join_all(self.machines.iter().map(|machine| machine.is_free())).await;
                 self.on_data(|data| replace(&data.with_extension(SAVED), data)).await?;
                 guest.journal().restored_at = Some(guest.now());
-                self.found().await?;
+                self.bootstrap().await?;
             }
         }
         Ok(())

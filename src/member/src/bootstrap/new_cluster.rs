@@ -1,14 +1,15 @@
-//! Plans the founding of a cluster: its members' ids, and the first entries of its log.
+//! Plans the bootstrap of a cluster: its members' ids, and the first entries of its log.
 //!
-//! Every founder derives the same ids from the same flags, and writes the same entries into its own log, exactly as
-//! etcd does. So the founders need not exchange anything. The entries are one `ConfChange` of the kind `AddNode` for
-//! each of the N members, with the member's JSON as context, in ascending order of the ids, at index 1 to N and of term
+//! Every initial member derives the same ids from the same flags, and writes the same entries into its own log, exactly
+//! as etcd does. So the initial members need not exchange anything. The entries are one `ConfChange` of the kind
+//! `AddNode` for each of the N members, with the member's JSON as context, in ascending order of the ids, at index 1 to
+//! N and of term
 //! 1. The hard state has term 1 and commit index N.
 //!
-//! An empty directory may belong to a member that has been running before, if its disk was lost. Founding again would
-//! bring back a voter that has forgotten its votes and the entries that it acknowledged. So the other members are asked
-//! first, and the start is refused if one of them knows this member's client URLs: a member publishes those when it
-//! runs. If no other member responds, the founding goes on, because usually none of them runs yet.
+//! An empty directory may belong to a member that has been running before, if its disk was lost. Another bootstrap
+//! would bring back a voter that has forgotten its votes and the entries that it acknowledged. So the other members are
+//! asked first, and the start is refused if one of them knows this member's client URLs: a member publishes those when
+//! it runs. If no other member responds, the bootstrap goes on, because usually none of them runs yet.
 
 use std::time::Duration;
 
@@ -29,19 +30,19 @@ use crate::ids;
 /// The time that each other member has to respond (etcd `server/config/config.go`, `BootstrapTimeoutEffective`).
 const ASK_LIMIT: Duration = Duration::from_secs(1);
 
-/// The ids and the members of a cluster that is to be founded.
-pub struct FoundingPlan {
+/// The ids and the members of a cluster that is to be bootstrapped.
+pub struct BootstrapPlan {
     /// This member's id.
     pub own: MemberId,
     /// The id of the cluster.
     pub cluster_id: ClusterId,
-    /// The founders, in ascending order of their ids.
-    members: Vec<FounderContext>,
+    /// The initial members, in ascending order of their ids.
+    members: Vec<MemberContext>,
 }
 
-/// The JSON that etcd puts into a founding ConfChange (etcd `server/etcdserver/api/membership/member.go`).
+/// The JSON that etcd puts into an initial ConfChange (etcd `server/etcdserver/api/membership/member.go`).
 #[derive(Serialize)]
-struct FounderContext {
+struct MemberContext {
     id: u64,
     #[serde(rename = "peerURLs")]
     peer_urls: Vec<String>,
@@ -49,16 +50,16 @@ struct FounderContext {
 }
 
 /// Checks the flags of a member that is restored from a snapshot, and derives its ids. Asks no other member.
-pub async fn plan_restored(rt: &Rt, config: &MemberConfig) -> Result<FoundingPlan, StartError> {
+pub async fn plan_restored(rt: &Rt, config: &MemberConfig) -> Result<BootstrapPlan, StartError> {
     initial_cluster::check_advertised(rt, config).await?;
-    FoundingPlan::of(config)
+    BootstrapPlan::of(config)
 }
 
 /// Checks the flags, and asks the other members whether this one has been running before.
-pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<FoundingPlan, StartError> {
+pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<BootstrapPlan, StartError> {
     initial_cluster::check_advertised(rt, config).await?;
-    let founding = FoundingPlan::of(config)?;
-    let own = founding.own;
+    let new_cluster = BootstrapPlan::of(config)?;
+    let own = new_cluster.own;
 
     // Unlike in etcd, all are asked at once, so that members that do not respond cost one second together.
     let asked = initial_cluster::urls_of_others(config).into_iter().map(|url| others::members(rt, url, ASK_LIMIT));
@@ -74,20 +75,20 @@ pub async fn plan(rt: &Rt, config: &MemberConfig) -> Result<FoundingPlan, StartE
             Err(reason) => tracing::debug!(reason, "asked a member whether this one has been running before"),
         }
     }
-    Ok(founding)
+    Ok(new_cluster)
 }
 
-impl FoundingPlan {
+impl BootstrapPlan {
     /// Derives the ids from the flags.
     pub fn of(config: &MemberConfig) -> Result<Self, StartError> {
         initial_cluster::check_no_duplicates(config)?;
         let token = &config.initial_cluster_token;
-        let own = ids::founding_member_id(initial_cluster::own_urls(config)?, token);
-        let mut members: Vec<FounderContext> = config
+        let own = ids::initial_member_id(initial_cluster::own_urls(config)?, token);
+        let mut members: Vec<MemberContext> = config
             .initial_cluster
             .iter()
-            .map(|(name, peer_urls)| FounderContext {
-                id: ids::founding_member_id(peer_urls, token).0,
+            .map(|(name, peer_urls)| MemberContext {
+                id: ids::initial_member_id(peer_urls, token).0,
                 peer_urls: peer_urls.clone(),
                 name: name.clone(),
             })
@@ -99,7 +100,7 @@ impl FoundingPlan {
 
     /// The members as the first entries create them.
     pub fn stored_members(&self) -> Vec<StoredMember> {
-        let stored = |member: &FounderContext| StoredMember {
+        let stored = |member: &MemberContext| StoredMember {
             id: MemberId(member.id),
             peer_urls: member.peer_urls.clone(),
             is_learner: false,
