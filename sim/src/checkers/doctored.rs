@@ -328,7 +328,7 @@ impl DoctoredHistory {
         let is_local = request.is_serializable();
         self.wait_ms(1).call(request);
         let call = self.last();
-        let verdict = call.response().map_or(Verdict::Unknown, |response| Verdict::Admitted(response.revision()));
+        let verdict = call.response().map_or(Verdict::Unknown, |response| Verdict::Allowed(response.revision()));
         let (start, end) = (call.start, call.end);
         let caller = Some(Caller { user: user.into(), since });
         self.accesses.push(Access { client: CLIENT, caller, needs, is_local, start, end, verdict });

@@ -71,7 +71,7 @@ impl Budget {
     }
 
     /// True if a voter may be added on `machine`, which is then counted. The cluster cannot know of every damage, and
-    /// without a sound majority it could neither repair a member nor admit the new one.
+    /// without a sound majority it could neither repair a member nor accept the new one.
     pub(crate) fn affords_voter(&self, cluster: &Cluster, machine: &MemberMachine) -> bool {
         let (sound, others) = self.divide(cluster);
         let may =

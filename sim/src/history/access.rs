@@ -1,4 +1,4 @@
-//! Records for each call the rights that it needs, the user who made it, and whether a member admitted it.
+//! Records for each call the rights that it needs, the user who made it, and whether a member allowed it.
 
 use std::sync::Arc;
 
@@ -51,11 +51,11 @@ pub enum Need {
     WriteLeased(i64),
 }
 
-/// Whether a member admitted a call or refused it for lack of rights, as far as the client knows.
+/// Whether a member allowed a call or refused it for lack of rights, as far as the client knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// The call was served, at this revision of the store. It is 0 if the response has none.
-    Admitted(i64),
+    Allowed(i64),
     /// The call was refused with this error, which is about rights.
     Refused(String),
     /// The call failed for another reason, or had no response.
@@ -78,7 +78,7 @@ pub struct Access {
     pub start: SimTime,
     /// When the client knew the outcome.
     pub end: SimTime,
-    /// Whether the member admitted the call.
+    /// Whether the member allowed the call.
     pub verdict: Verdict,
 }
 

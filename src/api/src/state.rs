@@ -47,7 +47,7 @@ const LEAVES_AT_ONCE: usize = 16;
 /// The options of an [`Api`].
 #[derive(Clone, Debug)]
 pub struct ApiOptions {
-    /// The member's steward. Without one, no peer is admitted or repaired.
+    /// The member's steward. Without one, no peer is accepted or repaired.
     pub steward: Option<Arc<dyn SelfHealing>>,
     /// Further metrics for `/metrics`, such as those of the process.
     pub registries: Vec<Registry>,

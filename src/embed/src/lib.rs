@@ -104,7 +104,7 @@ struct Progress {
 impl Server {
     /// Binds the listeners, and creates or recovers the member's data. It does not wait for other members: see
     /// [`Server::ready`]. If another server has the data directory, it waits until that one has ended. It also waits
-    /// while the member repairs its database, and with `auto-join` until it is admitted or all initial members are there.
+    /// while the member repairs its database, and with `auto-join` until it is accepted or all initial members are there.
     pub async fn start(settings: Settings) -> Result<Server, Error> {
         let config = settings.check().map_err(Error::Settings)?;
         let ((running, asked), (tell, progress)) = (oneshot::channel(), watch::channel(Progress::default()));

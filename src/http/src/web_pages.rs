@@ -51,7 +51,7 @@ impl Refusal {
 
     /// Logs this refusal, if `pace` allows it.
     pub fn log(&self, pace: &LogPace, now: MonoTime) {
-        if let Some(unlogged) = pace.admit(now) {
+        if let Some(unlogged) = pace.allow(now) {
             let (reason, origin) = (self.why, &self.allowed_by);
             tracing::warn!(reason, origin, unlogged, "refused a request that may come from a web page");
         }
@@ -64,7 +64,7 @@ pub struct LogPace(Arc<Mutex<(Option<MonoTime>, u64)>>);
 
 impl LogPace {
     /// If a line may be logged `now`, returns how many were left out before it.
-    pub fn admit(&self, now: MonoTime) -> Option<u64> {
+    pub fn allow(&self, now: MonoTime) -> Option<u64> {
         let (next_at, unlogged) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if next_at.is_some_and(|at| now < at) {
             *unlogged += 1;
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn a_flood_gives_one_line_in_each_interval_and_is_counted() {
         let (pace, at) = (LogPace::default(), |secs| MonoTime::from_nanos(0) + Duration::from_secs(secs));
-        assert_eq!([0, 0, 9, 10, 11].map(|secs| pace.admit(at(secs))), [Some(0), None, None, Some(2), None]);
+        assert_eq!([0, 0, 9, 10, 11].map(|secs| pace.allow(at(secs))), [Some(0), None, None, Some(2), None]);
     }
 
     #[test]

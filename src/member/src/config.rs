@@ -120,7 +120,7 @@ pub struct MemberConfig {
     pub force_new_cluster: bool,
     /// How much a forced start adds to the revision; `None` for the default margin, and 0 to keep the revisions.
     pub bump_revision: Option<u64>,
-    /// Without a usable log, bootstrap the cluster with all initial members or be admitted by a majority. Also admit
+    /// Without a usable log, bootstrap the cluster with all initial members or be accepted by a majority. Also accept
     /// others.
     pub auto_join: bool,
     /// A member that an operator has removed joins again if this differs from when it last served. Empty for never.

@@ -356,7 +356,7 @@ impl Node {
         if is_bound && self.leads_in() != Some(Term(message.term)) {
             return Ok(());
         }
-        if !self.failover_admits(&message) {
+        if !self.failover_accepts(&message) {
             self.keep_election_timeout();
             return Ok(());
         }

@@ -1,4 +1,4 @@
-//! Asks a cluster for a new ID (`admit`), and makes room for the member that has it.
+//! Asks a cluster for a new ID (`accept`), and makes room for the member that has it.
 
 use std::io;
 use std::time::Duration;
@@ -12,26 +12,26 @@ use quorate_types::{ClusterId, MemberId};
 use crate::decide::{self, Declined, Offer, Successor};
 use crate::look::{Own, overlap};
 use crate::waiting::Starter;
-use crate::wire::{self, Admission, JoinRequest, Refusal};
+use crate::wire::{self, JoinGrant, JoinRequest, Refusal};
 use crate::{aside, holdings, trust};
 
-/// Asks the member at `url` for admission. `None` if this member stays removed; see [`Offer::is_unwanted`].
+/// Asks the member at `url` for an ID. `None` if this member stays removed; see [`Offer::is_unwanted`].
 pub async fn ask(
     starter: &Starter<'_>,
     own: Own<'_>,
     url: &str,
     has_files: bool,
     is_unwanted: bool,
-) -> Result<Option<(Admission, Successor)>, Refusal> {
+) -> Result<Option<(JoinGrant, Successor)>, Refusal> {
     let (rt, config, volume) = (starter.rt, own.config, own.record.volume.expect("it was drawn"));
     let (name, peer_urls) = (config.name.clone(), config.advertise_peer_urls.clone());
     let cluster_token = config.initial_cluster_token.clone();
     let (wants_vote, proof) = (config.auto_promote, trust::proof_of_starting(config, own.desired, url));
     let trial = JoinRequest { name, peer_urls, cluster_token, volume, is_trial: true, wants_vote, proof };
     let limit: Duration = 2 * config.request_timeout();
-    let lineage = |response: &Admission| Lineage::decode(&response.lineage).unwrap_or_default();
-    let unproven = |response: &Admission| holdings::unproven(own.lineage, &lineage(response));
-    let facts = |response: &Admission| {
+    let lineage = |response: &JoinGrant| Lineage::decode(&response.lineage).unwrap_or_default();
+    let unproven = |response: &JoinGrant| holdings::unproven(own.lineage, &lineage(response));
+    let facts = |response: &JoinGrant| {
         let lists = |urls: &[String]| response.members.iter().any(|member| overlap(&member.peer_urls, urls));
         Offer {
             has_files,
@@ -63,18 +63,14 @@ pub async fn ask(
     if !asked.is_empty() && !is_compatible(rt, config, &asked, None).await {
         return Err(Refusal::NotNow("the cluster has no version yet, or one that this program does not speak".into()));
     }
-    let admission = wire::join(rt, url, &JoinRequest { is_trial: false, ..trial }, limit).await?;
-    let successor = decide::on_admission(facts(&admission)).ok_or_else(|| unproven(&admission))?;
-    Ok(Some((admission, successor)))
+    let grant = wire::join(rt, url, &JoinRequest { is_trial: false, ..trial }, limit).await?;
+    let successor = decide::on_grant(facts(&grant)).ok_or_else(|| unproven(&grant))?;
+    Ok(Some((grant, successor)))
 }
 
 /// Makes the directory empty for the new member. `successor` is `None` if it has no files.
-pub async fn enter(
-    starter: &Starter<'_>,
-    admission: Admission,
-    successor: Option<Successor>,
-) -> Result<JoinPlan, Refusal> {
-    let Admission { cluster, id, mut members, lineage, continued } = admission;
+pub async fn enter(starter: &Starter<'_>, grant: JoinGrant, successor: Option<Successor>) -> Result<JoinPlan, Refusal> {
+    let JoinGrant { cluster, id, mut members, lineage, continued } = grant;
     if let Some(successor) = successor {
         let cleared = starter.on_disk(move |rt, config| clear(rt, config, successor)).await;
         cleared.map_err(|error| Refusal::Never(format!("the old files cannot be moved aside: {error}")))?;

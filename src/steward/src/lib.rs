@@ -9,7 +9,7 @@
 //! | `look` | both | gathers the facts, from the disk and from the peers |
 //! | `start`, `running` | a starting member, a running one | ask `decide`, and do what it says; `words` tells the operator |
 //! | `repair`, `give` | a starting member, a running one | replace a database beside a whole log |
-//! | `join`, `admit` | a starting member, a running one | give a new ID to a member that has no usable log |
+//! | `join`, `accept` | a starting member, a running one | give a new ID to a member that has no usable log |
 //! | `restore` | a starting member | restores a backup after the loss of all volumes |
 //! | `holdings`, `aside` | a starting member | find out what damaged files hold, and move them aside for a successor |
 //! | `scrub`, `divergence` | a running member | read its files, and compare its state with the peers' |
@@ -19,7 +19,7 @@
 //! | `wire`, `trust` | both | the requests between members, and their credential |
 //! | `record` | both | the file with the facts that must outlast a restart |
 
-mod admit;
+mod accept;
 mod aside;
 pub mod decide;
 mod desired;
@@ -113,7 +113,7 @@ impl SelfHealing for Steward {
     }
 
     fn let_join(&self, body: Bytes) -> BoxFuture<'_, Bytes> {
-        Box::pin(async move { wire::encode(&admit::handle(&self.parts, &body).await) })
+        Box::pin(async move { wire::encode(&accept::handle(&self.parts, &body).await) })
     }
 
     fn give_state(&self, body: Bytes) -> mpsc::Receiver<Bytes> {

@@ -52,7 +52,7 @@ pub struct Record {
     pub is_lost: bool,
 }
 
-/// What a cluster has done about `continueFrom`. A member that joins gets it with its admission.
+/// What a cluster has done about `continueFrom`. A member that joins gets it with its ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Continued {

@@ -157,7 +157,7 @@ pub struct JoinRequest {
 
 /// The id for a volume, and the members.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Admission {
+pub struct JoinGrant {
     pub cluster: u64,
     pub id: u64,
     pub members: Vec<StoredMember>,
@@ -272,8 +272,8 @@ pub async fn running<'a>(rt: &Rt, urls: &'a [String], limit: Duration) -> Vec<(&
     urls.iter().zip(responses).filter_map(running).collect()
 }
 
-/// Asks the member at `url` for admission.
-pub async fn join(rt: &Rt, url: &str, request: &JoinRequest, limit: Duration) -> Result<Admission, Refusal> {
+/// Asks the member at `url` for an ID.
+pub async fn join(rt: &Rt, url: &str, request: &JoinRequest, limit: Duration) -> Result<JoinGrant, Refusal> {
     call(rt, url, Method::POST, JOIN_PATH, encode(request), limit).await?
 }
 

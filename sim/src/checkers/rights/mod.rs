@@ -90,7 +90,7 @@ impl RightsJudge<'_> {
         match &access.verdict {
             _ if access.needs.is_empty() => Ok(()),
             Verdict::Unknown => Ok(()),
-            Verdict::Admitted(revision) => {
+            Verdict::Allowed(revision) => {
                 let Some(from) = self.decided_after(access, *revision) else { return Ok(()) };
                 if !self.rights.enabled.must_hold(from, access.end) {
                     return Ok(());

@@ -151,7 +151,7 @@ fn a_read_from_an_old_state_is_judged_by_its_revision() {
     assert_eq!(verdict(&history), Ok(()), "the member may not know of the change yet");
     history.call_as(ROOT, put("b")).call_as("ann", local_get("b"));
     assert!(verdict(&history).unwrap_err().contains("without a right"), "it knows a later write");
-    history.accesses.last_mut().unwrap().verdict = Verdict::Admitted(old);
+    history.accesses.last_mut().unwrap().verdict = Verdict::Allowed(old);
     assert_eq!(verdict(&history), Ok(()));
 }
 
@@ -187,7 +187,7 @@ fn a_lease_is_revoked_only_by_users_who_may_write_its_keys() {
         history.grant(LEASES[0], 60).put_with_lease(key, LEASES[0]).revoke(LEASES[0]);
         let call = history.leases.last().unwrap().clone();
         let caller = Some(Caller { user: user.into(), since: call.start });
-        let (needs, verdict) = (call.request.needs(), Verdict::Admitted(0));
+        let (needs, verdict) = (call.request.needs(), Verdict::Allowed(0));
         let (start, end) = (call.start, call.end);
         history.accesses.push(Access { client: CLIENT, caller, needs, is_local: false, start, end, verdict });
         let mut evidence = history.evidence();
@@ -209,7 +209,7 @@ fn a_member_that_lags_may_revoke_a_lease_without_a_token_only_if_it_has_no_keys(
             history.put_with_lease("b", LEASES[0]);
         }
         let call = history.revoke(LEASES[0]).leases.last().unwrap().clone();
-        let (needs, verdict, start, end) = (call.request.needs(), Verdict::Admitted(0), call.start, call.end);
+        let (needs, verdict, start, end) = (call.request.needs(), Verdict::Allowed(0), call.start, call.end);
         history.accesses.push(Access { client: CLIENT, caller: None, needs, is_local: false, start, end, verdict });
         assert_eq!(RightsChecker.check(&Case::of(&history.evidence())).is_err(), has_key);
     }

@@ -516,7 +516,7 @@ impl SimClient {
     /// Records the call with its user. `revision` reads the store's revision in a response, or returns 0.
     fn end_access<A>(&self, access: Access, outcome: &Outcome<A>, revision: impl FnOnce(&A) -> i64) {
         let verdict = match outcome {
-            Outcome::Served(response) => Verdict::Admitted(revision(response)),
+            Outcome::Served(response) => Verdict::Allowed(revision(response)),
             _ if access::is_about_rights(&self.last_error) => Verdict::Refused(self.last_error.clone()),
             _ => Verdict::Unknown,
         };

@@ -421,7 +421,7 @@ impl Archiver {
     }
 
     async fn put(&self, path: String, version: Version, body: Vec<Bytes>) -> Result<(), ArchiveError> {
-        secrecy::admit(self)?;
+        secrecy::check(self)?;
         if !ownership::owns(self) {
             return Err(ArchiveError::Refused("this cluster does not own the archive".to_owned()));
         }

@@ -125,7 +125,7 @@ impl<'a> PieceWriter<'a> {
 
     async fn step(&mut self) -> Result<(), ArchiveError> {
         let Archiver { rt, backlog, source, settings, own, is_writing, .. } = self.of;
-        secrecy::admit(self.of).inspect_err(|_| is_writing.store(false, Ordering::Relaxed))?;
+        secrecy::check(self.of).inspect_err(|_| is_writing.store(false, Ordering::Relaxed))?;
         if let Some(Position { series, .. }) = self.of.position().filter(|position| position.is_lost) {
             mark!("archive_series_lost");
             tracing::error!(%series, "the archive has lost objects that the last state needs; a new series will begin");

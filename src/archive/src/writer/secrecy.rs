@@ -9,7 +9,7 @@ use crate::format::Version;
 use crate::names::{ENCRYPTED, SeriesName};
 
 /// Fails if this member would write plain text into an archive that is known to be encrypted.
-pub(super) fn admit(of: &Archiver) -> Result<(), ArchiveError> {
+pub(super) fn check(of: &Archiver) -> Result<(), ArchiveError> {
     if of.recipients.is_some() || !of.is_encrypted.load(Ordering::Relaxed) {
         return Ok(());
     }
@@ -34,7 +34,7 @@ pub(super) async fn look(of: &Archiver, all: &[SeriesName]) -> Result<(), Archiv
     if of.recipients.is_none() && (of.archive.has(ENCRYPTED).await? || has_keys(of, all).await?) {
         of.is_encrypted.store(true, Ordering::Relaxed);
     }
-    admit(of)
+    check(of)
 }
 
 async fn has_keys(of: &Archiver, all: &[SeriesName]) -> Result<bool, ArchiveError> {

@@ -84,7 +84,7 @@ async fn tend(
         has_own_keys = found == Some(own_keys(of));
         if of.recipients.is_none() && found.is_some_and(|keys| !keys.is_empty()) {
             of.is_encrypted.store(true, Ordering::Relaxed);
-            super::secrecy::admit(of)?;
+            super::secrecy::check(of)?;
         }
         // A piece does not show its keys, and another process may have the old ones.
         if of.recipients.is_some() && keys.have_changed(of).await? {

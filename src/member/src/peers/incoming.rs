@@ -56,7 +56,7 @@ pub fn is_transfer(name: &str) -> bool {
     is_received || name.starts_with(PREFIX) || name == "repair.snap.db"
 }
 
-/// Says whether a snapshot is being received, and admits one snapshot at a time.
+/// Says whether a snapshot is being received, and accepts one snapshot at a time.
 #[derive(Debug, Default)]
 pub struct SnapshotSlot {
     is_under_way: watch::Sender<bool>,

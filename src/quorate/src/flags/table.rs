@@ -349,7 +349,7 @@ const CLUSTERING: &[Flag] = &[
 const HEALING: &[Flag] = &[
     flag("scrub-interval", Duration, "1h0m0s", "Interval between scrubs (0: never). A scrub reads all files of the member in the background to detect corruption, and compares its data with the other members."),
     flag("auto-repair", OneOf(&["off", "damaged", "diverged"]), "damaged", "When to repair the database from healthy peers: if it is corrupt or missing ('damaged'), also if it differs from the majority's ('diverged'), or never ('off')."),
-    flag("auto-join", Bool, "false", "Manage membership automatically. With an empty volume or a corrupt WAL, the member joins the running cluster as a new member, or bootstraps the cluster if all initial members are empty. The member also admits peers that join in this way."),
+    flag("auto-join", Bool, "false", "Manage membership automatically. With an empty volume or a corrupt WAL, the member joins the running cluster as a new member, or bootstraps the cluster if all initial members are empty. The member also accepts peers that join in this way."),
     flag("auto-join-instance", Text, "", "Identifier of this instance, such as the UID of its pod. With --auto-join, a removed member joins again when the identifier changes."),
     flag("desired-state-file", Text, "", "Path to a JSON file that declares the members, the users and the disaster recovery steps. The member reloads the file while it runs."),
     flag("auto-promote", Bool, "false", "Promote this learner to a voter once it has caught up. The default is the value of --auto-join."),

@@ -189,7 +189,7 @@ impl Node {
     }
 
     /// Looks at a peer's message before Raft does. Returns false if Raft must not get it.
-    pub(super) fn failover_admits(&mut self, message: &Message) -> bool {
+    pub(super) fn failover_accepts(&mut self, message: &Message) -> bool {
         let term = self.raw.raft.term;
         let Some(failover) = &mut self.failover else { return true };
         if let Some(old) = failover.followed.take_if(|followed| followed.term < term) {

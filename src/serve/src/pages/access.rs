@@ -58,7 +58,7 @@ impl Access {
         if allows(&self.hosts, &host) {
             return None;
         }
-        if let Some(unlogged) = self.pace.admit(now) {
+        if let Some(unlogged) = self.pace.allow(now) {
             tracing::warn!(host, unlogged, "rejecting HTTP request to prevent DNS rebinding attacks");
         }
         let text = format!(

@@ -17,7 +17,7 @@ pub use facts::{
     Activity, Archive, Asked, Cluster, Disk, Facts, Fault, Files, Peer, PeerResponse, Phase, Resident, Seat, Survivor,
     Told,
 };
-pub use offer::{Declined, Offer, Successor, on_admission, on_offer};
+pub use offer::{Declined, Offer, Successor, on_grant, on_offer};
 
 /// `None` if the member is not in the rule's situation. The first rule that applies decides.
 type Rule = fn(&Facts<'_>) -> Option<Action>;
@@ -112,7 +112,7 @@ pub enum Action {
 /// Why a member does not serve. A number is the index of a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Reason {
-    /// No member can admit this one, and a bootstrap needs all empty volumes.
+    /// No member can accept this one, and a bootstrap needs all empty volumes.
     NoCluster,
     /// The cluster that calls is not the one in the flags.
     Stranger(usize),
@@ -199,8 +199,8 @@ impl Facts<'_> {
 
     /// Joins through the running peers that `fit`, if there are any.
     fn join(&self, fits: impl Fn(&Told) -> bool) -> Option<Action> {
-        let admits = |index: &usize| self.peers()[*index].told().is_some_and(|told| told.runs() && fits(told));
-        Some(Vec::from_iter((0..self.peers().len()).filter(admits))).filter(|via| !via.is_empty()).map(Action::Join)
+        let accepts = |index: &usize| self.peers()[*index].told().is_some_and(|told| told.runs() && fits(told));
+        Some(Vec::from_iter((0..self.peers().len()).filter(accepts))).filter(|via| !via.is_empty()).map(Action::Join)
     }
 }
 

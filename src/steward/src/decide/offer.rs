@@ -50,12 +50,12 @@ pub fn on_offer(offer: Offer) -> Result<Successor, Declined> {
         Offer { is_unwanted: true, lists_address: false, .. } => Err(Declined::Removed),
         // Files that do not open may be those of a clone, which name the peers of their original.
         Offer { has_files: true, lists_address: false, lists_flags: false, .. } => Err(Declined::Stranger),
-        _ => on_admission(offer).ok_or(Declined::NotContained),
+        _ => on_grant(offer).ok_or(Declined::NotContained),
     }
 }
 
 /// Judges the response that has the new ID. `None` if the member must keep its files.
-pub fn on_admission(offer: Offer) -> Option<Successor> {
+pub fn on_grant(offer: Offer) -> Option<Successor> {
     let ordered = (offer.supersedes && offer.is_related).then_some(Successor::Ordered);
     offer.contains.then_some(Successor::Proven).or(ordered)
 }

@@ -70,12 +70,12 @@ impl Starting<'_> {
             let url = self.around.as_ref().expect("they were asked").responses[*index].0.clone();
             match Box::pin(join::ask(self.starter, self.own(), &url, self.volume.files.is_some(), is_unwanted)).await {
                 Ok(Some(_)) if self.has_changed().await => return Ok(Step::LookAgain),
-                Ok(Some((admission, successor))) => {
+                Ok(Some((grant, successor))) => {
                     assert!(
                         self.lock.is_some() && self.volume.opened.is_none(),
                         "files move only while locked and closed"
                     );
-                    let plan = join::enter(self.starter, admission, self.volume.files.map(|_| successor)).await?;
+                    let plan = join::enter(self.starter, grant, self.volume.files.map(|_| successor)).await?;
                     return Ok(Step::Run(Ready::With(Plan::Join(plan))));
                 }
                 Ok(None) => return Err(Refusal::Removed.into()),

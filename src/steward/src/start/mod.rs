@@ -320,7 +320,7 @@ impl Starting<'_> {
         for (url, standing) in self.around.take().into_iter().flat_map(|around| around.responses) {
             let why = match standing {
                 _ if refusals.iter().any(|(refused, _)| *refused == url) => continue,
-                // That all peers are etcd ends only a wait for admission.
+                // That all peers are etcd ends only a wait for an ID.
                 Err(why) if reason == Reason::NoCluster => why,
                 Err(why) => Refusal::NotNow(why.to_string()),
                 Ok(Standing::Running(_)) => Refusal::NotNow("it runs".to_owned()),

@@ -213,12 +213,12 @@ fn act(world: &mut World, host: usize, decision: &Decision) -> Result<(), String
         Action::Join(via) => {
             let is_removed = matches!(volume.record.finding, Some((Finding::Removal, _)));
             let (may_return, sides) = (!is_removed || local(world, host, 0).mode == Mode::Desired, world.sides());
-            let admits = |peer: &usize| sides[*peer] != 0 && (may_return || world.calls(*peer, host).is_some());
-            via.iter().copied().find(admits).ok_or(Process::Waiting(Reason::NoCluster)).map(|peer| {
-                let admitted = world.add_member(peer, host, true);
+            let accepts = |peer: &usize| sides[*peer] != 0 && (may_return || world.calls(*peer, host).is_some());
+            via.iter().copied().find(accepts).ok_or(Process::Waiting(Reason::NoCluster)).map(|peer| {
+                let accepted = world.add_member(peer, host, true);
                 let continued = world.hosts[peer].volume.record.continued.clone();
                 volume.note(|record| (record.initial_members, record.continued) = (Vec::new(), continued));
-                admitted
+                accepted
             })
         }
         action @ (Action::AskPeers | Action::AskArchive) => panic!("{action:?} twice"),

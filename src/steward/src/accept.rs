@@ -10,27 +10,27 @@ use quorate_store::Member as StoredMember;
 use quorate_types::Url;
 
 use super::trust;
-use super::wire::{self, Admission, JoinRequest, Refusal, Standing};
+use super::wire::{self, JoinGrant, JoinRequest, Refusal, Standing};
 use crate::parts::Parts;
 
 /// Responds to the request in `body`.
-pub async fn handle(parts: &Parts, body: &[u8]) -> Result<Admission, Refusal> {
+pub async fn handle(parts: &Parts, body: &[u8]) -> Result<JoinGrant, Refusal> {
     let request = wire::decode::<JoinRequest>(body);
     let caller = request.as_ref().map_or_else(
         |_| String::new(),
         |it| format!("name:{:?} peerURLs:{:?} isTrial:{}", it.name, it.peer_urls, it.is_trial),
     );
-    let admitted = admit(parts, request).await;
-    let refused = admitted.as_ref().err().map(|refusal| ("Failed", refusal));
+    let accepted = accept(parts, request).await;
+    let refused = accepted.as_ref().err().map(|refusal| ("Failed", refusal));
     parts.core.config.audit_outcome(&parts.core.rt, "PeerJoin", format_args!("{caller}"), refused);
-    admitted
+    accepted
 }
 
-async fn admit(parts: &Parts, request: Result<JoinRequest, Refusal>) -> Result<Admission, Refusal> {
+async fn accept(parts: &Parts, request: Result<JoinRequest, Refusal>) -> Result<JoinGrant, Refusal> {
     trust::check(parts, request.as_ref().ok().and_then(|request| request.proof))?;
     let (core, request) = (&parts.core, request?);
     let (config, JoinRequest { name, peer_urls, volume, .. }) = (&core.config, &request);
-    let admission = |id: u64, members| Admission {
+    let grant = |id: u64, members| JoinGrant {
         cluster: core.cluster_id.0,
         id,
         members,
@@ -40,7 +40,7 @@ async fn admit(parts: &Parts, request: Result<JoinRequest, Refusal>) -> Result<A
     let is_here = |member: &&StoredMember| member.peer_urls.iter().any(|url| peer_urls.contains(url));
     let members = core.reader.view().members().to_vec();
     if let Some(added) = members.iter().find(is_here).filter(|added| is_awaited(parts, &members, added)) {
-        return Ok(admission(added.id.0, members.clone()));
+        return Ok(grant(added.id.0, members.clone()));
     }
     if !config.auto_join {
         return Err(Refusal::NotHere("it runs without --auto-join".to_owned()));
@@ -70,7 +70,7 @@ async fn admit(parts: &Parts, request: Result<JoinRequest, Refusal>) -> Result<A
     let view = core.reader.view();
     let (members, id) = (view.members().to_vec(), ids::initial_member_id(peer_urls, &format!("volume {volume}")));
     match members.iter().find(|member| member.id == id) {
-        Some(added) if added.name.is_empty() => return Ok(admission(id.0, members)),
+        Some(added) if added.name.is_empty() => return Ok(grant(id.0, members)),
         None if !view.removed().contains(&id) => drop(view),
         _ => return Err(Refusal::Removed),
     }
@@ -97,12 +97,12 @@ async fn admit(parts: &Parts, request: Result<JoinRequest, Refusal>) -> Result<A
     let reached_at = old.first().map_or(peer_urls, |old| &old.peer_urls);
     wire::call_back(&core.rt, reached_at, config.peer_dial_timeout(), is_it).await?;
     if request.is_trial {
-        return Ok(admission(id.0, members));
+        return Ok(grant(id.0, members));
     }
     assert!(old.len() <= 1 && others.iter().all(|member| member.id != id), "one new ID replaces at most one member");
     if let Some(old) = old.first() {
         if bug!("empty-member-keeps-its-id") {
-            return Ok(admission(old.id.0, members.clone()));
+            return Ok(grant(old.id.0, members.clone()));
         }
         parts.members.remove(old.id).await?;
         mark!("old_self_removed");
@@ -115,7 +115,7 @@ async fn admit(parts: &Parts, request: Result<JoinRequest, Refusal>) -> Result<A
     let (_, members) = parts.members.add_as(id, peer_urls.clone(), seat, !old.is_empty()).await?;
     core.metrics.healing.count("member_admitted");
     tracing::info!(name, added_member_id = %id, ?peer_urls, as_learner, "added a learner, as it has asked");
-    Ok(admission(id.0, members))
+    Ok(grant(id.0, members))
 }
 
 /// True if an operator has added `added` as the second voter, and it has never served. There is no quorum without it, so it
