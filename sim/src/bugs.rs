@@ -2,19 +2,19 @@
 //! which must find each bug with the checker that its entry names.
 //!
 //! The product guards each such path with `bug!("name")` (see `quorate_runtime::bug`), and [`ALL`] has an entry for
-//! each name. `quorate-sim` hunts a bug with [`hunt`] or [`hunt_in`]: it runs one seed after another until the named
-//! checker reports a violation. Violations that other checkers report do not count.
+//! each name. `quorate-sim` searches for a bug with [`search`] or [`search_in`]: it runs one seed after another until
+//! the named checker reports a violation. Violations that other checkers report do not count.
 //!
 //! The table has the bugs of etcd's documented failures, those that the manual or a test names, and one for most other
 //! checkers. A fix needs no entry here, but a test that has failed before it.
 
-mod hunt;
+mod search;
 
-pub use hunt::{Hunt, hunt, hunt_at_random, hunt_in};
+pub use search::{BugSearch, search, search_at_random, search_in};
 
 use crate::checkers::{AUDIT, EXPECT, NO_PANIC};
-use crate::exams::failover::{APPLIED_ONCE, ELECTIONS, OUTAGE};
-use crate::exams::volumes::LAST_COPY;
+use crate::scripted::failover::{APPLIED_ONCE, ELECTIONS, OUTAGE};
+use crate::scripted::volumes::LAST_COPY;
 use crate::service;
 
 /// A seeded bug.
@@ -28,9 +28,9 @@ pub struct Bug {
     /// The wrong decision, in words.
     pub what: &'static str,
     /// The checker that must report the bug. [`EXPECT`] stands for a line of the scenario that names the bug, and
-    /// [`NO_PANIC`] for an assertion of the product. If a scenario names the bug, it is hunted in that scenario.
+    /// [`NO_PANIC`] for an assertion of the product. If a scenario names the bug, it is searched for there.
     pub checker: &'static str,
-    /// True if members are added and removed during the hunt.
+    /// True if members are added and removed during the search.
     pub membership: bool,
 }
 

@@ -9,7 +9,7 @@
 //! 4. Each of the [`checkers`] decides if the responses that clients got can be true. They replay the writes on a
 //!    [`model`] of the store, which is simple and slow.
 //!
-//! Some seeds play a preset of the run instead, whose script chooses the faults: one of the [`exams`], a [`service`] run
+//! Some seeds play a preset of the run instead, whose script chooses the faults: a [`scripted`] test, a [`service`] run
 //! or a [`recovery`] run.
 //!
 //! The modules form layers. The [`world`] uses no other part of the crate. Above it are [`actions`], which change the
@@ -31,7 +31,6 @@ compile_error!(
 pub mod actions;
 pub mod bugs;
 pub mod checkers;
-pub mod exams;
 pub mod faults;
 pub mod history;
 mod lists;
@@ -43,6 +42,7 @@ pub mod recorded;
 pub mod recovery;
 pub mod run;
 pub mod scenario;
+pub mod scripted;
 pub mod service;
 #[cfg(test)]
 mod sources;

@@ -7,7 +7,6 @@
 
 mod discovery;
 mod documents;
-mod exams;
 mod failed_reads;
 mod faults;
 mod leaving;
@@ -15,6 +14,7 @@ mod plans;
 mod proxies;
 mod scenario_language;
 mod scenarios;
+mod scripted;
 mod shrinking;
 mod small_files;
 mod stalled_disk;

@@ -36,7 +36,7 @@ def examples(page: Path) -> Iterator[tuple[list[str], str]]:
 
 
 def shortened(command: str, is_full: bool) -> str:
-    """Long soaks are left to `make soak`. A hunt for a bug keeps its seeds, so that it does not depend on luck."""
+    """Long soaks are left to `make soak`. A search for a bug keeps its seeds, so that it does not depend on luck."""
     return command if "--bug" in command else re.sub(r"--(seeds|minutes) \d+", f"--seeds {10 if is_full else 2}", command)
 
 

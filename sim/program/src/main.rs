@@ -1,4 +1,4 @@
-//! The program `quorate-sim`. It plays one seed or many, plays scenarios, hunts seeded bugs, and judges recorded
+//! The program `quorate-sim`. It plays one seed or many, plays scenarios, searches for seeded bugs, and judges recorded
 //! histories of real processes.
 
 /// As the standard macros, but a closed pipe ends the program silently. SIGPIPE would also come from a socket.

@@ -7,7 +7,7 @@
 //!
 //! A member ends streams, and asks clients to leave their connections, only if a peer proves that the cluster goes on
 //! without it. So a peer must lately have had a leader and a way to say so, and the member must have been behind while
-//! it ran. A member that steps aside has asked its peers, which the exam `full_disk` judges.
+//! it ran. A member that steps aside has asked its peers, which the scripted test `full_disk` judges.
 
 use std::ops::Range;
 use std::time::Duration;

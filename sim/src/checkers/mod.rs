@@ -81,8 +81,8 @@ pub const NO_PANIC: &str = "no_panic";
 /// The checker name of the violation that is reported if the simulated time stands still.
 pub(crate) const PROGRESS: &str = "progress";
 
-/// The checker name of the violation that is reported if an exam fails.
-pub const EXAM: &str = "exam";
+/// The checker name of the violation that is reported if a scripted test fails.
+pub const SCRIPTED: &str = "exam";
 
 /// The checker name of the violation that is reported if the audit finds a fault.
 pub const AUDIT: &str = "audit";

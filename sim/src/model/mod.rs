@@ -2,8 +2,8 @@
 //!
 //! It is simple and slow, and shares no code with `quorate-store`. It keeps every version of every key, and serves any
 //! request at any revision. Writes are executed in the order of their revisions, and reads at the revision in their
-//! header. The checkers judge the end of leases and compacted revisions. Only exams, which know when these happen, tell
-//! the model of them.
+//! header. The checkers judge the end of leases and compacted revisions. Only scripted tests, which know when these
+//! happen, tell the model of them.
 
 mod range;
 mod shape;

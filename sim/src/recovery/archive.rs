@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use super::scene::{RETENTION, SNAPSHOT_INTERVAL, Scene, app, text};
 use super::tools::{self, ARCHIVE};
-use crate::exams::verdict::{Verdict, demand, same, wait};
+use crate::scripted::verdict::{Verdict, demand, same, wait};
 use crate::world::rng::Rng;
 
 /// The retention works after each snapshot, and keeps the last one before its limit.

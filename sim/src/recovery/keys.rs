@@ -15,7 +15,7 @@ use quorate_utl::ArchiveHistory;
 use super::archive::{self, State};
 use super::scene::{Members, Scene, app, key};
 use super::tools::{self, ARCHIVE};
-use crate::exams::verdict::{Verdict, demand, same, wait};
+use crate::scripted::verdict::{Verdict, demand, same, wait};
 use crate::world::rng::Rng;
 
 const KEYS: u64 = 40;

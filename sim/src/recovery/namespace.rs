@@ -7,7 +7,7 @@ use quorate_undelete::{
 };
 
 use super::scene::Scene;
-use crate::exams::verdict::{Verdict, demand, same};
+use crate::scripted::verdict::{Verdict, demand, same};
 
 /// The objects of the namespace `shop`, each owned by the one before it.
 const OBJECTS: [&str; 5] = [

@@ -5,7 +5,7 @@ use quorate_proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 use quorate_undelete::{Deletions, Fate, Past as _, Plan, Rules, Wanted, Written};
 
 use super::scene::{Scene, app, key, text};
-use crate::exams::verdict::{Verdict, same};
+use crate::scripted::verdict::{Verdict, same};
 
 pub async fn play(scene: &Scene) -> Verdict {
     let (live, keys) = (&scene.live, app());

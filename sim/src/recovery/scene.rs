@@ -18,11 +18,11 @@ use quorate_runtime::Rt;
 use quorate_undelete::{KeyRange, Live, Past as _, Server, UndeleteError};
 use tonic::{Code, Response, Status};
 
-use crate::exams::verdict::{Verdict, wait};
 use crate::faults::{self, Stage};
 use crate::history::KvRequest;
 use crate::history::lease::LeaseRequest;
 use crate::preset::{self, Setup};
+use crate::scripted::verdict::{Verdict, wait};
 use crate::world::clock::{self, by};
 use crate::world::cluster::{Cluster, Depth, Limits, client_runtime};
 use crate::world::{World, settings};

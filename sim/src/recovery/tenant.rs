@@ -22,7 +22,7 @@ use quorate_utl::ArchiveHistory;
 
 use super::scene::{Scene, app, text};
 use super::tools::{self, ARCHIVE};
-use crate::exams::verdict::{Verdict, demand, same, wait};
+use crate::scripted::verdict::{Verdict, demand, same, wait};
 use crate::world::rng::Rng;
 
 /// The leases with their TTLs, which tell them apart. The second one ends after the exported moment.

@@ -18,7 +18,7 @@ use quorate_types::Revision;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
-use crate::exams::verdict::{Verdict, demand, same};
+use crate::scripted::verdict::{Verdict, demand, same};
 use crate::world::rng::Rng;
 
 const SNAPSHOT: &str = "/inspected.db";

@@ -9,9 +9,9 @@ pub enum Kind {
     Short,
     /// A random run with more calls, mostly through HTTP/2 and TLS.
     Long,
-    /// See [`crate::exams`].
-    Exam,
-    /// See [`crate::exams::failover`].
+    /// See [`crate::scripted`].
+    Scripted,
+    /// See [`crate::scripted::failover`].
     Outages,
     /// See [`crate::recovery`].
     Recovery,
@@ -25,7 +25,7 @@ pub enum Kind {
 const SHARES: [(Kind, u64); 7] = [
     (Kind::Short, 83),
     (Kind::Long, 4),
-    (Kind::Exam, 6),
+    (Kind::Scripted, 6),
     (Kind::Outages, 2),
     (Kind::Recovery, 1),
     (Kind::Volumes, 2),
@@ -50,7 +50,7 @@ impl Kind {
         match self {
             Self::Short => "short",
             Self::Long => "long",
-            Self::Exam => "exam",
+            Self::Scripted => "exam",
             Self::Outages => "outages",
             Self::Recovery => "recovery",
             Self::Volumes => "volumes",

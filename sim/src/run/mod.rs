@@ -69,7 +69,7 @@ pub use options::{Options, OtherWorld};
 pub use plan::{Length, Plan};
 pub use presets::{outages, recovery, service, volumes};
 pub use report::RunReport;
-pub use start::examine;
+pub use start::run_scripted;
 
 /// Once the healed cluster has served a client, the client must get a watch that requires a leader within this time.
 const WATCH_LIMIT: Duration = Duration::from_secs(20);

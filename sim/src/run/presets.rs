@@ -45,8 +45,8 @@ pub mod recovery {
 
 /// Failover runs, which measure outages over many seeds.
 pub mod outages {
-    use crate::exams::failover::{self, Outcome};
     use crate::run::{Kind, Options, OtherWorld, RunReport, play, thread};
+    use crate::scripted::failover::{self, Outcome};
 
     /// The names under which these runs report violations.
     pub(crate) const CHECKS: [&str; 3] = [failover::OUTAGE, failover::ELECTIONS, failover::APPLIED_ONCE];

@@ -42,10 +42,10 @@ pub struct ShrunkRun {
 /// run, `on_run` is called with the number of lines that are left.
 pub fn shrink(options: &Options, failed: &RunReport, runs_max: u64, on_run: impl Fn(usize)) -> Option<ShrunkRun> {
     let mut shrinker = Shrinker { options, wanted: failed, runs_left: runs_max, best: None, on_run };
-    // No scenario can ask an exam's questions, or keep faults while a quorum is judged. Each run that stands still takes
-    // minutes, and leaves a busy thread behind.
+    // No scenario can ask a scripted test's questions, or keep faults while a quorum is judged. Each run that stands
+    // still takes minutes, and leaves a busy thread behind.
     if failed.violations.first().is_some_and(|first| {
-        [crate::checkers::EXAM, crate::checkers::PROGRESS, crate::checkers::QUORUM_SERVES].contains(&first.checker)
+        [crate::checkers::SCRIPTED, crate::checkers::PROGRESS, crate::checkers::QUORUM_SERVES].contains(&first.checker)
     }) || !shrinker.fails(told(failed)?, SEEDS_TRIED_FIRST)
     {
         return None;

@@ -57,8 +57,8 @@ pub(crate) const CHECKS: [&str; 8] = [BYSTANDER, LEASE_TIMES, HAND_OVERS, MEMORY
 
 const PLAN_RNG: &str = "service plan";
 
-/// True if the run of this seed has what the seeded bug of `check` needs. A run takes seconds, so a hunt skips the others.
-pub(crate) fn suits_a_hunt(seed: u64, check: &str) -> bool {
+/// True if the run of this seed has what the seeded bug of `check` needs. A run takes seconds, so a search skips the others.
+pub(crate) fn suits_a_search(seed: u64, check: &str) -> bool {
     let plan = ServicePlan::draw(&mut Rng::new(seed, PLAN_RNG));
     match check {
         // With this bug writes lose their cost, and a flood of three times the capacity would take minutes to simulate.

@@ -1,5 +1,5 @@
-//! Draws requests to the KV service, with every field that they have, for workloads and for exams. A range has the same
-//! options alone and inside a transaction. [`super::fields`] notices a field that no run sets.
+//! Draws requests to the KV service, with every field that they have, for workloads and for scripted tests. A range has
+//! the same options alone and inside a transaction. [`super::fields`] notices a field that no run sets.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;

@@ -183,7 +183,7 @@ enum MachineRole {
 
 struct MachineState {
     role: MachineRole,
-    /// The whole configuration of each process, if an exam has given one.
+    /// The whole configuration of each process, if a scripted test has given one.
     own_config: Option<ServerConfig>,
     /// True if an initial member on this machine begins with the files that [`restored`](crate::world::restored) writes.
     is_restored: bool,

@@ -58,9 +58,9 @@ use crate::metrics::{AlarmMetrics, Metrics, Operation};
 use crate::old_entries::LoggedRequest;
 use crate::peers::incoming;
 use crate::readers::WorkerPool;
+use crate::sim_report;
 use crate::status::PublishedStatus;
 use crate::stopping::{StopReason, StopSignal};
-use crate::testify;
 use crate::v2::V2Clock;
 use crate::version::SERVER_VERSION;
 use crate::watches::WatchHubs;
@@ -308,7 +308,7 @@ impl ApplyLoop {
         }
         // The sender may have finished a compaction for which a caller waits here.
         self.publish_compacted(self.store.reader().view().finished_compact_revision());
-        testify::of_state(self.context.own, self.store.applied().0, || self.store.replicated());
+        sim_report::of_state(self.context.own, self.store.applied().0, || self.store.replicated());
         self.defragment_queue.overtaken();
         // The snapshot skips grants and revocations, so a count from a time as the leader is wrong now.
         self.context.lessor.end();
@@ -452,14 +452,14 @@ impl ApplyLoop {
         if let Command::V2(request) = &command {
             witness::note(|| {
                 if !self.store.is_v2_refused(request) {
-                    testify::of_v2(self.context.own, index, self.store.v2_index(), request);
+                    sim_report::of_v2(self.context.own, index, self.store.v2_index(), request);
                 }
             });
         }
         let lease_change = LeaseChange::of(&command);
         let token_change = TokenChange::of(&command);
         let operation = operation(&command);
-        let is_told = witness::note(|| testify::is_told(index, &command)).unwrap_or(false);
+        let is_told = witness::note(|| sim_report::is_told(index, &command)).unwrap_or(false);
         let raised_from = (operation == Some(Operation::RaiseRevision)).then(|| self.store.revision());
         let mut progress = self.store.start(index, term, command)?;
         let ApplyOutcome { result, over_quota } = loop {
@@ -499,7 +499,7 @@ impl ApplyLoop {
             self.adopt_v2_time(term);
         }
         if is_told {
-            testify::of_state(self.context.own, index, || self.store.replicated());
+            sim_report::of_state(self.context.own, index, || self.store.replicated());
         }
         let now = self.context.rt.mono_now();
         if let (Some(feed), Some(payload)) = (&self.context.archive, archived) {

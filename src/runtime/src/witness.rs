@@ -85,7 +85,7 @@ mod simulated {
     type StateReports = Vec<(u64, Rc<str>)>;
 
     #[derive(Default)]
-    struct Testimony {
+    struct Observations {
         leaders: BTreeMap<u64, u64>,
         entries: BTreeMap<u64, Entry>,
         made: BTreeMap<i64, Vec<u8>>,
@@ -132,7 +132,7 @@ mod simulated {
         confirmed_index: u64,
     }
 
-    impl Testimony {
+    impl Observations {
         fn promise(&mut self, member: u64, term: u64) -> &mut Promise {
             let promise = self.promises.entry(member).or_default();
             if promise.term < term {
@@ -156,7 +156,7 @@ mod simulated {
 
     thread_local! {
         // Each simulation has a thread of its own, so these are the reports of one simulation.
-        static STATE: RefCell<Testimony> = RefCell::default();
+        static STATE: RefCell<Observations> = RefCell::default();
         static IS_NOTING: Cell<bool> = const { Cell::new(false) };
     }
 
@@ -169,7 +169,7 @@ mod simulated {
     }
 
     /// Adds a report, unless all reports are ignored.
-    fn record(report: impl FnOnce(&mut Testimony)) {
+    fn record(report: impl FnOnce(&mut Observations)) {
         if IGNORED.get().is_none() {
             STATE.with_borrow_mut(report);
         }

@@ -1,4 +1,4 @@
-//! The command `bugs`: hunts the seeded bugs.
+//! The command `bugs`: searches for the seeded bugs.
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -16,25 +16,25 @@ use crate::real::{self, Worlds};
 
 pub fn command() -> Command {
     Command::new("bugs")
-        .about("Hunts the seeded bugs, and tells after how many seeds each was caught")
-        .arg(bug("Hunt only this bug"))
+        .about("Searches for the seeded bugs, and tells after how many seeds each was caught")
+        .arg(bug("Search only for this bug"))
         .arg(
             Arg::new("scenarios")
                 .long("scenarios")
                 .value_name("DIR")
                 .default_value("scenarios")
-                .help("Directory of the scenarios in which some bugs are hunted"),
+                .help("Directory of the scenarios in which some bugs are searched for"),
         )
         .arg(number("seeds", "Give up on a bug after this many seeds").default_value("2000"))
         .arg(switch(
             "random",
-            "Hunt without scenarios: with the runs, presets and exams that seeds draw. Any checker may catch a bug",
+            "Search without scenarios: with the runs, presets and scripted tests that seeds draw. Any checker may catch a bug",
         ))
         .arg(jobs())
         .args(real::arguments())
 }
 
-/// Hunts the seeded bugs, and prints a row for each when it is caught or the search ends.
+/// Searches for the seeded bugs, and prints a row for each when it is caught or the search ends.
 pub fn execute(matches: &ArgMatches) -> ExitCode {
     let seeds: u64 = *matches.get_one("seeds").expect("it has a default");
     let jobs: u64 = *matches.get_one("jobs").expect("it has a default");
@@ -54,7 +54,10 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
     println!("| bug | source | what | caught by | seeds | seconds |\n|---|---|---|---|---|---|");
     for bug in bugs::ALL.iter().filter(|bug| only.is_none_or(|only| only == bug.name)) {
         if worlds.as_ref().is_some_and(|worlds| worlds.has_left_out(bug.name)) {
-            println!("| `{}` | {} | {} | not hunted: its scenario is left out | | |", bug.name, bug.source, bug.what);
+            println!(
+                "| `{}` | {} | {} | not searched for: its scenario is left out | | |",
+                bug.name, bug.source, bug.what
+            );
             good &= only.is_none();
             continue;
         }
@@ -66,23 +69,23 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
             Some((Arc::clone(scenario), scenario.bugs.iter().find(|seeded| seeded.name == bug.name)?.clone()))
         };
         let scenario = scenarios.iter().find_map(named);
-        let hunt = match &scenario {
+        let search = match &scenario {
             Some((scenario, seeded)) => {
                 let world = worlds.as_ref().and_then(|worlds| worlds.for_scenario(scenario));
-                bugs::hunt_in(world, scenario, seeded, seeds, jobs as usize, |_| bar.inc(1))
+                bugs::search_in(world, scenario, seeded, seeds, jobs as usize, |_| bar.inc(1))
             }
-            None if is_random => bugs::hunt_at_random(bug, seeds, jobs as usize, |_| bar.inc(1)),
-            None => bugs::hunt(bug, seeds, jobs as usize, |_| bar.inc(1)),
+            None if is_random => bugs::search_at_random(bug, seeds, jobs as usize, |_| bar.inc(1)),
+            None => bugs::search(bug, seeds, jobs as usize, |_| bar.inc(1)),
         };
         let elapsed = bar.elapsed();
         bar.finish_and_clear();
-        let caught_by = match &hunt.caught {
+        let caught_by = match &search.caught {
             Some(report) => match &scenario {
                 Some((scenario, seeded)) => format!("{}, in *{}*", seeded.caught_by, scenario.title),
                 None if is_random => report.violations[0].checker.to_owned(),
                 None => bug.checker.to_owned(),
             },
-            None if hunt.reached == 0 => "**not reached**".to_owned(),
+            None if search.reached == 0 => "**not reached**".to_owned(),
             None => format!("**not caught** by {}", bug.checker),
         };
         println!(
@@ -90,10 +93,10 @@ pub fn execute(matches: &ArgMatches) -> ExitCode {
             bug.name,
             bug.source,
             bug.what,
-            hunt.seeds,
+            search.seeds,
             elapsed.as_secs_f64()
         );
-        good &= hunt.caught.is_some();
+        good &= search.caught.is_some();
     }
     exit_code(good)
 }

@@ -60,7 +60,7 @@ pub fn execute(matches: &ArgMatches) -> Ending {
         println!("\nPlay it again:    {}\nOpen its report:  {}", left.replay_command, file.display());
         return Ok(exit_code(true));
     }
-    Err(format!("{SEEDS_MAX} short runs do not show this bug: hunt it with `bugs --bug {}`", bug.name))
+    Err(format!("{SEEDS_MAX} short runs do not show this bug: search for it with `bugs --bug {}`", bug.name))
 }
 
 /// Short and small runs take a tenth of a second, so hundreds of them fit into a demo.

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use clap::{ArgMatches, Command};
 use indicatif::ProgressBar;
-use quorate_sim::exams::failover::Outcome;
 use quorate_sim::run::{Options, outages, soak};
+use quorate_sim::scripted::failover::Outcome;
 
 use super::arguments::{chosen_bug, number_of, seeds_from};
 use super::{Ending, exit_code};

@@ -37,7 +37,7 @@ pub struct Results {
     pub figures: Vec<Vec<String>>,
 }
 
-/// One test: a seed, the hunt for a bug, or a demand.
+/// One test: a seed, the search for a bug, or a demand.
 pub struct Case {
     /// The file of its scenario, or `soak`.
     pub group: String,

@@ -105,14 +105,14 @@ fn play_all(scenarios: Vec<Scenario>, worlds: &Worlds, matches: &ArgMatches) -> 
             (tally.runs - tally.failed.len() as u64).to_string(),
             format!("{:.0}", tally.seconds),
         ];
-        let mut hunts = hunt(&scenario, worlds, matches, &mut results.cases).into_iter();
+        let mut searches = search(&scenario, worlds, matches, &mut results.cases).into_iter();
         let is_good = results.cases[first_case..].iter().all(|case| case.failure.is_none());
         coverage.iter_mut().for_each(|coverage| coverage.note(&scenario, is_good));
-        row.extend(hunts.next().unwrap_or_default());
+        row.extend(searches.next().unwrap_or_default());
         add_row(&mut results, row);
         // Each further bug of the scenario has a row of its own.
-        for hunt in hunts {
-            add_row(&mut results, [vec![String::new(); COLUMNS.len() - hunt.len()], hunt.into()].concat());
+        for search in searches {
+            add_row(&mut results, [vec![String::new(); COLUMNS.len() - search.len()], search.into()].concat());
         }
     }
     if let Some((file, options)) = path_of(matches, "report").zip(first_failure.or(first_run)) {
@@ -160,11 +160,11 @@ fn play(scenario: &Scenario, options: &Options, matches: &ArgMatches) -> (Tally,
     (tally, cases.into_inner().expect("nothing panics here"))
 }
 
-/// Hunts the bugs of a scenario, if that is asked for. Adds a test for each, and returns the last cells of its row.
-fn hunt(scenario: &Arc<Scenario>, worlds: &Worlds, matches: &ArgMatches, cases: &mut Vec<Case>) -> Vec<[String; 3]> {
+/// Searches for a scenario's bugs, if asked. Adds a test for each, and returns the last cells of its row.
+fn search(scenario: &Arc<Scenario>, worlds: &Worlds, matches: &ArgMatches, cases: &mut Vec<Case>) -> Vec<[String; 3]> {
     let (seeds, jobs) = (number_of(matches, "bug-seeds"), number_of(matches, "jobs") as usize);
     let rows = scenario.bugs.iter().filter(|_| seeds > 0).map(|bug| {
-        let caught = bugs::hunt_in(worlds.for_scenario(scenario), scenario, bug, seeds, jobs, |_| {}).caught;
+        let caught = bugs::search_in(worlds.for_scenario(scenario), scenario, bug, seeds, jobs, |_| {}).caught;
         let complaint = caught.is_none().then(|| format!("not caught by {} on {seeds} seeds", bug.caught_by));
         cases.push(Case::of_complaints(&scenario.path, &format!("catches {}", bug.name), complaint.as_slice()));
         match caught {

@@ -10,7 +10,7 @@ use quorate_runtime::{BoxFuture, Rt, invariant, select, spawn};
 use quorate_store::{Compacted, Defragmented, Finished, Job, JobOutcome, StoreError};
 use quorate_types::{GoDuration, HumanBytes, Revision};
 
-use super::{ApplyContext, ApplyLoop, testify};
+use super::{ApplyContext, ApplyLoop, sim_report};
 use crate::maintenance::disk_room::{self, DiskRoom};
 use crate::messages::ApplyToRaft;
 
@@ -43,7 +43,7 @@ impl FinishedJob {
 impl ApplyLoop {
     /// Before a clean stop, writes everything applied to the database, so that the next start need not replay the log.
     pub(super) async fn flush_last(&mut self) -> Result<(), StoreError> {
-        testify::of_state(self.context.own, self.store.applied().0, || self.store.replicated());
+        sim_report::of_state(self.context.own, self.store.applied().0, || self.store.replicated());
         while self.store.needs_flush() {
             self.store.flush_soon();
             let Some(due_at) = self.store.next_job_at() else { return Ok(()) };
@@ -82,7 +82,7 @@ impl ApplyLoop {
         }
         if job.writes_row_bytes().is_some() {
             // Reports the state to the simulator, because the next start may read it back from the database.
-            testify::of_state(self.context.own, self.store.applied().0, || self.store.replicated());
+            sim_report::of_state(self.context.own, self.store.applied().0, || self.store.replicated());
         }
         let ApplyContext { rt, config, flush_worker, stopping, to_raft, status, .. } = &self.context;
         let (rt, worker, stopping) = (rt.clone(), Arc::clone(flush_worker), Arc::clone(stopping));
@@ -164,7 +164,7 @@ impl ApplyLoop {
                     let _ = self.context.to_raft.send(ApplyToRaft::Durable { index, conf_state });
                 }
                 Finished::Compacted(compacted) => {
-                    testify::of_compaction(self.context.own, &compacted);
+                    sim_report::of_compaction(self.context.own, &compacted);
                     self.tell_compacted(&compacted);
                     self.publish_compacted(compacted.revision);
                 }

@@ -49,7 +49,7 @@ use crate::lineage::file::{self as lineage_file, LineageFile};
 use crate::maintenance::disk_room::volume;
 use crate::maintenance::files_guard::{self, PinnedDirs};
 use crate::raise::Recovery;
-use crate::testify;
+use crate::sim_report;
 pub(crate) use alone::UNKNOWN_PEER_URL;
 pub use alone::{FORCING_NEW_CLUSTER, check_finished};
 pub use examined::{Examined, examine};
@@ -209,7 +209,7 @@ fn restart(rt: &Rt, config: &MemberConfig, examined: Examined) -> Result<MemberD
     let StoppedMember { id, cluster_id, store, wal, base, entries, mut hard_state } = found;
     let durable = store.durable_index();
     witness::recovers(id.0, hard_state.term(), hard_state.vote(), last);
-    testify::of_state(id, durable, || store.replicated());
+    sim_report::of_state(id, durable, || store.replicated());
     // Everything in the database was committed, even if the commit index did not reach the disk.
     let wal_commit_index = hard_state.commit();
     hard_state.commit = Some(wal_commit_index.max(durable.0));

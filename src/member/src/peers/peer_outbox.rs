@@ -15,8 +15,8 @@ use crate::peers::late_heartbeats::LateHeartbeats;
 use crate::peers::peer_inbox::PeerReport;
 use crate::peers::snapshot_sender::SnapshotSender;
 use crate::raise;
+use crate::sim_report;
 use crate::status::PublishedStatus;
-use crate::testify::testify;
 
 /// After a snapshot was sent, the entries that its receiver needs next are kept for this long (etcd
 /// `server/etcdserver/snapshot_merge.go`).
@@ -108,7 +108,7 @@ impl Outbox for PeerOutbox {
             self.snapshots.send(snapshot);
         }
         messages.iter_mut().for_each(|message| self.withhold_raise(message));
-        messages.iter().for_each(testify);
+        messages.iter().for_each(sim_report::of_message);
         self.heartbeats.watch(&*self.rt, &messages, &self.heartbeat_failures);
         if !messages.is_empty() {
             self.status.appends.send(self.rt.mono_now(), &messages);

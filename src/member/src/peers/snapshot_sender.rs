@@ -17,8 +17,8 @@ use quorate_types::MemberId;
 use crate::config::MemberConfig;
 use crate::metrics::{DatabaseMetrics, SnapshotTimer};
 use crate::peers::peer_inbox::PeerReport;
+use crate::sim_report;
 use crate::stopping::StopSignal;
-use crate::testify;
 
 /// A new voter waits no longer for a compaction, because the quorum may need it.
 const VOTER_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -56,7 +56,7 @@ impl SnapshotSender {
                 () = stopping.asked() => return,
             };
             config.audit_own(&rt, "PeerSnapshot", format_args!("ID:{peer} revision:{}", view.revision().0));
-            testify::of_state(MemberId(message.from()), view.applied().0, || view.replicated());
+            sim_report::of_state(MemberId(message.from()), view.applied().0, || view.replicated());
             let made = spawn::run_on(&*worker, move || {
                 let (source, members) = (view.snapshot_source(), view.membership_v2_json());
                 drop(view);

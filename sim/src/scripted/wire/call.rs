@@ -13,8 +13,8 @@ use quorate_serve::Method;
 use serde_json::Value;
 use tonic::{Code, Status};
 
-use super::{Ask, CallResult, Examiner, Http, decoded, json};
-use crate::exams::verdict::{Refusal, Verdict, demand, patiently, same};
+use super::{Ask, CallResult, Http, Tester, decoded, json};
+use crate::scripted::verdict::{Refusal, Verdict, demand, patiently, same};
 use crate::world::rng::Rng;
 
 /// The way that a call takes. A method that the gateway lacks goes by gRPC.
@@ -84,22 +84,22 @@ struct Grpc {
 
 impl Call {
     /// Sends the head of a call.
-    pub(super) async fn open(examiner: &Examiner, method: Method) -> Verdict<Self> {
-        let wire = match (examiner.door, json::path(method)) {
+    pub(super) async fn open(tester: &Tester, method: Method) -> Verdict<Self> {
+        let wire = match (tester.door, json::path(method)) {
             (Door::Json, Some(path)) => {
                 let mut ask = Ask::new(&format!("POST {path}")).with("transfer-encoding", "chunked");
-                for (name, value) in &examiner.metadata {
+                for (name, value) in &tester.metadata {
                     let prefix = if name.starts_with("grpc-") { "" } else { "grpc-metadata-" };
                     ask = ask.with(&format!("{prefix}{name}"), value);
                 }
-                let ask = examiner.token.iter().fold(ask, |ask, token| ask.with("authorization", token));
-                Wire::Json { http: Http::new(examiner.dial().await?), unsent: ask.to_bytes(), has_head: false }
+                let ask = tester.token.iter().fold(ask, |ask, token| ask.with("authorization", token));
+                Wire::Json { http: Http::new(tester.dial().await?), unsent: ask.to_bytes(), has_head: false }
             }
-            (Door::WebSocket, Some(path)) => Wire::WebSocket(open_websocket(examiner, &path).await?),
-            _ => Wire::Grpc(Box::new(Grpc::open(examiner, method.path()).await?)),
+            (Door::WebSocket, Some(path)) => Wire::WebSocket(open_websocket(tester, &path).await?),
+            _ => Wire::Grpc(Box::new(Grpc::open(tester, method.path()).await?)),
         };
         if !matches!(wire, Wire::Grpc(_)) {
-            examiner.allow_hang_up();
+            tester.allow_hang_up();
         }
         Ok(Self { method, wire })
     }
@@ -172,17 +172,17 @@ fn status_in(headers: &http::HeaderMap) -> Result<bool, Refusal> {
 }
 
 impl Grpc {
-    async fn open(examiner: &Examiner, path: &str) -> Verdict<Self> {
-        let packs = examiner.door == Door::Gzip;
+    async fn open(tester: &Tester, path: &str) -> Verdict<Self> {
+        let packs = tester.door == Door::Gzip;
         let mut request = http::Request::builder().method("POST").uri(format!("http://member{path}"));
         request = request.header("content-type", "application/grpc");
-        let metadata = examiner.metadata.iter().map(|(name, value)| (*name, value.as_str()));
-        let token = examiner.token.as_deref().map(|token| ("token", token));
+        let metadata = tester.metadata.iter().map(|(name, value)| (*name, value.as_str()));
+        let token = tester.token.as_deref().map(|token| ("token", token));
         for (name, value) in metadata.chain(token).chain(packs.then_some(("grpc-encoding", "gzip"))) {
             request = request.header(name, value);
         }
         let request = request.body(()).expect("the parts are valid");
-        let mut sender = patiently(examiner.http2().await?.ready()).await?.map_err(|error| error.to_string())?;
+        let mut sender = patiently(tester.http2().await?.ready()).await?.map_err(|error| error.to_string())?;
         let (response, requests) = sender.send_request(request, false).map_err(|error| error.to_string())?;
         Ok(Self { requests, response, responses: None, buffer: BytesMut::new(), packs })
     }
@@ -236,14 +236,14 @@ fn unpacked(packed: &[u8]) -> Verdict<Bytes> {
 }
 
 /// Opens a WebSocket. A token goes into a cookie or into the subprotocols, as the length of the path decides.
-async fn open_websocket(examiner: &Examiner, path: &str) -> Verdict<Http> {
+async fn open_websocket(tester: &Tester, path: &str) -> Verdict<Http> {
     let ask = Ask::new(&format!("GET {path}")).websocket();
-    let (ask, protocol) = match &examiner.token {
+    let (ask, protocol) = match &tester.token {
         None => (ask, ""),
         Some(token) if path.len().is_multiple_of(2) => (ask.with("cookie", &format!("a=b; token={token}")), ""),
         Some(token) => (ask.with("sec-websocket-protocol", &format!("Bearer, {token}")), "Bearer"),
     };
-    let mut http = Http::new(examiner.dial().await?);
+    let mut http = Http::new(tester.dial().await?);
     http.write(&ask.to_bytes()).await?;
     let head = http.head().await?;
     head.is(101, "")?;

@@ -11,9 +11,9 @@ use quorate_serve::Method;
 use serde_json::{Value, json};
 
 use super::site::{HEALS_SECS, HOSTS, PASSWORD, Site, USER};
-use crate::exams::bench::until;
-use crate::exams::verdict::{Verdict, demand};
 use crate::history::access::ROOT;
+use crate::scripted::bench::until;
+use crate::scripted::verdict::{Verdict, demand};
 use crate::world::clock::{self, SimTime};
 use crate::world::disk::Death;
 use crate::world::lock;
@@ -154,7 +154,7 @@ impl Platform<'_> {
         self.site.pass_time(Duration::from_secs(5)).await?;
         let login = json!({"name": ROTATED, "password": valid});
         for host in running {
-            let logs_in = async || Ok(self.site.bench.examiner(*host).ask(Method::Authenticate, &login).await.is_ok());
+            let logs_in = async || Ok(self.site.bench.tester(*host).ask(Method::Authenticate, &login).await.is_ok());
             until(&format!("the password is {valid:?} after {hosts:?} were given {password:?}"), logs_in).await?;
         }
         Ok(())

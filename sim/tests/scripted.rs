@@ -1,15 +1,15 @@
-//! The exams and the other presets repeat to the bit. `chaos.rs` plays them with its seeds.
+//! The scripted tests and the other presets repeat to the bit. `chaos.rs` plays them with its seeds.
 
-use quorate_sim::run::{Options, examine, outages, recovery, run, service, volumes};
-use quorate_sim::{bugs, exams};
+use quorate_sim::run::{Options, outages, recovery, run, run_scripted, service, volumes};
+use quorate_sim::{bugs, scripted};
 
 #[test]
 #[ignore = "`make slow-tests` runs it"]
-fn the_same_seed_gives_the_same_exam() {
-    for seed in 0..exams::ALL.len() as u64 {
-        let [first, second] = [(); 2].map(|()| examine(&Options::new(seed)));
+fn the_same_seed_gives_the_same_scripted_test() {
+    for seed in 0..scripted::ALL.len() as u64 {
+        let [first, second] = [(); 2].map(|()| run_scripted(&Options::new(seed)));
         assert!(first.is_good(), "{first}");
-        assert_eq!(first.hash, second.hash, "the exam {}", exams::of_seed(seed).0);
+        assert_eq!(first.hash, second.hash, "the scripted test {}", scripted::of_seed(seed).0);
     }
 }
 
@@ -25,12 +25,12 @@ fn the_same_seed_gives_the_same_preset() {
     }
 }
 
-/// A seed plays only one part of these exams.
+/// A seed plays only one part of these scripted tests.
 #[test]
-fn every_part_of_the_exams_on_members_passes() {
-    let has_parts = |seed: &u64| ["healing", "corruption", "full_disk", "crowds"].contains(&exams::of_seed(*seed).0);
+fn every_part_of_the_scripted_tests_on_members_passes() {
+    let has_parts = |seed: &u64| ["healing", "corruption", "full_disk", "crowds"].contains(&scripted::of_seed(*seed).0);
     for seed in (0..).filter(has_parts).take(4 * 8) {
-        let report = examine(&Options::new(seed));
+        let report = run_scripted(&Options::new(seed));
         assert!(report.is_good(), "{report}");
     }
 }
@@ -39,6 +39,6 @@ fn every_part_of_the_exams_on_members_passes() {
 #[ignore = "`make slow-tests` runs it"]
 fn volumes_runs_find_the_decisions_that_lose_data() {
     for bug in bugs::ALL.iter().filter(|bug| bug.checker == "last_copy") {
-        assert!(bugs::hunt(bug, 200, 1, |_| {}).caught.is_some(), "no run finds {}", bug.name);
+        assert!(bugs::search(bug, 200, 1, |_| {}).caught.is_some(), "no run finds {}", bug.name);
     }
 }

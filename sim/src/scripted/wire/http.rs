@@ -8,7 +8,7 @@ use quorate_runtime::io::{AsyncReadExt, AsyncWriteExt};
 use quorate_runtime::net::BoxStream;
 use serde_json::Value;
 
-use crate::exams::verdict::{Verdict, patiently, same};
+use crate::scripted::verdict::{Verdict, patiently, same};
 
 /// A request.
 #[derive(Clone, Debug)]

@@ -1,5 +1,5 @@
-//! The exam `damage`: the files of a stopped member meet each mishap that an operator or a disk can cause. The member
-//! must refuse to start, say why, and change no file. With its files back it has all its keys.
+//! The scripted test `damage`: the files of a stopped member meet each mishap that an operator or a disk can cause. The
+//! member must refuse to start, say why, and change no file. With its files back it has all its keys.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -32,7 +32,7 @@ fn on_disk<T>(bench: &Bench, work: impl FnOnce(&dyn Disk) -> io::Result<T>) -> V
     let disk = bench.disk(0);
     let result = work(&disk.begin_process());
     disk.end_process(Death::Exit, clock::now());
-    result.map_err(|error| format!("the examiner cannot use the disk: {error}"))
+    result.map_err(|error| format!("the test cannot use the disk: {error}"))
 }
 
 fn read_all(bench: &Bench) -> Verdict<Files> {
@@ -61,12 +61,12 @@ fn write_all(bench: &Bench, files: &Files) -> Verdict {
     })
 }
 
-pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
+pub async fn run(mut bench: Bench, log: Log<'_>) -> Verdict {
     bench.configure(|settings| settings.member.wal_segment_bytes = 8 << 10);
     bench.bootstrap().await?;
-    let examiner = bench.examiner(0);
+    let tester = bench.tester(0);
     for key in 0..KEYS {
-        examiner.ask(Method::Put, &json!({"key": base64(format!("k{key}")), "value": base64(VALUE)})).await?;
+        tester.ask(Method::Put, &json!({"key": base64(format!("k{key}")), "value": base64(VALUE)})).await?;
     }
     bench.stop(0).await?;
     let config = bench.hosts[0].settings.member.clone();
@@ -124,7 +124,7 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
     for _ in 0..2 {
         bench.start(0).await?;
         let all = json!({"key": base64("k"), "range_end": base64("l"), "count_only": true});
-        same("the keys", bench.examiner(0).call::<pb::RangeResponse>(Method::Range, &all).await?.count, KEYS)?;
+        same("the keys", bench.tester(0).call::<pb::RangeResponse>(Method::Range, &all).await?.count, KEYS)?;
         wait(200).await;
         bench.stop(0).await?;
         has(log, 1, "an etcd was started on this data directory")?;

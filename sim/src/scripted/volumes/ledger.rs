@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::exams::verdict::{Verdict, demand};
+use crate::scripted::verdict::{Verdict, demand};
 
 /// Writes, by their numbers.
 pub type Writes = BTreeSet<u64>;

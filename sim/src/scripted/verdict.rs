@@ -1,4 +1,4 @@
-//! How an exam says that a response is wrong.
+//! How a test says that a response is wrong.
 
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
@@ -11,7 +11,7 @@ use crate::world::clock::{self, SimTime};
 /// Returns the lines that members have logged so far.
 pub type Log<'a> = &'a dyn Fn() -> Vec<String>;
 
-/// The result of a part of an exam. The error says what was wrong.
+/// The result of a part of a test. The error says what was wrong.
 pub type Verdict<T = ()> = Result<T, String>;
 
 /// Without faults, every response comes within this time.
@@ -27,7 +27,7 @@ impl From<quorate_types::Error> for Refusal {
     }
 }
 
-/// A failure below gRPC. No exam expects the code `Aborted`.
+/// A failure below gRPC. No test expects the code `Aborted`.
 impl From<String> for Refusal {
     fn from(what: String) -> Self {
         Self(Code::Aborted, what)

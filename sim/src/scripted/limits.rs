@@ -1,5 +1,5 @@
-//! The exam `limits`: a client takes all descriptors, stops in the middle of a stream, or takes only messages of the
-//! usual size. That may cost only this client.
+//! The scripted test `limits`: a client takes all descriptors, stops in the middle of a stream, or takes only messages of
+//! the usual size. That may cost only this client.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
@@ -10,7 +10,7 @@ use tonic::Code;
 
 use super::bench::{Bench, METRICS_PORT, PEER_PORT};
 use super::verdict::{Refusal, Verdict, demand, same, took, wait};
-use super::wire::{Ask, Call, Door, Examiner, base64, encoded};
+use super::wire::{Ask, Call, Door, Tester, base64, encoded};
 use crate::world::clock;
 use crate::world::disk::Death;
 
@@ -24,7 +24,7 @@ fn put(key: &str, bytes: usize) -> Bytes {
     encoded(&pb::PutRequest { key: key.to_owned().into(), value: vec![b'v'; bytes].into(), ..Default::default() })
 }
 
-pub async fn sit(mut bench: Bench) -> Verdict {
+pub async fn run(mut bench: Bench) -> Verdict {
     if bench.initial_hosts().len() > 1 {
         return take_all_descriptors(bench).await;
     } else if bench.world.rng("limit").below(3) == 0 {
@@ -42,22 +42,22 @@ async fn take_all_descriptors(mut bench: Bench) -> Verdict {
     bench.hosts.iter().for_each(|host| bench.world.net.limit_descriptors(host.machine.machine, limit));
     bench.bootstrap().await?;
     let ranked = bench.by_rank().await?;
-    let (examiner, mut crowd) = (bench.examiner(ranked[0]), Vec::new());
-    examiner.response(Method::Put, put("a", 1)).await?;
+    let (tester, mut crowd) = (bench.tester(ranked[0]), Vec::new());
+    tester.response(Method::Put, put("a", 1)).await?;
     for _ in 0..limit + 10 {
-        crowd.push(examiner.dial().await?);
+        crowd.push(tester.dial().await?);
     }
     bench.end(ranked[2], Death::Kill);
     for _ in 0..5 {
-        examiner.response(Method::Put, put("a", 20 << 10)).await?;
+        tester.response(Method::Put, put("a", 20 << 10)).await?;
     }
-    examiner.ask(Method::Defragment, &json!({})).await?;
+    tester.ask(Method::Defragment, &json!({})).await?;
     for port in [PEER_PORT, METRICS_PORT] {
-        same("the status", examiner.at_port(port).get("/health").await?.status, 200)?;
+        same("the status", tester.at_port(port).get("/health").await?.status, 200)?;
     }
     bench.start(ranked[2]).await?;
-    bench.examiner(ranked[2]).response(Method::Put, put("a", 1)).await?;
-    let mut waiting = examiner.send(&Ask::new("GET /livez")).await?;
+    bench.tester(ranked[2]).response(Method::Put, put("a", 1)).await?;
+    let mut waiting = tester.send(&Ask::new("GET /livez")).await?;
     drop(crowd);
     waiting.page().await?.is(200, "ok\n")
 }
@@ -68,37 +68,37 @@ async fn fall_behind(mut bench: Bench) -> Verdict {
     // Current events reach a stream in responses of any size. Here old ones do.
     bench.configure(|host| host.member.watch_limits.response_bytes_max = 16 << 20);
     bench.bootstrap().await?;
-    let examiner = bench.examiner(0);
+    let tester = bench.tester(0);
     for key in 0..KEYS {
-        examiner.response(Method::Put, put(&format!("k{key}"), 840_000)).await?;
+        tester.response(Method::Put, put(&format!("k{key}"), 840_000)).await?;
     }
     let (mut keys, mut rows) = (json!({"key": base64("k"), "range_end": base64("l")}), 0);
-    let mut range = examiner.begin(Method::RangeStream, &keys).await?;
+    let mut range = tester.begin(Method::RangeStream, &keys).await?;
     while rows < KEYS {
         rows += range.read::<pb::RangeStreamResponse>().await?.range_response.unwrap_or_default().kvs.len();
     }
     keys["start_revision"] = json!(1);
-    let (mut watch, mut events) = (examiner.begin(Method::Watch, &json!({"create_request": keys})).await?, 0);
+    let (mut watch, mut events) = (tester.begin(Method::Watch, &json!({"create_request": keys})).await?, 0);
     while events < KEYS {
         events += watch.read::<pb::WatchResponse>().await?.events.len();
     }
     same("the rows and the events", [rows, events], [KEYS; 2])?;
-    Box::pin(outlast_anonymous_access(&examiner)).await
+    Box::pin(outlast_anonymous_access(&tester)).await
 }
 
 /// Authentication is switched on between two pieces of a streamed range. Only "user name is empty" makes a client log in.
-async fn outlast_anonymous_access(examiner: &Examiner) -> Verdict {
+async fn outlast_anonymous_access(tester: &Tester) -> Verdict {
     let root = json!({"name": "root", "password": "secret"});
-    examiner.ask(Method::UserAdd, &root).await?;
-    examiner.ask(Method::UserGrantRole, &json!({"user": "root", "role": "root"})).await?;
+    tester.ask(Method::UserAdd, &root).await?;
+    tester.ask(Method::UserGrantRole, &json!({"user": "root", "role": "root"})).await?;
     // The member reads one piece ahead, so there must be three.
     for key in 5..10 {
-        examiner.response(Method::Put, put(&format!("k{key}"), 840_000)).await?;
+        tester.response(Method::Put, put(&format!("k{key}"), 840_000)).await?;
     }
     let keys = json!({"key": base64("k"), "range_end": base64("l")});
-    let mut range = examiner.with_window(64 << 10).begin(Method::RangeStream, &keys).await?;
+    let mut range = tester.with_window(64 << 10).begin(Method::RangeStream, &keys).await?;
     range.more().await?;
-    examiner.ask(Method::AuthEnable, &json!({})).await?;
+    tester.ask(Method::AuthEnable, &json!({})).await?;
     let end = loop {
         match range.next().await {
             Ok(Some(_piece)) => {}
@@ -106,35 +106,35 @@ async fn outlast_anonymous_access(examiner: &Examiner) -> Verdict {
         }
     };
     same("the end of the range", end, Some(Error::UserEmpty.into()))?;
-    // The clients that follow an exam do not log in.
-    let pb::AuthenticateResponse { token, .. } = examiner.call(Method::Authenticate, &root).await?;
-    examiner.with("token", &token).ask(Method::AuthDisable, &json!({})).await?;
+    // The clients that follow a test do not log in.
+    let pb::AuthenticateResponse { token, .. } = tester.call(Method::Authenticate, &root).await?;
+    tester.with("token", &token).ask(Method::AuthDisable, &json!({})).await?;
     Ok(())
 }
 
 /// Streams whose clients have stopped may hold the budget for ever, and nothing beyond it.
 async fn stop_in_streams(bench: &mut Bench) -> Verdict {
     const EVENTS: usize = 16;
-    let (examiner, rng) = (bench.examiner(0), &mut bench.rng);
+    let (tester, rng) = (bench.tester(0), &mut bench.rng);
     for number in 0..EVENTS {
         // Compression must not make the values small.
         let mut value = vec![0; LARGE_BYTES];
         rng.fill(&mut value);
         let put = pb::PutRequest { key: format!("t{number}").into(), value: value.into(), ..Default::default() };
-        examiner.response(Method::Put, encoded(&put)).await?;
+        tester.response(Method::Put, encoded(&put)).await?;
     }
     let mut keys = json!({"key": base64("t"), "range_end": base64("u")});
     let began = clock::now();
-    let mut range = examiner.with_window(1000).begin(Method::RangeStream, &keys).await?;
+    let mut range = tester.with_window(1000).begin(Method::RangeStream, &keys).await?;
     wait(50).await;
-    examiner.ask(Method::Range, &json!({"key": base64("t1")})).await?;
+    tester.ask(Method::Range, &json!({"key": base64("t1")})).await?;
     took("a large read beside a streamed range that is not read", began, 2000..=2600)?;
     same("the range that was not read", range.next().await.err().map(|end| end.0), Some(Code::ResourceExhausted))?;
 
     keys["start_revision"] = json!(1);
     let door = *rng.pick(&[Door::Grpc, Door::Grpc, Door::Gzip, Door::Json, Door::WebSocket]);
     let stopped_watch = async || -> Verdict<Call> {
-        let slow = examiner.with_window(1000).through(door);
+        let slow = tester.with_window(1000).through(door);
         let mut watch = slow.begin(Method::Watch, &json!({"create_request": keys})).await?;
         watch.more().await?;
         wait(100).await;

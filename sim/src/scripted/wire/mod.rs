@@ -1,4 +1,4 @@
-//! The client of the exams. It reads only when it is told to, so that it can stop in the middle of a response.
+//! The client of the tests. It reads only when it is told to, so that it can stop in the middle of a response.
 
 mod call;
 mod http;
@@ -31,7 +31,7 @@ pub type CallResult = Result<Bytes, Refusal>;
 
 /// A client of one member. Clones share the connection for gRPC.
 #[derive(Clone)]
-pub struct Examiner {
+pub struct Tester {
     world: Arc<World>,
     rt: Rt,
     address: SocketAddr,
@@ -46,7 +46,7 @@ pub struct Examiner {
     pub metadata: Vec<(&'static str, String)>,
 }
 
-impl Examiner {
+impl Tester {
     /// Tells the checkers that the newest connection has an open request of HTTP/1, which a server can only hang up on.
     pub fn allow_hang_up(&self) {
         self.world.net.allow_hang_up(client_machine(preset::CLIENT));
@@ -83,9 +83,9 @@ impl Examiner {
 
     /// A client whose calls have one more header.
     pub fn with(&self, name: &'static str, value: &str) -> Self {
-        let mut examiner = self.clone();
-        examiner.metadata.push((name, value.to_owned()));
-        examiner
+        let mut tester = self.clone();
+        tester.metadata.push((name, value.to_owned()));
+        tester
     }
 
     /// Opens a connection, and sends nothing.

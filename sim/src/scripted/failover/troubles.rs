@@ -1,4 +1,4 @@
-//! The troubles of the exam `failover`, each with what it may cost.
+//! The troubles of the test `failover`, each with what it may cost.
 
 use std::cell::Cell;
 use std::ops::RangeInclusive;
@@ -14,8 +14,8 @@ use serde_json::json;
 use tonic::Code;
 
 use crate::actions::Action;
-use crate::exams::verdict::{Refusal, Verdict, wait};
-use crate::exams::wire::{Examiner, base64};
+use crate::scripted::verdict::{Refusal, Verdict, wait};
+use crate::scripted::wire::{Tester, base64};
 use crate::world::World;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{Cluster, member_ip};
@@ -193,8 +193,8 @@ pub const ALL: &[Trouble] = &[
 
 impl Scene {
     /// A new client of the member on `machine`.
-    pub fn examiner(&self, machine: MachineId) -> Examiner {
-        Examiner::new(&self.world, &self.rt, member_ip(machine))
+    pub fn tester(&self, machine: MachineId) -> Tester {
+        Tester::new(&self.world, &self.rt, member_ip(machine))
     }
 
     /// The highest term of any member.
@@ -232,17 +232,17 @@ impl Scene {
             self.act(Action::Cut { from: other, to: machine });
         }
         wait(LONG_MS).await;
-        let examiner = self.examiner(machine).with("client-api-version", "3.7");
+        let tester = self.tester(machine).with("client-api-version", "3.7");
         let elsewhere = Refusal(Code::Unavailable, "there is no connection available".to_owned());
-        let refused = examiner.refuses(Method::Put, &json!({"key": base64("a")}), elsewhere).await;
-        let served = examiner.ask(Method::Range, &json!({"key": base64("a"), "serializable": true})).await;
+        let refused = tester.refuses(Method::Put, &json!({"key": base64("a")}), elsewhere).await;
+        let served = tester.ask(Method::Range, &json!({"key": base64("a"), "serializable": true})).await;
         self.act(Action::HealAll);
         refused.and(served)
     }
 
     async fn hand_over(&self) -> Verdict {
         let target = self.cluster.machine(self.follower).member().ok_or("the follower does not run")?.id();
-        self.examiner(self.leader).ask(Method::MoveLeader, &json!({"targetID": target.0.to_string()})).await
+        self.tester(self.leader).ask(Method::MoveLeader, &json!({"targetID": target.0.to_string()})).await
     }
 
     async fn slow_down(&self, machines: Vec<MachineId>, excused_ms: u64) -> Verdict {

@@ -1,6 +1,6 @@
-//! The exam `full_disk`: a member whose disk is nearly full steps aside. If the majority needs it, the cluster refuses new
-//! data, still serves everything else, and goes on by itself when there is room. If a disk is suddenly full, its member still
-//! serves reads.
+//! The scripted test `full_disk`: a member whose disk is nearly full steps aside. If the majority needs it, the cluster
+//! refuses new data, still serves everything else, and goes on by itself when there is room. If a disk is suddenly full, its
+//! member still serves reads.
 
 use futures_util::future::join_all;
 use quorate_proto::etcdserverpb as pb;
@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::bench::Bench;
 use super::verdict::{Refusal, Verdict, demand, patiently, same, wait};
-use super::wire::{Examiner, base64, encoded};
+use super::wire::{Tester, base64, encoded};
 use crate::world::clock;
 use crate::world::disk::Death;
 
@@ -20,13 +20,13 @@ const A_WHILE_MS: u64 = 4000;
 /// Less than the reserve of a member with small settings, and more than half of it.
 const LITTLE_BYTES: u64 = 100 << 10;
 
-/// The host whose disk runs full, and the one whose absence makes it needed. The examiner calls the third.
+/// The host whose disk runs full, and the one whose absence makes it needed. The tester calls the third.
 const FULL: usize = 2;
 const OTHER: usize = 1;
 
 struct Session {
     bench: Bench,
-    examiner: Examiner,
+    tester: Tester,
 }
 
 fn key(name: &str) -> Value {
@@ -37,26 +37,26 @@ fn sized(name: &str, bytes: usize) -> Value {
     json!({"key": base64(name), "value": base64(vec![b'x'; bytes])})
 }
 
-pub async fn sit(mut bench: Bench) -> Verdict {
+pub async fn run(mut bench: Bench) -> Verdict {
     let part = bench.part(8);
     let default_bytes = crate::world::settings::defaults().wal_segment_bytes;
     bench.configure(|host| match part {
         0 => host.member.wal_segment_bytes = default_bytes,
         _ => (host.member.wal_segment_bytes, host.member.pending_bytes_max) = (64 << 10, 64 << 10),
     });
-    let session = Session { examiner: bench.examiner(0), bench };
+    let session = Session { tester: bench.tester(0), bench };
     if part == 0 {
         return Box::pin(session.fill_small_volumes()).await;
     }
     session.bench.bootstrap().await?;
-    session.examiner.ask(Method::Put, &key("kept")).await?;
+    session.tester.ask(Method::Put, &key("kept")).await?;
     match part {
         1..4 => Box::pin(session.step_aside()).await?,
         4..6 => Box::pin(session.be_needed()).await?,
         _ => Box::pin(session.die_after_the_alarm()).await?,
     }
-    // The examiner's member may have restarted.
-    let session = Session { examiner: session.bench.examiner(0), ..session };
+    // The tester's member may have restarted.
+    let session = Session { tester: session.bench.tester(0), ..session };
     Box::pin(session.refuse_outside_the_log()).await?;
     Box::pin(session.be_full_at_once()).await
 }
@@ -72,11 +72,11 @@ impl Session {
     /// After a while, a put must succeed or be refused as `has_room` says. Reads must be served.
     async fn then_puts(&self, has_room: bool) -> Verdict {
         wait(A_WHILE_MS).await;
-        let put = self.examiner.call::<pb::PutResponse>(Method::Put, &key("more")).await;
+        let put = self.tester.call::<pb::PutResponse>(Method::Put, &key("more")).await;
         same("the refusal of a put", put.err(), (!has_room).then(|| Refusal::from(Error::NoSpace)))?;
         for serializable in [true, false] {
             let read = json!({"key": base64("kept"), "serializable": serializable});
-            same("the keys", self.examiner.call::<pb::RangeResponse>(Method::Range, &read).await?.count, 1)?;
+            same("the keys", self.tester.call::<pb::RangeResponse>(Method::Range, &read).await?.count, 1)?;
         }
         Ok(())
     }
@@ -101,20 +101,20 @@ impl Session {
         wait(A_WHILE_MS).await;
         // It must hear of deletions and compactions, so it stays until the data grow.
         self.then_puts(true).await.and(self.is_aside(false))?;
-        self.examiner.ask(Method::Put, &sized("large", 50_000)).await?;
+        self.tester.ask(Method::Put, &sized("large", 50_000)).await?;
         self.then_puts(true).await.and(self.is_aside(true))?;
         self.leave_room(&[FULL], None);
         self.then_puts(true).await.and(self.is_aside(false))
     }
 
     async fn be_needed(&self) -> Verdict {
-        self.examiner.ask(Method::Put, &key("doomed")).await?;
+        self.tester.ask(Method::Put, &key("doomed")).await?;
         self.bench.stop(OTHER).await?;
         self.leave_room(&[FULL], Some(LITTLE_BYTES));
         self.then_puts(false).await?;
         same(
             "the deleted keys",
-            self.examiner.call::<pb::DeleteRangeResponse>(Method::DeleteRange, &key("doomed")).await?.deleted,
+            self.tester.call::<pb::DeleteRangeResponse>(Method::DeleteRange, &key("doomed")).await?.deleted,
             1,
         )?;
         // The alarm survives a restart. It stays until there is more space than the reserve.
@@ -152,18 +152,18 @@ impl Session {
 
     /// While the alarm stands, a large put must not enter the log. A member that has not heard of its end must ask first.
     async fn refuse_outside_the_log(&self) -> Verdict {
-        let (bench, other) = (&self.bench, self.bench.examiner(OTHER));
+        let (bench, other) = (&self.bench, self.bench.tester(OTHER));
         let (alarm, large) =
             (|action| json!({"action": action, "memberID": 1, "alarm": "NOSPACE"}), sized("large", 100_000));
         other.ask(Method::Alarm, &alarm("ACTIVATE")).await?;
         wait(A_WHILE_MS).await;
         let index = bench.status(OTHER).await?.raft_index;
-        bench.examiner(0).refuses(Method::Put, &large, Error::NoSpace).await?;
+        bench.tester(0).refuses(Method::Put, &large, Error::NoSpace).await?;
         same("the last index", bench.status(OTHER).await?.raft_index, index)?;
         bench.cut(0, bench.initial_hosts());
         wait(A_WHILE_MS).await;
         other.ask(Method::Alarm, &alarm("DEACTIVATE")).await?;
-        let put = bench.examiner(0).begin(Method::Put, &large).await?;
+        let put = bench.tester(0).begin(Method::Put, &large).await?;
         wait(10).await;
         bench.world.net.heal_all();
         Ok(put.only().await.map(drop)?)
@@ -173,9 +173,9 @@ impl Session {
         wait(A_WHILE_MS).await;
         self.leave_room(&[0, OTHER, FULL], Some(1));
         // The WAL has space that it took in advance. The database has none.
-        self.examiner.ask(Method::Put, &key("late")).await?;
+        self.tester.ask(Method::Put, &key("late")).await?;
         self.then_puts(false).await?;
-        same("the keys", self.examiner.call::<pb::RangeResponse>(Method::Range, &key("late")).await?.count, 1)?;
+        same("the keys", self.tester.call::<pb::RangeResponse>(Method::Range, &key("late")).await?.count, 1)?;
         self.leave_room(&[0, OTHER, FULL], None);
         self.then_puts(true).await
     }
@@ -190,18 +190,18 @@ impl Session {
         bench.disk(0).replace();
         self.leave_room(&[0, OTHER, FULL], Some(180_000_000));
         bench.bootstrap().await?;
-        self.examiner.ask(Method::Put, &key("kept")).await?;
+        self.tester.ask(Method::Put, &key("kept")).await?;
         bench.end(FULL, Death::PowerFailure);
         bench.start(FULL).await?;
         self.then_puts(true).await?;
         join_all((0..8).map(|client| self.fill(client))).await.into_iter().collect::<Verdict>()?;
         let all = json!({"key": base64("filler/"), "range_end": base64("filler0")});
-        let deleted: pb::DeleteRangeResponse = self.examiner.call(Method::DeleteRange, &all).await?;
+        let deleted: pb::DeleteRangeResponse = self.tester.call(Method::DeleteRange, &all).await?;
         let revision = deleted.header.unwrap_or_default().revision;
-        self.examiner.ask(Method::Compact, &json!({"revision": revision, "physical": true})).await?;
+        self.tester.ask(Method::Compact, &json!({"revision": revision, "physical": true})).await?;
         wait(A_WHILE_MS).await;
         for host in bench.initial_hosts() {
-            bench.examiner(host).ask(Method::Defragment, &json!({})).await?;
+            bench.tester(host).ask(Method::Defragment, &json!({})).await?;
         }
         self.then_puts(true).await
     }
@@ -214,7 +214,7 @@ impl Session {
         let mut put = pb::PutRequest { value: value.into(), ..Default::default() };
         for number in 0.. {
             put.key = format!("filler/{client}/{number}").into();
-            match self.examiner.response(Method::Put, encoded(&put)).await {
+            match self.tester.response(Method::Put, encoded(&put)).await {
                 Err(refusal) if refusal == Error::NoSpace.into() => refusals += 1,
                 // Entries wait to be applied, because rows wait for the database.
                 Err(refusal) if refusal == Error::TooManyRequests.into() => {

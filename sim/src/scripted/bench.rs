@@ -1,4 +1,4 @@
-//! The cluster of an exam. The exam starts its members by hand, and changes their settings between starts.
+//! The cluster of a test. The test starts its members by hand, and changes their settings between starts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use quorate_types::Url;
 use serde_json::json;
 
 use super::verdict::{Verdict, demand, patiently, same, wait};
-use super::wire::Examiner;
+use super::wire::Tester;
 use crate::faults::Stage;
 use crate::history::Recorder;
 use crate::preset::{self, Setup};
@@ -29,14 +29,14 @@ use crate::world::rng::Rng;
 /// The port of the listener for metrics and probes.
 pub const METRICS_PORT: u16 = 2381;
 
-/// The machines of an exam.
+/// The machines of a test.
 pub struct Bench {
     pub world: Arc<World>,
     pub cluster: Arc<Cluster>,
     pub rng: Rng,
-    /// The checkers take an exam's writes from the log. They must be told of leases whose ids are used again.
+    /// The checkers take a test's writes from the log. They must be told of leases whose ids are used again.
     pub recorder: Recorder,
-    /// The machine of the examiner.
+    /// The machine of the tester.
     pub rt: Rt,
     pub hosts: Vec<Host>,
 }
@@ -57,7 +57,7 @@ fn listen_at(host: usize, port: u16) -> Vec<Url> {
     vec![Url::parse(&url(host, port)).expect("it is valid")]
 }
 
-/// The surroundings and settings with which the members of an exam begin.
+/// The surroundings and settings with which the members of a test begin.
 fn limits() -> Limits {
     let usual = MemberConfig::single("m1", Path::new("/"), &url(0, PEER_PORT), &url(0, CLIENT_PORT));
     let peer_secret = crate::world::settings::peer_secret();
@@ -74,7 +74,7 @@ impl Bench {
     /// Uses the machines of a run whose plan is a [`setup`].
     pub fn on(stage: &Stage) -> Self {
         let (world, cluster, recorder) = (&stage.world, Arc::clone(&stage.cluster), stage.recorder.clone());
-        // Exams measure times, so no packet is late. And requests arrive whole: a server that refuses half a request
+        // Tests measure times, so no packet is late. And requests arrive whole: a server that refuses half a request
         // resets the connection, and the reset may overtake the refusal.
         world.net.tune(|knobs| (knobs.latency.tail_per_million, knobs.partial_percent) = (0, 0));
         let host = |(host, machine): (usize, &Arc<MemberMachine>)| {
@@ -91,7 +91,7 @@ impl Bench {
         Self { world: Arc::clone(world), cluster, rng: world.rng("exam"), recorder, rt, hosts }
     }
 
-    /// Which of `count` parts the exam plays. Its seeds take the parts in turn.
+    /// Which of `count` parts the test plays. Its seeds take the parts in turn.
     pub fn part(&self, count: u64) -> u64 {
         self.world.seed / super::ALL.len() as u64 % count
     }
@@ -106,8 +106,8 @@ impl Bench {
     }
 
     /// A new client of the member on `host`.
-    pub fn examiner(&self, host: usize) -> Examiner {
-        Examiner::new(&self.world, &self.rt, member_ip(host as u64 + 1))
+    pub fn tester(&self, host: usize) -> Tester {
+        Tester::new(&self.world, &self.rt, member_ip(host as u64 + 1))
     }
 
     /// Starts the initial members, and waits until each knows all others and the cluster's version.
@@ -117,9 +117,9 @@ impl Bench {
             self.serves(host).await?;
         }
         for host in self.initial_hosts() {
-            let examiner = self.examiner(host);
+            let tester = self.tester(host);
             let is_decided = async || {
-                let versions = examiner.get("/version").await?.json()?;
+                let versions = tester.get("/version").await?.json()?;
                 let (own, cluster) = (versions["etcdserver"].as_str(), versions["etcdcluster"].as_str());
                 Ok(own.zip(cluster).is_some_and(|(own, cluster)| own.get(..4) == cluster.get(..4)))
             };
@@ -205,7 +205,7 @@ impl Bench {
 
     /// The status of the member on `host`.
     pub async fn status(&self, host: usize) -> Verdict<pb::StatusResponse> {
-        Ok(self.examiner(host).call(Method::Status, &json!({})).await?)
+        Ok(self.tester(host).call(Method::Status, &json!({})).await?)
     }
 
     /// The id of the member on `host`.

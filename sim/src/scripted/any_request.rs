@@ -1,5 +1,5 @@
-//! The exam `any_request` draws requests from the protobuf descriptors, so each field of each method gets values that no
-//! client would combine.
+//! The scripted test `any_request` draws requests from the protobuf descriptors, so each field of each method gets values
+//! that no client would combine.
 //!
 //! A member must serve or refuse each of them, and never blame itself. The run's checkers then judge what they have changed.
 
@@ -62,15 +62,15 @@ fn draw_request(rng: &mut Rng) -> (Method, DynamicMessage) {
 }
 
 /// Sends requests to the members of a healthy cluster without authentication.
-pub async fn sit(bench: Bench) -> Verdict {
+pub async fn run(bench: Bench) -> Verdict {
     bench.bootstrap().await?;
     // For five seconds a new cluster is unavailable for changes of its members.
     wait(6000).await;
-    let examiners = Vec::from_iter(bench.initial_hosts().map(|host| bench.examiner(host)));
+    let testers = Vec::from_iter(bench.initial_hosts().map(|host| bench.tester(host)));
     let mut rng = bench.world.rng("any request");
     for _ in 0..REQUESTS {
-        let ((method, request), examiner) = (draw_request(&mut rng), rng.pick(&examiners));
-        let mut call = examiner.begin_with(method, request.encode_to_vec().into()).await?;
+        let ((method, request), tester) = (draw_request(&mut rng), rng.pick(&testers));
+        let mut call = tester.begin_with(method, request.encode_to_vec().into()).await?;
         let response = match method {
             Method::Lock | Method::Campaign | Method::Observe | Method::Watch
                 if !request.has_field_by_name("create_request") =>
@@ -93,10 +93,10 @@ pub async fn sit(bench: Bench) -> Verdict {
                 bench.recorder.begin(CLIENT, LeaseRequest::Revoke(decoded(request.encode_to_vec().into())?));
             }
             (Method::Alarm, _) => {
-                let raised: pb::AlarmResponse = examiner.call(Method::Alarm, &json!({})).await?;
+                let raised: pb::AlarmResponse = tester.call(Method::Alarm, &json!({})).await?;
                 for pb::AlarmMember { member_id, alarm } in raised.alarms {
                     let disarm = pb::AlarmRequest { action: AlarmAction::Deactivate.into(), member_id, alarm };
-                    examiner.response(Method::Alarm, encoded(&disarm)).await?;
+                    tester.response(Method::Alarm, encoded(&disarm)).await?;
                 }
             }
             _ => {}
@@ -114,7 +114,7 @@ mod tests {
     use crate::world::in_world;
 
     #[test]
-    fn the_requests_of_ten_exams_set_every_field() {
+    fn the_requests_of_ten_scripted_tests_set_every_field() {
         let unset = in_world(0, |world| async move {
             let mut rng = world.rng("any request");
             for (method, request) in (0..10 * REQUESTS).map(|_| draw_request(&mut rng)) {

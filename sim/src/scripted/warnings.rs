@@ -1,4 +1,4 @@
-//! Checks the log after each exam: a member must warn of what the exam has done to it, and of nothing else.
+//! Checks the log after each test: a member must warn of what the test has done to it, and of nothing else.
 //!
 //! An operator learns to ignore a warning that comes without a reason. A new warning with a reason needs a line here.
 
@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use super::verdict::{Verdict, demand};
 
-/// The exams with several members. These never start at the same moment, and one may stop while others run.
+/// The tests with several members. These never start at the same moment, and one may stop while others run.
 const CLUSTERS: &str = "limits outage corruption failover healing full_disk";
 
-/// Words from a warning or an error, the exams that always cause it, and further exams that may cause it.
+/// Words from a warning or an error, the tests that always cause it, and further tests that may cause it.
 const CAUSED: &[(&str, &str, &str)] = &[
     // Peers.
     ("cannot read the peer's stream", "outage", CLUSTERS),
@@ -84,9 +84,9 @@ const CAUSED: &[(&str, &str, &str)] = &[
     ("too many connections", "", "limits"),
 ];
 
-/// Fails if `log` lacks a warning that the exam `exam` causes, or has another one.
-pub fn check(exam: &str, log: &[String]) -> Verdict {
-    let is_in = |exams: &str| exams.split(' ').any(|name| name == exam);
+/// Fails if `log` lacks a warning that `test` causes, or has another one.
+pub fn check(test: &str, log: &[String]) -> Verdict {
+    let is_in = |tests: &str| tests.split(' ').any(|name| name == test);
     let warnings = log.iter().filter_map(|line| line.split_once(" WARN ").or(line.split_once(" ERROR ")));
     let warnings: Vec<_> = warnings.map(|(_, text)| text).collect();
     // One line of each kind is enough.

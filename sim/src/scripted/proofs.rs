@@ -1,4 +1,4 @@
-//! The end of the exam `outage`: streams stay as in etcd, unless a peer proves that the cluster goes on without their member.
+//! The end of the test `outage`: streams stay as in etcd, unless a peer proves that the cluster goes on without their member.
 
 use std::time::Duration;
 
@@ -9,28 +9,28 @@ use serde_json::{Value, json};
 
 use super::bench::Bench;
 use super::verdict::{Verdict, demand, same, took, wait, within};
-use super::wire::{Ask, Call, Door, Examiner, base64};
+use super::wire::{Ask, Call, Door, Tester, base64};
 use crate::actions::Action;
 use crate::world::clock;
 use crate::world::cluster::CLIENT_PORT;
 
-pub async fn sit(bench: &mut Bench) -> Verdict {
+pub async fn run(bench: &mut Bench) -> Verdict {
     Box::pin(keep_streams_without_a_proof(bench)).await?;
     Box::pin(move_go_clients_with_a_proof(bench)).await?;
     Box::pin(give_an_old_snapshot_only_without_a_proof(bench)).await?;
     Box::pin(keep_a_watch_that_no_peer_could_resume(bench)).await
 }
 
-fn of_go(bench: &Bench, host: usize) -> Examiner {
-    bench.examiner(host).with("client-api-version", "3.7")
+fn of_go(bench: &Bench, host: usize) -> Tester {
+    bench.tester(host).with("client-api-version", "3.7")
 }
 
 fn key() -> Value {
     json!({"key": base64("proof")})
 }
 
-async fn watch(examiner: &Examiner) -> Verdict<Call> {
-    let mut call = examiner.begin(Method::Watch, &json!({"create_request": key()})).await?;
+async fn watch(tester: &Tester) -> Verdict<Call> {
+    let mut call = tester.begin(Method::Watch, &json!({"create_request": key()})).await?;
     call.more().await?;
     Ok(call)
 }
@@ -39,7 +39,7 @@ async fn watch(examiner: &Examiner) -> Verdict<Call> {
 async fn recover(bench: &Bench, host: usize) -> Verdict {
     bench.world.net.heal_all();
     wait(12_000).await;
-    bench.examiner(host).ask(Method::Put, &key()).await
+    bench.tester(host).ask(Method::Put, &key()).await
 }
 
 /// gRPC repeats a call whose stream was refused.
@@ -54,20 +54,20 @@ async fn refuses_a_streamed_list(bench: &Bench, host: usize) -> Verdict {
 async fn keep_streams_without_a_proof(bench: &mut Bench) -> Verdict {
     let ranked = bench.by_rank().await?;
     let own = *bench.rng.pick(&ranked);
-    let (plain, examiner) = (bench.examiner(own), bench.examiner(own).through(Door::draw(&mut bench.rng)));
+    let (plain, tester) = (bench.tester(own), bench.tester(own).through(Door::draw(&mut bench.rng)));
     let in_queue = async || -> Verdict<Value> {
         let lease: pb::LeaseGrantResponse = plain.call(Method::LeaseGrant, &json!({"TTL": 600})).await?;
         Ok(json!({"name": base64("p"), "lease": lease.id}))
     };
     let (first, second) = (in_queue().await?, in_queue().await?);
     let owner: LockResponse = plain.call(Method::Lock, &first).await?;
-    let mut waiter = examiner.begin(*bench.rng.pick(&[Method::Lock, Method::Campaign]), &second).await?;
-    let mut observer = examiner.begin(Method::Observe, &json!({"name": base64("p")})).await?;
+    let mut waiter = tester.begin(*bench.rng.pick(&[Method::Lock, Method::Campaign]), &second).await?;
+    let mut observer = tester.begin(Method::Observe, &json!({"name": base64("p")})).await?;
     observer.more().await?;
     let renewal = pb::LeaseKeepAliveRequest { id: first["lease"].as_i64().unwrap_or_default() };
     let mut renewals = plain.begin(Method::LeaseKeepAlive, &json!({"ID": renewal.id})).await?;
     renewals.more().await?;
-    let watches = [watch(&examiner).await?, watch(&of_go(bench, own)).await?];
+    let watches = [watch(&tester).await?, watch(&of_go(bench, own)).await?];
     let mut v2_watch = plain.send(&Ask::new("GET /v2/keys/proof?wait=true")).await?;
     v2_watch.head().await?;
     wait(500).await;
@@ -104,12 +104,12 @@ async fn keep_streams_without_a_proof(bench: &mut Bench) -> Verdict {
 async fn move_go_clients_with_a_proof(bench: &mut Bench) -> Verdict {
     let ranked = bench.by_rank().await?;
     let (own, go) = (ranked[2], of_go(bench, ranked[2]));
-    let (mut moved, mut kept) = (watch(&go).await?, watch(&bench.examiner(own)).await?);
+    let (mut moved, mut kept) = (watch(&go).await?, watch(&bench.tester(own)).await?);
     // The gRPC proxy watches like this.
     let request = json!({"create_request": {"key": base64("proof"), "progress_notify": true}});
-    let mut strict = bench.examiner(own).with("hasleader", "true").begin(Method::Watch, &request).await?;
+    let mut strict = bench.tester(own).with("hasleader", "true").begin(Method::Watch, &request).await?;
     strict.more().await?;
-    let put: pb::PutResponse = bench.examiner(own).call(Method::Put, &json!({"key": base64("b")})).await?;
+    let put: pb::PutResponse = bench.tester(own).call(Method::Put, &json!({"key": base64("b")})).await?;
     bench.world.net.spare_port(bench.initial_hosts().map(|host| host as u64 + 1).collect(), CLIENT_PORT);
     bench.cut(own, bench.initial_hosts());
     let began = clock::now();
@@ -138,7 +138,7 @@ async fn give_an_old_snapshot_only_without_a_proof(bench: &mut Bench) -> Verdict
     let ranked = bench.by_rank().await?;
     let own = *bench.rng.pick(&ranked);
     let save = async |bench: &Bench| -> Verdict {
-        Ok(bench.examiner(own).begin(Method::Snapshot, &json!({})).await?.more().await.map(drop)?)
+        Ok(bench.tester(own).begin(Method::Snapshot, &json!({})).await?.more().await.map(drop)?)
     };
     let others = Vec::from_iter(bench.initial_hosts().filter(|host| *host != own));
     let act = |bench: &Bench, action: fn(u64) -> Action| {
@@ -149,7 +149,7 @@ async fn give_an_old_snapshot_only_without_a_proof(bench: &mut Bench) -> Verdict
     // Before and after the proof that ends streams.
     for ms in [3000, 8000] {
         wait(ms).await;
-        bench.examiner(others[0]).ask(Method::Put, &json!({"key": base64("b")})).await?;
+        bench.tester(others[0]).ask(Method::Put, &json!({"key": base64("b")})).await?;
         let saved = save(bench).await;
         let is_refused = saved.as_ref().is_err_and(|why| why.contains("save the snapshot from another member"));
         demand(is_refused, &format!("a cut-off member responds to a call for a snapshot with {saved:?}"))?;
@@ -164,7 +164,7 @@ async fn give_an_old_snapshot_only_without_a_proof(bench: &mut Bench) -> Verdict
 /// The others go on, and compact what the cut-off member lacks. As on etcd, its watcher gets all events after the cut.
 async fn keep_a_watch_that_no_peer_could_resume(bench: &mut Bench) -> Verdict {
     let ranked = bench.by_rank().await?;
-    let (own, leader) = (ranked[2], bench.examiner(ranked[0]));
+    let (own, leader) = (ranked[2], bench.tester(ranked[0]));
     let mut kept = watch(&of_go(bench, own)).await?;
     bench.world.net.spare_port(bench.initial_hosts().map(|host| host as u64 + 1).collect(), CLIENT_PORT);
     bench.cut(own, bench.initial_hosts());

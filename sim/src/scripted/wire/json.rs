@@ -8,7 +8,7 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDes
 use quorate_serve::Method;
 use serde_json::Value;
 
-use crate::exams::verdict::{Verdict, same};
+use crate::scripted::verdict::{Verdict, same};
 
 static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(quorate_proto::DESCRIPTORS).expect("the build has made them"));
@@ -45,7 +45,7 @@ pub fn described(method: Method) -> MethodDescriptor {
     described.expect("every method is described")
 }
 
-/// Encodes a request of `method` that an exam has written in JSON.
+/// Encodes a request of `method` that a test has written in JSON.
 pub fn message(method: Method, request: &Value) -> Bytes {
     let message = DynamicMessage::deserialize(described(method).input(), request);
     message.unwrap_or_else(|error| panic!("{request} is no request of {method:?}: {error}")).encode_to_vec().into()

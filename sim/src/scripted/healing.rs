@@ -1,4 +1,4 @@
-//! The exam `healing`: what members with `--auto-join` must do, and above all what they must refuse.
+//! The scripted test `healing`: what members with `--auto-join` must do, and above all what they must refuse.
 
 use quorate_member::PeerSecret;
 use quorate_proto::etcdserverpb as pb;
@@ -23,7 +23,7 @@ const LONG_MS: u64 = 35_000;
 /// The time between two rounds in which compacted values are erased.
 const ROUND_MS: u64 = 20_000;
 
-pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
+pub async fn run(mut bench: Bench, log: Log<'_>) -> Verdict {
     thresholds::switch_to(&[ThresholdOverride { name: "erase-round", values: vec![Some(ROUND_MS * 1000)] }]);
     bench.configure(|settings| (settings.member.auto_join, settings.member.auto_promote) = (true, true));
     // A majority of the initial members is not enough.
@@ -35,7 +35,7 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
         bench.serves(host).await?;
     }
     has(log, 3, "bootstrapping the cluster")?;
-    bench.examiner(0).ask(Method::Put, &json!({"key": base64("kept")})).await?;
+    bench.tester(0).ask(Method::Put, &json!({"key": base64("kept")})).await?;
     wait(6000).await;
     match bench.part(6) {
         0 => two_volumes_are_lost(&mut bench, log).await,
@@ -49,7 +49,7 @@ pub async fn sit(mut bench: Bench, log: Log<'_>) -> Verdict {
 
 /// The member is alive and not ready, and no gRPC client gets a response.
 async fn is_waiting(bench: &Bench, host: usize) -> Verdict {
-    let probe = bench.examiner(host).at_port(METRICS_PORT);
+    let probe = bench.tester(host).at_port(METRICS_PORT);
     probe.get("/livez").await?.is(200, "ok\n")?;
     same("the status of /readyz", probe.get("/readyz").await?.status, 503)?;
     demand(probe.get("/metrics").await?.text().contains("quorate_mending{step=\"joining\"} 1"), "no metric tells it")?;
@@ -57,7 +57,7 @@ async fn is_waiting(bench: &Bench, host: usize) -> Verdict {
 }
 
 async fn members(bench: &Bench) -> Verdict<Vec<pb::Member>> {
-    Ok(bench.examiner(0).call::<pb::MemberListResponse>(Method::MemberList, &json!({})).await?.members)
+    Ok(bench.tester(0).call::<pb::MemberListResponse>(Method::MemberList, &json!({})).await?.members)
 }
 
 async fn two_volumes_are_lost(bench: &mut Bench, log: Log<'_>) -> Verdict {
@@ -90,23 +90,20 @@ async fn a_volume_goes_back(bench: &Bench) -> Verdict {
     bench.strike(host, Mishap::ImageIsTaken)?;
     bench.start(host).await?;
     bench.cut(leader, [third]);
-    bench.examiner(leader).ask(Method::Put, &last).await?;
+    bench.tester(leader).ask(Method::Put, &last).await?;
     bench.strike(host, Mishap::ImageIsPutBack)?;
     bench.launch(host);
     // It restarts in place as soon as it knows.
     demand(bench.ends(host).await?.contains("for self-healing"), "the member ends for another reason")?;
     bench.launch(host);
     wait(8000).await;
-    demand(
-        bench.examiner(third).ask(Method::Put, &last).await.is_err(),
-        "a member that has gone back helps to commit",
-    )?;
+    demand(bench.tester(third).ask(Method::Put, &last).await.is_err(), "a member that has gone back helps to commit")?;
     bench.world.net.heal_all();
     bench.serves(host).await?;
     demand(bench.id(host).await? != id, "a member that has forgotten its promises keeps its id")?;
     let votes = async || Ok(!bench.status(host).await?.is_learner);
     until("the new member votes", votes).await?;
-    same("the keys", bench.examiner(third).call::<pb::RangeResponse>(Method::Range, &last).await?.count, 1)
+    same("the keys", bench.tester(third).call::<pb::RangeResponse>(Method::Range, &last).await?.count, 1)
 }
 
 async fn names_come_and_go(bench: &mut Bench) -> Verdict {
@@ -130,7 +127,7 @@ async fn names_come_and_go(bench: &mut Bench) -> Verdict {
     // A member that an operator has removed stays out.
     wait(6000).await;
     let id = bench.id(SPARE).await?;
-    bench.examiner(0).ask(Method::MemberRemove, &json!({"ID": id.to_string()})).await?;
+    bench.tester(0).ask(Method::MemberRemove, &json!({"ID": id.to_string()})).await?;
     same("the reason of the stop", bench.ends(SPARE).await?, REMOVED)?;
     bench.refuses_to_start(SPARE, "permanently removed").await?;
     same("the number of members", members(bench).await?.len(), 3)?;
@@ -139,14 +136,14 @@ async fn names_come_and_go(bench: &mut Bench) -> Verdict {
     let new_id = bench.id(SPARE).await?;
     demand(new_id != id, "a removed id is back")?;
     wait(6000).await;
-    bench.examiner(0).ask(Method::MemberRemove, &json!({"ID": new_id.to_string()})).await?;
+    bench.tester(0).ask(Method::MemberRemove, &json!({"ID": new_id.to_string()})).await?;
     same("the reason of the stop", bench.ends(SPARE).await?, REMOVED)
 }
 
 /// With authentication on, only a process with the members' secret joins, is promoted, or is repaired.
 async fn a_stranger_gets_nothing(bench: &mut Bench, log: Log<'_>) -> Verdict {
     let (leader, login) = (bench.by_rank().await?[0], json!({"name": "root", "password": "root"}));
-    let mut root = bench.examiner(leader);
+    let mut root = bench.tester(leader);
     root.ask(Method::UserAdd, &login).await?;
     root.ask(Method::UserGrantRole, &json!({"user": "root", "role": "root"})).await?;
     root.ask(Method::AuthEnable, &json!({})).await?;
@@ -170,7 +167,7 @@ async fn a_stranger_gets_nothing(bench: &mut Bench, log: Log<'_>) -> Verdict {
     let learner = async || Verdict::Ok(members().await?.into_iter().find(|member| member.is_learner));
     let id = learner().await?.ok_or("a process with the secret has not joined")?.id;
     let promotion = Ask::new(&format!("POST /members/promote/{id}")).with("x-quorate-own-promotion", "true");
-    same("the status of a promotion", bench.examiner(leader).at_port(PEER_PORT).page(&promotion).await?.status, 500)?;
+    same("the status of a promotion", bench.tester(leader).at_port(PEER_PORT).page(&promotion).await?.status, 500)?;
 
     bench.strike(SPARE, Mishap::DatabaseVanishes)?;
     bench.hosts[SPARE].settings.member.peer_secret = wrong;
@@ -181,7 +178,7 @@ async fn a_stranger_gets_nothing(bench: &mut Bench, log: Log<'_>) -> Verdict {
     (config.peer_secret, config.auto_promote) = (secret, true);
     bench.start(SPARE).await?;
     until("the repaired learner votes", async || Ok(learner().await?.is_none())).await?;
-    // The clients that follow an exam do not log in.
+    // The clients that follow a test do not log in.
     root.ask(Method::AuthDisable, &json!({})).await.map(drop)
 }
 
@@ -192,7 +189,7 @@ async fn a_disk_keeps_failing(bench: &mut Bench, log: Log<'_>) -> Verdict {
         bench.start(1).await?;
         same("the id", bench.id(1).await?, id)?;
         let kept = json!({"key": base64("kept"), "serializable": true});
-        same("the keys", bench.examiner(1).call::<pb::RangeResponse>(Method::Range, &kept).await?.count, 1)?;
+        same("the keys", bench.tester(1).call::<pb::RangeResponse>(Method::Range, &kept).await?.count, 1)?;
     }
     let whole = bench.image(1);
     bench.strike(1, Mishap::DatabaseVanishes)?;
@@ -206,16 +203,16 @@ async fn a_disk_keeps_failing(bench: &mut Bench, log: Log<'_>) -> Verdict {
 async fn a_secret_is_compacted(bench: &Bench) -> Verdict {
     const SECRET: &str = "what nobody may read any more";
     let (ranked, key) = (bench.by_rank().await?, base64("secret"));
-    let examiner = bench.examiner(ranked[0]);
-    examiner.ask(Method::Put, &json!({"key": base64("earlier")})).await?;
+    let tester = bench.tester(ranked[0]);
+    tester.ask(Method::Put, &json!({"key": base64("earlier")})).await?;
     wait(100).await;
-    examiner.ask(Method::Put, &json!({"key": key, "value": base64(SECRET)})).await?;
+    tester.ask(Method::Put, &json!({"key": key, "value": base64(SECRET)})).await?;
     wait(1000).await;
     let machine = &bench.hosts[ranked[0]].machine;
     demand(machine.disk.file_has(&machine.database_path(), SECRET.as_bytes()), "the database is a second behind")?;
 
-    let deleted: pb::DeleteRangeResponse = examiner.call(Method::DeleteRange, &json!({"key": key})).await?;
-    examiner.ask(Method::Compact, &json!({"revision": deleted.header.unwrap_or_default().revision})).await?;
+    let deleted: pb::DeleteRangeResponse = tester.call(Method::DeleteRange, &json!({"key": key})).await?;
+    tester.ask(Method::Compact, &json!({"revision": deleted.header.unwrap_or_default().revision})).await?;
     let has_it = |host: usize| bench.disk(host).has_file_with(SECRET.as_bytes());
     bench.start(3).await?;
     demand(!has_it(3), "a new member has got a compacted value")?;

@@ -13,11 +13,11 @@ use serde_json::json;
 
 use super::ledger::{self, Ledger, Writes};
 use super::lineages::Lineages;
-use crate::exams::bench::Bench;
-use crate::exams::verdict::{Verdict, demand, wait, within};
-use crate::exams::wire::{Examiner, base64};
 use crate::history::access::ROOT;
 use crate::recovery::tools;
+use crate::scripted::bench::Bench;
+use crate::scripted::verdict::{Verdict, demand, wait, within};
+use crate::scripted::wire::{Tester, base64};
 use crate::world::bucket::SimBucket;
 use crate::world::cluster::REMOVED;
 use crate::world::disk::{Death, VolumeImage};
@@ -207,7 +207,7 @@ impl Site {
             let mut is_good =
                 hosts.iter().all(|host| served.contains(host) && self.ledger.held[*host].is_superset(&known));
             if is_good {
-                let client = self.client(hosts[0], USER).await.unwrap_or_else(|| self.bench.examiner(hosts[0]));
+                let client = self.client(hosts[0], USER).await.unwrap_or_else(|| self.bench.tester(hosts[0]));
                 let listed = client.call::<pb::MemberListResponse>(Method::MemberList, &json!({})).await;
                 is_good = listed.is_ok_and(|listed| {
                     listed.members.len() == hosts.len() && listed.members.iter().all(|one| !one.is_learner)
@@ -270,7 +270,7 @@ impl Site {
                 self.start(host);
             } else if self.bench.hosts[host].machine.server().is_some() {
                 let any_key = json!({"key": base64("w"), "serializable": true});
-                let is_open = self.has_logins && self.bench.examiner(host).ask(Method::Range, &any_key).await.is_ok();
+                let is_open = self.has_logins && self.bench.tester(host).ask(Method::Range, &any_key).await.is_ok();
                 demand(!is_open, "a client reads without a login")?;
                 self.writes += 1;
                 self.ledger.foreign.extend((host == NEARBY).then_some(self.writes));
@@ -306,8 +306,8 @@ impl Site {
     }
 
     /// A client that has logged in, if that is needed. A write without a login would reach the archive, and no database.
-    async fn client(&self, host: usize, user: &str) -> Option<Examiner> {
-        let (client, login) = (self.bench.examiner(host), json!({"name": user, "password": PASSWORD}));
+    async fn client(&self, host: usize, user: &str) -> Option<Tester> {
+        let (client, login) = (self.bench.tester(host), json!({"name": user, "password": PASSWORD}));
         if !self.has_logins {
             return Some(client);
         }

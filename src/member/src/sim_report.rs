@@ -15,7 +15,7 @@ use quorate_store::{Command, Compacted, Replicated};
 use quorate_types::{LogIndex, MemberId};
 
 /// Reports the vote or the confirmation of entries in `message`, which this member sends.
-pub fn testify(message: &raftpb::Message) {
+pub fn of_message(message: &raftpb::Message) {
     use raftpb::MessageType;
     let (own, term) = (message.from(), message.term());
     match message.r#type() {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::exams::verdict::{Verdict, demand, same};
+use crate::scripted::verdict::{Verdict, demand, same};
 
 /// The page `/metrics`: the value of each series. A series is named as on the page, with its labels.
 pub struct Metrics(BTreeMap<String, f64>);

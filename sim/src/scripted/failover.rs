@@ -1,4 +1,5 @@
-//! The exam `failover`: one trouble strikes a steady cluster with default flags, and three checks judge what follows.
+//! The scripted test `failover`: one trouble strikes a steady cluster with default flags, and three checks judge what
+//! follows.
 //!
 //! - [`OUTAGE`] bounds the longest wait of a write, a read and a renewal at each member that the trouble has spared.
 //! - [`ELECTIONS`] counts the terms: none for a hiccup, one for a lost leader, whose successor must log the reason.
@@ -21,7 +22,7 @@ use self::troubles::{Scene, Trouble};
 use super::Log;
 use super::verdict::{Verdict, demand, same, wait};
 use super::wire::{base64, decoded, message};
-use crate::checkers::{EXAM, Violation};
+use crate::checkers::{SCRIPTED, Violation};
 use crate::faults::Stage;
 use crate::log::LogCollector;
 use crate::preset::{self, Script, Setup};
@@ -61,7 +62,7 @@ pub(crate) fn preset(world: &Arc<World>, fast_failover: bool, take: impl Fn(&Out
         .inspect(take)
     {
         Ok(outcome) => outcome.violations,
-        Err(what) => vec![Violation { checker: EXAM, what }],
+        Err(what) => vec![Violation { checker: SCRIPTED, what }],
     };
     (setup, Box::new(|stage, log| Box::pin(script(stage, log))))
 }
@@ -84,7 +85,7 @@ async fn play(stage: &Stage, log: Log<'_>, trouble: &Trouble, mut rng: Rng) -> R
     let follower = followers.swap_remove(rng.below(followers.len() as u64) as usize);
     let rt = client_runtime(world, preset::CLIENT);
     let scene = Scene { world: Arc::clone(world), cluster, rt, leader, follower, counts_from: Cell::default() };
-    scene.examiner(leader).ask(Method::LeaseGrant, &json!({"ID": 1, "TTL": 600})).await?;
+    scene.tester(leader).ask(Method::LeaseGrant, &json!({"ID": 1, "TTL": 600})).await?;
     let (term, is_over) = (scene.term(), Cell::new(false));
     let spared =
         (trouble.spares)(leader, follower).into_iter().chain(followers).filter(|_| trouble.outage_ms.is_some());
@@ -136,8 +137,8 @@ async fn play(stage: &Stage, log: Log<'_>, trouble: &Trouble, mut rng: Rng) -> R
 /// Writes, reads and renews at one member until the trouble is over. Returns the longest wait, and the verdict on the
 /// responses.
 async fn clients(scene: &Scene, machine: u64, wants_leader: bool, is_over: &Cell<bool>) -> (Duration, Verdict) {
-    let examiner = scene.examiner(machine);
-    let examiner = if wants_leader { examiner.with("hasleader", "true") } else { examiner };
+    let tester = scene.tester(machine);
+    let tester = if wants_leader { tester.with("hasleader", "true") } else { tester };
     let key = json!({"key": base64(format!("of m{machine}"))});
     let (longest, puts) = (Cell::new(Duration::ZERO), Cell::new(0));
     let repeat = async |pause_ms, call: &dyn Fn() -> LocalBoxFuture<'static, Verdict>| {
@@ -157,10 +158,10 @@ async fn clients(scene: &Scene, machine: u64, wants_leader: bool, is_over: &Cell
         verdict
     };
     let caller = |method, request: &serde_json::Value| {
-        let (examiner, request) = (examiner.clone(), message(method, request));
+        let (tester, request) = (tester.clone(), message(method, request));
         move || -> LocalBoxFuture<'static, Verdict> {
-            let (examiner, request) = (examiner.clone(), request.clone());
-            Box::pin(async move { Ok(examiner.begin_with(method, request).await?.more().await.map(drop)?) })
+            let (tester, request) = (tester.clone(), request.clone());
+            Box::pin(async move { Ok(tester.begin_with(method, request).await?.more().await.map(drop)?) })
         }
     };
     let (put, get, renew) =
@@ -172,7 +173,7 @@ async fn clients(scene: &Scene, machine: u64, wants_leader: bool, is_over: &Cell
     let (wrote, read, renewed) =
         quorate_runtime::join!(repeat(20, &counted_put), repeat(150, &get), repeat(150, &renew));
     let version = async {
-        let found: pb::RangeResponse = examiner.call(Method::Range, &key).await?;
+        let found: pb::RangeResponse = tester.call(Method::Range, &key).await?;
         let row: KeyValue = decoded(found.kvs.first().cloned().unwrap_or_default())?;
         same("the version of a key", row.version, puts.get())
     };

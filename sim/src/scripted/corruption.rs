@@ -1,6 +1,6 @@
-//! The exam `corruption`: members compare their data, after a scrub or in one of etcd's three ways. They must accuse no healthy
-//! member, and must find one that has other data. It is repaired only if that is allowed, and no other member is repaired as
-//! long as it is needed for a majority.
+//! The scripted test `corruption`: members compare their data, after a scrub or in one of etcd's three ways. They must accuse
+//! no healthy member, and must find one that has other data. It is repaired only if that is allowed, and no other member is
+//! repaired as long as it is needed for a majority.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ enum Check {
 /// The part in which the keys are equal, and the roles differ.
 const OF_ROLES: u64 = 7;
 
-pub async fn sit(mut bench: Bench) -> Verdict {
+pub async fn run(mut bench: Bench) -> Verdict {
     let part = bench.part(8);
     let check = match part {
         0 => Check::AtStart,
@@ -71,13 +71,13 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     bench.start(1).await?;
     bench.serves(0).await?;
     bench.start(ODD).await?;
-    let (examiner, id) = (bench.examiner(0), bench.id(ODD).await?);
+    let (tester, id) = (bench.tester(0), bench.id(ODD).await?);
     let alarms =
-        async || examiner.call::<pb::AlarmResponse>(Method::Alarm, &json!({})).await.map(|response| response.alarms);
+        async || tester.call::<pb::AlarmResponse>(Method::Alarm, &json!({})).await.map(|response| response.alarms);
     // A member that starts cannot compare itself with others that have compacted meanwhile.
     if check != Check::AtStart {
-        examiner.ask(Method::Compact, &json!({"revision": 2, "physical": true})).await?;
-        let (peer, ask) = (examiner.at_port(PEER_PORT), Ask::new("GET /members/hashkv"));
+        tester.ask(Method::Compact, &json!({"revision": 2, "physical": true})).await?;
+        let (peer, ask) = (tester.at_port(PEER_PORT), Ask::new("GET /members/hashkv"));
         let told = peer.page(&ask.clone().body(r#"{"revision":3}"#)).await?.json()?;
         same(
             "the revisions of a hash",
@@ -100,7 +100,7 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     bench.launch(0);
     bench.start(1).await?;
     bench.serves(0).await?;
-    let examiner = bench.examiner(0);
+    let tester = bench.tester(0);
     if check == Check::AtStart {
         bench.refuses_to_start(ODD, "found data inconsistency with peers").await?;
         return cure(&bench).await;
@@ -108,7 +108,7 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     let (compact, is_even) = (json!({"revision": 4, "physical": true}), part == 3);
     if part == 4 {
         // A member that is away at the first comparison must be compared later.
-        examiner.ask(Method::Compact, &compact).await?;
+        tester.ask(Method::Compact, &compact).await?;
         wait(CHECKED_MS).await;
     }
     bench.start(ODD).await?;
@@ -117,16 +117,16 @@ pub async fn sit(mut bench: Bench) -> Verdict {
         bench.stop(1).await?;
     } else if part == 5 {
         // The majority is right, and not the leader.
-        bench.examiner(bench.by_rank().await?[0]).ask(Method::MoveLeader, &json!({"targetID": id})).await?;
+        bench.tester(bench.by_rank().await?[0]).ask(Method::MoveLeader, &json!({"targetID": id})).await?;
     }
     if check == Check::AtCompactions && part != 4 {
-        examiner.ask(Method::Compact, &compact).await?;
+        tester.ask(Method::Compact, &compact).await?;
     }
     wait(CHECKED_MS).await;
-    let raised: pb::AlarmResponse = examiner.call(Method::Alarm, &json!({})).await?;
+    let raised: pb::AlarmResponse = tester.call(Method::Alarm, &json!({})).await?;
     let member_id = if is_even { 0 } else { id };
     same("the alarms", raised.alarms, [pb::AlarmMember { member_id, alarm: pb::AlarmType::Corrupt.into() }])?;
-    examiner.refuses(Method::Put, &json!({"key": base64("a")}), Error::Corrupt).await?;
+    tester.refuses(Method::Put, &json!({"key": base64("a")}), Error::Corrupt).await?;
     match check {
         Check::Periodic => no_majority_repairs(&bench).await?,
         _ if is_even => bench.start(1).await?,
@@ -134,9 +134,9 @@ pub async fn sit(mut bench: Bench) -> Verdict {
     }
     cure(&bench).await?;
     // As in etcd, an odd leader with a single peer accuses that peer.
-    for alarm in examiner.call::<pb::AlarmResponse>(Method::Alarm, &json!({})).await?.alarms {
+    for alarm in tester.call::<pb::AlarmResponse>(Method::Alarm, &json!({})).await?.alarms {
         let request = json!({"action": "DEACTIVATE", "memberID": alarm.member_id, "alarm": "CORRUPT"});
-        examiner.ask(Method::Alarm, &request).await?;
+        tester.ask(Method::Alarm, &request).await?;
     }
     Ok(())
 }
@@ -165,7 +165,7 @@ async fn give_odd_data(bench: &Bench) -> Verdict {
 fn with_shell(bench: &Bench, work: impl FnOnce(&Rt) -> Result<(), Box<dyn std::error::Error>>) -> Verdict {
     let result = work(&(Arc::new(SimRuntime::new(&bench.world, ODD as u64 + 1, "shell", bench.disk(ODD))) as Rt));
     bench.disk(ODD).end_process(Death::Exit, crate::world::clock::now());
-    result.map_err(|error| format!("the examiner cannot use the disk: {error}"))
+    result.map_err(|error| format!("the test cannot use the disk: {error}"))
 }
 
 /// Without any corruption check, the odd member stops, and stays out until it may be repaired. The others go on.
@@ -182,11 +182,11 @@ async fn scrub_stops_the_odd_one(bench: &mut Bench) -> Verdict {
     // Of two members that differ, neither has a majority.
     wait(2 * CHECKED_MS).await;
     let put = json!({"key": base64("a")});
-    bench.examiner(ODD).ask(Method::Put, &put).await?;
+    bench.tester(ODD).ask(Method::Put, &put).await?;
     bench.start(1).await?;
     demand(bench.ends(ODD).await?.contains(DIFFERS), "the odd member ends for another reason")?;
     bench.refuses_to_start(ODD, DIFFERS).await?;
-    until("the others take writes", async || Ok(bench.examiner(0).ask(Method::Put, &put).await.is_ok())).await?;
+    until("the others take writes", async || Ok(bench.tester(0).ask(Method::Put, &put).await.is_ok())).await?;
     // It needs no peer to know.
     [0, 1].into_iter().for_each(|host| bench.end(host, Death::Kill));
     bench.refuses_to_start(ODD, DIFFERS).await?;
@@ -195,9 +195,9 @@ async fn scrub_stops_the_odd_one(bench: &mut Bench) -> Verdict {
     bench.hosts[ODD].settings.member.auto_repair = AutoRepair::Diverged;
     bench.start(ODD).await?;
     wait(2 * CHECKED_MS).await;
-    let (examiner, key) = (bench.examiner(ODD), json!({"key": base64("c")}));
-    let keys: pb::RangeResponse = examiner.call(Method::Range, &key).await?;
-    let roles: pb::AuthRoleListResponse = examiner.call(Method::RoleList, &json!({})).await?;
+    let (tester, key) = (bench.tester(ODD), json!({"key": base64("c")}));
+    let keys: pb::RangeResponse = tester.call(Method::Range, &key).await?;
+    let roles: pb::AuthRoleListResponse = tester.call(Method::RoleList, &json!({})).await?;
     demand(format!("{keys:?} {roles:?}").contains("even"), "the repaired member has its old data")
 }
 
@@ -206,7 +206,7 @@ fn on_names(bench: &Bench, work: impl Fn(&dyn Disk, &str) -> std::io::Result<()>
     let files = bench.disk(ODD).begin_process();
     let result = ["member/snap/quorate.redb", "member/snap/db"].iter().try_for_each(|name| work(&files, name));
     bench.disk(ODD).end_process(Death::Exit, crate::world::clock::now());
-    result.map_err(|error| format!("the examiner cannot use the disk: {error}"))
+    result.map_err(|error| format!("the test cannot use the disk: {error}"))
 }
 
 /// The operator deletes the odd database, and its member gets that of the majority.
@@ -236,10 +236,10 @@ async fn odd_one_is_repaired(bench: &mut Bench) -> Verdict {
     }
     demand(bench.ends(ODD).await?.contains("differs from a majority"), "the odd member ends for another reason")?;
     bench.start(ODD).await?;
-    let examiner = bench.examiner(ODD);
-    let is_calm = async || Ok(examiner.call::<pb::AlarmResponse>(Method::Alarm, &json!({})).await?.alarms.is_empty());
+    let tester = bench.tester(ODD);
+    let is_calm = async || Ok(tester.call::<pb::AlarmResponse>(Method::Alarm, &json!({})).await?.alarms.is_empty());
     until("the alarm is taken back", is_calm).await?;
-    let read: pb::RangeResponse = examiner.call(Method::Range, &json!({"key": base64("c")})).await?;
+    let read: pb::RangeResponse = tester.call(Method::Range, &json!({"key": base64("c")})).await?;
     demand(format!("{read:?}").contains("even"), "the repaired member has its old value")
 }
 
@@ -250,17 +250,17 @@ async fn make_lineage(bench: &mut Bench, name: &str, data_dir: &Path) -> Verdict
     // A start compares no request before the WAL's snapshot record, so only its lineage tells the database apart.
     bench.configure(|settings| settings.member.snapshot_count = LAST_INDEX);
     bench.bootstrap().await?;
-    let (examiner, is_of_roles) = (bench.examiner(ODD), bench.part(8) == OF_ROLES);
+    let (tester, is_of_roles) = (bench.tester(ODD), bench.part(8) == OF_ROLES);
     if is_of_roles {
-        examiner.ask(Method::RoleAdd, &json!({"name": name})).await?;
+        tester.ask(Method::RoleAdd, &json!({"name": name})).await?;
     }
     for (key, value) in [("a", "same"), ("b", "same"), ("c", if is_of_roles { "same" } else { name })] {
-        examiner.ask(Method::Put, &json!({"key": base64(key), "value": base64(value)})).await?;
+        tester.ask(Method::Put, &json!({"key": base64(key), "value": base64(value)})).await?;
     }
-    examiner.ask(Method::Compact, &json!({"revision": 1, "physical": true})).await?;
+    tester.ask(Method::Compact, &json!({"revision": 1, "physical": true})).await?;
     let mut status = bench.status(ODD).await?;
     while status.raft_index < LAST_INDEX {
-        examiner.ask(Method::Alarm, &json!({})).await?;
+        tester.ask(Method::Alarm, &json!({})).await?;
         status = bench.status(ODD).await?;
     }
     // Long enough for a flush.
