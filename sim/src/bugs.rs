@@ -53,7 +53,7 @@ pub const ALL: &[Bug] = bugs! {
         "a deleted secret is compacted and defragmented, and the log's files still have it";
     "hand-over-forgets-lease-times", service::LEASE_TIMES, "found here: on real processes":
         "each hand-over gives all leases their whole time again";
-    "hand-overs-without-a-pause", service::HAND_OVERS, "found here: on real processes":
+    "hand-overs-without-a-pause", service::TRANSFERS, "found here: on real processes":
         "leaders hand over as often as their disks take turns at being slow";
     "apply-queue-without-a-limit", service::MEMORY, "found here: on real processes":
         "a member whose database hangs takes entries without a limit";

@@ -11,7 +11,7 @@ masked:
 - the gRPC code with which a learner refuses requests, because it differs between etcd 3.4 and 3.7
 - what etcdctl.py masks
 
-Some promises go beyond etcd's, and are checked on quorate alone. A leader that is stopped hands over first. A removed
+Some promises go beyond etcd's, and are checked on quorate alone. A stopped leader steps down first. A removed
 member ends with status 0. No put waits for an election when the leader is removed.
 """
 

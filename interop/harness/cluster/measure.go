@@ -19,7 +19,7 @@ const RequestMax = 2 * ElectionTimeout
 // attemptMax is the time limit of the first attempt. It leaves time for a retry.
 const attemptMax = ElectionTimeout
 
-// retryAfter is the pause of clientv3 between two attempts. While etcd hands over leadership, it drops requests that
+// retryAfter is the pause of clientv3 between two attempts. While etcd transfers leadership, it drops requests that
 // other members forward to it, without a response.
 const retryAfter = 25 * time.Millisecond
 

@@ -16,7 +16,7 @@ pub const BUDGET: &str = "budget";
 /// What users have noticed of a run, from its first leader until the end of its timeline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Impact {
-    /// How often a new leader was elected. A hand-over that the timeline asks for does not count.
+    /// How often a new leader was elected. A transfer that the timeline asks for does not count.
     pub elections: u64,
     /// The beginning and the end of each time in which no member acknowledged a write.
     pub outages: Vec<(SimTime, SimTime)>,

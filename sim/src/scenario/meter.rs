@@ -72,7 +72,7 @@ struct Seen {
     leases_lost: u64,
     /// The terms that have had a leader, each with the time when that was first seen.
     terms: BTreeMap<u64, SimTime>,
-    /// The terms that began with a hand-over.
+    /// The terms that began with a leadership transfer.
     planned: BTreeSet<u64>,
 }
 
@@ -103,8 +103,8 @@ impl Meter {
         lock(&self.seen).terms.entry(term).or_insert_with(clock::now);
     }
 
-    /// Notes that the leader of `term` has handed over because the timeline asked for it.
-    pub(crate) fn handed_over(&self, term: u64) {
+    /// Notes that the leader of `term` has transferred leadership because the timeline asked for it.
+    pub(crate) fn transferred(&self, term: u64) {
         lock(&self.seen).planned.insert(term + 1);
     }
 

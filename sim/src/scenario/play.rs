@@ -199,7 +199,7 @@ impl Player {
                 for machine in self.machines_of(who).await? {
                     let led = self.led_term(|leader| leader == machine.machine).await;
                     self.processes.stop(machine.machine).await;
-                    self.handed_over(led);
+                    self.transferred(led);
                 }
             }
             Deed::Lose(who) | Deed::Wipe(who) => {
@@ -407,20 +407,20 @@ impl Player {
             _ => None,
         };
         let result = self.caller.call_as(user, call, about, at, *wanted == WantedResult::Success).await;
-        self.handed_over(led.filter(|_| result.is_ok()));
+        self.transferred(led.filter(|_| result.is_ok()));
         demand(wanted, result)
     }
 
-    /// In a measured run: the term of the leader, if the next line makes its machine hand over.
-    async fn led_term(&self, hands_over: impl Fn(MachineId) -> bool) -> Option<u64> {
+    /// In a measured run: the term of the leader, if the next line makes its machine transfer leadership.
+    async fn led_term(&self, transfers: impl Fn(MachineId) -> bool) -> Option<u64> {
         self.meter.as_ref()?;
-        let leader = self.leader().await.filter(|leader| hands_over(*leader))?;
+        let leader = self.leader().await.filter(|leader| transfers(*leader))?;
         Some(self.processes.raft(leader).await?.term)
     }
 
-    fn handed_over(&self, term: Option<u64>) {
+    fn transferred(&self, term: Option<u64>) {
         if let Some((meter, term)) = self.meter.as_ref().zip(term) {
-            meter.handed_over(term);
+            meter.transferred(term);
         }
     }
 

@@ -110,7 +110,7 @@ async fn to_wait(tester: &Tester) -> Verdict<Value> {
     Ok(json!({"name": base64("q"), "lease": lease.id}))
 }
 
-/// A leader that gets SIGTERM hands over at once, and ends the calls that would wait for ever.
+/// A leader that gets SIGTERM transfers leadership at once, and ends the calls that would wait for ever.
 async fn stop_the_leader(bench: &mut Bench, leader: usize, follower: usize) -> Verdict {
     let (tester, id) = (bench.tester(leader).through(Door::draw(&mut bench.rng)), bench.id(leader).await?);
     tester.ask(Method::Lock, &to_wait(&tester).await?).await?;

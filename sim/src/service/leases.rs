@@ -74,20 +74,20 @@ pub async fn renew_at_a_hanging_follower(scene: &Scene) {
     }
 }
 
-/// Revokes a short lease, and grants its id for long: during a hand-over to a member that applies late, or when the
-/// leader applies late and the short lease has just ended. The long lease must live.
+/// Revokes a short lease, and grants its id for long: during a leadership transfer to a member that applies late, or when
+/// the leader applies late and the short lease has just ended. The long lease must live.
 pub async fn grant_an_id_again(scene: &Scene) {
     scene.world.net.tune(|knobs| knobs.latency = steady(Duration::from_micros(500)));
     let mut rng = scene.world.rng("ids granted again");
-    for (id, hands_over) in [(FIRST_ID, true), (FIRST_ID + 1, false)] {
+    for (id, transfers) in [(FIRST_ID, true), (FIRST_ID + 1, false)] {
         let (leader, follower) = leader_and_follower(scene);
-        let (late, prompt) = if hands_over { (follower, leader) } else { (leader, follower) };
+        let (late, prompt) = if transfers { (follower, leader) } else { (leader, follower) };
         scene.set_reads(|machine| Duration::from_micros(if machine == late { 5000 } else { 20 }));
         let (connection, mut kv) = (scene.connect(prompt).await, scene.kv(prompt).await);
         let mut hold_up = async || _ = kv.txn(slow_txn(rng.below(1300), 160)).await;
         let member = |machine| scene.cluster.machine(machine).member().expect("no member stops in a service run");
         grant(scene, &connection, id, 3).await;
-        if hands_over {
+        if transfers {
             hold_up().await;
             _ = member(leader).move_leader(member(follower).id(), None).await;
         } else {

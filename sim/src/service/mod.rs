@@ -39,7 +39,7 @@ pub(crate) const BYSTANDER: &str = "bystander";
 /// A lease that is renewed lives, and one that is not ends in bounded time.
 pub(crate) const LEASE_TIMES: &str = "lease_times";
 /// Leadership does not change again and again.
-pub(crate) const HAND_OVERS: &str = "hand_overs";
+pub(crate) const TRANSFERS: &str = "hand_overs";
 /// What a member has committed and not applied is bounded.
 pub(crate) const MEMORY: &str = "memory";
 /// A full member can be emptied, and occupies no more than the manual says.
@@ -53,7 +53,7 @@ pub(crate) const STREAMS: &str = "streams";
 pub(crate) const OVERLOAD: &str = "overload";
 
 /// The names under which a service run reports violations.
-pub(crate) const CHECKS: [&str; 8] = [BYSTANDER, LEASE_TIMES, HAND_OVERS, MEMORY, SPACE, ERASED, STREAMS, OVERLOAD];
+pub(crate) const CHECKS: [&str; 8] = [BYSTANDER, LEASE_TIMES, TRANSFERS, MEMORY, SPACE, ERASED, STREAMS, OVERLOAD];
 
 const PLAN_RNG: &str = "service plan";
 
@@ -64,7 +64,7 @@ pub(crate) fn suits_a_search(seed: u64, check: &str) -> bool {
         // With this bug writes lose their cost, and a flood of three times the capacity would take minutes to simulate.
         BYSTANDER if matches!(plan.trial, Trial::Overload(Load::Writes)) => false,
         BYSTANDER => plan.read > plan.round_trip && plan.heavy.iter().any(|kind| matches!(kind, Heavy::List)),
-        LEASE_TIMES | HAND_OVERS => plan.troubles.contains(&Trouble::SyncsSlowInTurn),
+        LEASE_TIMES | TRANSFERS => plan.troubles.contains(&Trouble::SyncsSlowInTurn),
         MEMORY | STREAMS => plan.troubles.contains(&Trouble::DatabaseHangs),
         SPACE => plan.empties,
         ERASED => plan.erases,

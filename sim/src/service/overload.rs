@@ -11,7 +11,7 @@ use quorate_proto::etcdserverpb as pb;
 use super::calls::RecordedClient;
 use super::plan::Load;
 use super::scene::{SMALL_KEYS, Scene, small_key, steady, wait};
-use super::{HAND_OVERS, OVERLOAD, bystander, watchman};
+use super::{OVERLOAD, TRANSFERS, bystander, watchman};
 use crate::actions::Action;
 use crate::world::clock::{self, SimTime, by};
 use crate::world::net::MachineId;
@@ -211,6 +211,6 @@ pub async fn hang_alike(scene: &Scene) {
         () = Box::pin(watchman::dead_leases(scene, HANG)) => {}
     }
     if scene.term() != term {
-        scene.violate(HAND_OVERS, format!("the term has gone from {term} to {} among equal disks", scene.term()));
+        scene.violate(TRANSFERS, format!("the term has gone from {term} to {} among equal disks", scene.term()));
     }
 }

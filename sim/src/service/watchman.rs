@@ -8,12 +8,12 @@ use quorate_types::LeaseId;
 
 use super::plan::APPLY_QUEUE_BYTES;
 use super::scene::{Scene, wait};
-use super::{HAND_OVERS, LEASE_TIMES, MEMORY, bystander};
+use super::{LEASE_TIMES, MEMORY, TRANSFERS, bystander};
 use crate::world::clock::{self, by};
 use crate::world::net::MachineId;
 
-/// Within any minute, at most this many healthy leaders may hand over.
-const HAND_OVERS_MAX: usize = 5;
+/// Within any minute, at most this many healthy leaders may transfer leadership.
+const TRANSFERS_MAX: usize = 5;
 
 /// The time to live of a lease that is never renewed.
 const DEAD_TTL: Duration = Duration::from_secs(6);
@@ -30,16 +30,16 @@ pub async fn watch(scene: &Scene) {
 
 async fn leaders_and_queues(scene: &Scene) {
     let mut revision_at = BTreeMap::new();
-    let (mut hand_overs, mut beyond_since) = (Vec::new(), BTreeMap::new());
+    let (mut transfers, mut beyond_since) = (Vec::new(), BTreeMap::new());
     loop {
         let (now, last) = (clock::now(), scene.leaders.borrow().last().copied());
         if let Some(leader) = scene.cluster.leader().filter(|leader| Some(*leader) != last.map(|(last, _)| last)) {
             scene.world.tell(format!("m{leader} leads"));
             scene.leaders.borrow_mut().push((leader, now));
-            hand_overs.retain(|at| now.since(*at) < Duration::from_secs(60));
-            hand_overs.extend(last.filter(|(last, _)| !scene.was_sick(*last, now, now)).map(|_| now));
-            if hand_overs.len() > HAND_OVERS_MAX {
-                scene.violate(HAND_OVERS, format!("{} leaders have given up within a minute", hand_overs.len()));
+            transfers.retain(|at| now.since(*at) < Duration::from_secs(60));
+            transfers.extend(last.filter(|(last, _)| !scene.was_sick(*last, now, now)).map(|_| now));
+            if transfers.len() > TRANSFERS_MAX {
+                scene.violate(TRANSFERS, format!("{} leaders have given up within a minute", transfers.len()));
             }
         }
         let members = scene.cluster.machines.iter().filter_map(|of| {
@@ -59,7 +59,7 @@ async fn leaders_and_queues(scene: &Scene) {
                 .range(applied + 1..committed.max(applied) + 1)
                 .map(|(_, bytes)| bytes)
                 .sum();
-            // Entries are still under way when the limit is reached, and a leader needs time to hand over.
+            // Entries are still under way when the limit is reached, and a leader needs time to transfer leadership.
             if queued_bytes <= 2 * APPLY_QUEUE_BYTES || is_installing(scene, machine) {
                 beyond_since.remove(&machine);
             } else if now.since(*beyond_since.entry(machine).or_insert(now)) > INSTALLATION_BEGINS_WITHIN {

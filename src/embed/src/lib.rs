@@ -140,7 +140,7 @@ impl Server {
         self.reach(|_| false).await.expect_err("only `stop` and `drop` end a server without an error")
     }
 
-    /// Hands over leadership, gives calls in flight a second, and closes all files and listeners. The data directory
+    /// Transfers leadership, gives calls in flight a second, and closes all files and listeners. The data directory
     /// and the ports are free afterwards. Returns an error if the member had ended by itself, or failed to close.
     pub async fn stop(mut self) -> Result<(), Error> {
         self.running = None;

@@ -87,7 +87,7 @@ pub enum Kind {
     VoteCounted,
     /// It has received some other message from the peer.
     Heard,
-    /// Leadership is handed over on purpose.
+    /// Leadership is transferred on purpose.
     Transfer,
     /// A connection to the peer works.
     Reachable,

@@ -17,7 +17,7 @@ pub struct Election {
     pub leader: usize,
     /// The leader before, if it is known.
     pub(crate) previous: Option<usize>,
-    /// True for the first leader, and after a hand-over, a stop or a start.
+    /// True for the first leader, and after a transfer, a stop or a start.
     pub is_planned: bool,
     /// From when on the leader before was missed.
     pub missed: Micros,
@@ -135,13 +135,13 @@ fn missed_since(logs: &ClusterLogs, loss: Proof) -> Micros {
 /// that reports it has known no leader since its start.
 fn is_planned(logs: &ClusterLogs, previous: usize, since: Micros, at: Micros, is_new: bool) -> bool {
     let (old, near) = (&logs.members[previous], (at - 2 * logs.election_timeout).max(since));
-    let is_handed_over = logs.members.iter().any(|member| member.logged(Kind::Transfer, near, at + SECOND));
+    let is_transferred = logs.members.iter().any(|member| member.logged(Kind::Transfer, near, at + SECOND));
     let first_down = old.downs.get(old.downs.partition_point(|down| down.from < since));
     let has_stopped = first_down.is_some_and(|down| down.exit == Exit::Stopped && down.from <= at + SECOND);
     let has_left = old.left.is_some_and(|left| left <= at + SECOND);
     // Whoever wins after a crash of the leader, even that member itself.
     let has_crashed = first_down.is_some_and(|down| down.exit != Exit::Stopped && down.from < at);
-    if has_crashed && !is_handed_over && !has_left {
+    if has_crashed && !is_transferred && !has_left {
         return false;
     }
     // Without pre-vote, a member that starts may call an election before it hears the leader.
@@ -159,7 +159,7 @@ fn is_planned(logs: &ClusterLogs, previous: usize, since: Micros, at: Micros, is
     {
         return true;
     }
-    // A leader that is stopped hands over first, and closes its connections then. Only the successor logs the hand-over.
+    // A stopped leader steps down first, and closes its connections then. Only the successor logs the transfer.
     let is_closed = |from, until| {
         let mut lines = logs.members.iter().flat_map(|member| member.between(from, until));
         lines.any(|(_, event)| (event.fact.kind, event.fact.peer) == (Kind::Unreachable(Failure::Closed), old.id))
@@ -167,9 +167,9 @@ fn is_planned(logs: &ClusterLogs, previous: usize, since: Micros, at: Micros, is
     if !old.has_log() && is_closed(at + 1, at + 3 * SECOND) && !is_closed(near - logs.election_timeout, at) {
         return true;
     }
-    // Quorate hands over by itself when its disk hangs or is full.
+    // Quorate transfers leadership by itself when its disk hangs or is full.
     let is_forced = [Kind::SlowSync, Kind::DiskFull].into_iter().any(|kind| old.logged(kind, near, at + SECOND));
-    (is_handed_over && !is_forced) || has_stopped || has_left || (is_new && !old.runs_at(at))
+    (is_transferred && !is_forced) || has_stopped || has_left || (is_new && !old.runs_at(at))
 }
 
 /// The times without a leader that a majority follows, in order. `absences` are those of members whose process was not

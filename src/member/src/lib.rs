@@ -508,7 +508,7 @@ impl Member {
         self.parts.leases.time_to_live_here(id, with_keys, limit).await
     }
 
-    /// Takes over the remaining times of leases from the leader that has handed over to this member. `body` is that of a
+    /// Takes over the remaining times of leases from the leader that has transferred leadership to this member. `body` is that of a
     /// request to [`HAND_OVER_PATH`]. False if it is invalid, or if this member is not that leader's successor.
     pub async fn take_over_leases(&self, body: bytes::Bytes) -> bool {
         self.parts.leases.take_over(body).await

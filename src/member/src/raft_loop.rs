@@ -756,8 +756,8 @@ impl RaftLoop {
         if status.is_leader {
             invariant_in_tests!(status.leader == Some(self.context.own), "a leader names itself");
             witness::leads(self.context.own.0, status.term.0);
-            let hands_over_in = if status.takes_proposals { 0 } else { status.term.0 };
-            self.context.status.hands_over_in.store(hands_over_in, Ordering::Release);
+            let transfers_in = if status.takes_proposals { 0 } else { status.term.0 };
+            self.context.status.transfers_in.store(transfers_in, Ordering::Release);
         }
         let leader_is_new = before.leader != status.leader;
         let has_successor = leader_is_new && status.leader.is_some();

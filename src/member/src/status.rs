@@ -74,8 +74,8 @@ pub struct PublishedStatus {
     pub disk_use: Arc<SharedDiskUse>,
     /// Counts the beginnings and the ends of the store's jobs, so it is odd while one is out.
     pub(crate) job_edges: AtomicU64,
-    /// The term in which this member has led last, if it was handing over at the end of it; otherwise 0.
-    pub hands_over_in: AtomicU64,
+    /// The term in which this member has led last, if it was transferring leadership at the end of it; otherwise 0.
+    pub transfers_in: AtomicU64,
     /// True once this member has applied its own removal: from then on no proposal made here can reach the cluster.
     pub removed: AtomicBool,
     /// True if new members must get a snapshot instead of the log from its first entry. See
@@ -121,7 +121,7 @@ impl PublishedStatus {
             flush_lacks_bytes: AtomicU64::default(),
             disk_use: Arc::default(),
             job_edges: AtomicU64::default(),
-            hands_over_in: AtomicU64::default(),
+            transfers_in: AtomicU64::default(),
             removed: AtomicBool::default(),
             joins_by_snapshot: AtomicBool::default(),
             version_news: watch::Sender::default(),

@@ -327,7 +327,7 @@ impl Node {
     /// So its log does not grow.
     ///
     /// # Panics
-    /// If this member leads. It must hand over first.
+    /// If this member leads. It must transfer leadership first.
     pub fn stand_aside(&mut self, is_aside: bool) {
         assert!(self.leads_in().is_none(), "a leader does not stand aside");
         self.is_aside = is_aside;

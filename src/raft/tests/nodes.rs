@@ -497,7 +497,7 @@ fn the_commit_of_a_change_must_be_durable_before_it_is_announced() {
 /// The vote of a removed member is needed until the others know that its removal is committed.
 #[test]
 fn a_removed_leader_may_leave_only_when_another_voter_knows_of_its_removal() {
-    let hand_over = |group: &mut Group, id| {
+    let transfer = |group: &mut Group, id| {
         while let Some(work) = group.node(id).take_work() {
             let number = work.number;
             for message in work.messages.into_iter().chain(work.messages_when_durable) {
@@ -510,11 +510,11 @@ fn a_removed_leader_may_leave_only_when_another_voter_knows_of_its_removal() {
     let mut group = Group::led(2);
     group.settle();
     assert!(group.node(1).propose_conf_change(&remove(1)));
-    hand_over(&mut group, 1);
-    hand_over(&mut group, 2);
+    transfer(&mut group, 1);
+    transfer(&mut group, 2);
     assert!(group.status(1).committed > group.status(2).committed, "only the leader knows, yet");
     assert!(!group.node(1).may_leave());
-    hand_over(&mut group, 1);
-    hand_over(&mut group, 2);
+    transfer(&mut group, 1);
+    transfer(&mut group, 2);
     assert!(group.node(1).may_leave());
 }

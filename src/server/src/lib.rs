@@ -8,7 +8,7 @@
 //!    While the member repairs its database or waits to join, its ports respond to probes (`lobby`).
 //! 3. [`Server::serve`] serves clients once the member is part of a working cluster. A member that finds no quorum
 //!    accepts clients earlier, but only responds to the questions of operators.
-//! 4. Asked to stop, the member hands over leadership, and closes the listeners for clients. Requests in flight get
+//! 4. Asked to stop, the member transfers leadership, and closes the listeners for clients. Requests in flight get
 //!    [`STOP_GRACE`]. The member then flushes and closes its files. The listeners for peers close last.
 //!    If `Member::starts_again` is true then, the caller begins at 1, with a new runtime.
 

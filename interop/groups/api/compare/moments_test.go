@@ -150,7 +150,7 @@ func removeWhileAsked(s *stage) {
 	s.network.Heal()
 }
 
-// transferInVain asks the leader to hand over to a member that is paused. etcd tries until the client's deadline. A
+// transferInVain asks for a transfer to a member that is paused. etcd tries until the client's deadline. A
 // gRPC client would be gone by then, so this test uses a plain HTTP/2 client. At the deadline two timers of etcd's
 // server expire at the same time: one makes the call return an error, and the other one resets the stream. Usually the
 // first one wins.

@@ -233,8 +233,8 @@ func membersDraws() []draw {
 func moved(from, to int) Request {
 	r := ask(&etcdserverpb.MoveLeaderRequest{TargetID: uint64(memberAlias + to)}).at(from)
 	r.Talk = func(t *Target, r *Request) Response {
-		// etcd drops a hand-over to a member that has a change of members still to apply. The first read waits until it
-		// is applied there, and the second until that member's Raft knows it.
+		// etcd drops a leadership transfer to a member that has a change of members still to apply. The first read waits
+		// until it is applied there, and the second until that member's Raft knows it.
 		t.askAll(ask(get("a", "")).at(to), ask(get("a", "")).at(to))
 		plain := *r
 		plain.Talk = nil

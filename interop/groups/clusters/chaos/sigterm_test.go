@@ -14,7 +14,7 @@ const (
 	goneMax                             = 1500 * time.Millisecond
 )
 
-// A leader that gets SIGTERM hands over leadership first. Another member must lead within 500 ms, and the process must
+// A leader that gets SIGTERM transfers leadership first. Another member must lead within 500 ms, and the process must
 // end within 1.5 s.
 func TestTerminatedLeader(t *testing.T) {
 	c := cluster.New(t, nil, cluster.Quorate, cluster.Quorate, cluster.Quorate)

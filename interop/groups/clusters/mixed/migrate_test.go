@@ -14,7 +14,7 @@ const (
 	migrateThink                                  = 8 * time.Millisecond
 
 	// migrateRest is the pause between two changes of leadership or membership. Reads that wait for the old leader are
-	// refused, and etcd drops proposals while it hands over. So a request that meets two changes would fail twice.
+	// refused, and etcd drops proposals while it transfers leadership. So a request that meets two changes would fail twice.
 	migrateRest = cluster.RequestMax
 )
 

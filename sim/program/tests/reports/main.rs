@@ -222,7 +222,7 @@ fn timers_with_which_no_member_starts_are_refused() {
 }
 
 #[test]
-fn a_budget_counts_outages_and_lost_leases_but_no_hand_over() {
+fn a_budget_counts_outages_and_lost_leases_but_no_transfer() {
     let directory = tempfile::tempdir().unwrap();
     let play = |events: &str, options: &str| {
         let text = format!(

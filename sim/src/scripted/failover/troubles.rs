@@ -116,7 +116,7 @@ pub const ALL: &[Trouble] = &[
     },
     Trouble {
         name: "the leader hands over",
-        strike: |scene, _| Box::pin(scene.hand_over()),
+        strike: |scene, _| Box::pin(scene.transfer()),
         outage_ms: Some(0..=250),
         election: Some("the leader handed over"),
         ..HICCUP
@@ -240,7 +240,7 @@ impl Scene {
         refused.and(served)
     }
 
-    async fn hand_over(&self) -> Verdict {
+    async fn transfer(&self) -> Verdict {
         let target = self.cluster.machine(self.follower).member().ok_or("the follower does not run")?.id();
         self.tester(self.leader).ask(Method::MoveLeader, &json!({"targetID": target.0.to_string()})).await
     }

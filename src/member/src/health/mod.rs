@@ -1,8 +1,8 @@
 //! The member's health: one state, which calls, streams, probes and, through a metric, `doctor` read.
 //!
 //! The raft loop measures the symptoms at each tick (`raft_loop::own_health`), and `policy` alone decides what follows
-//! from them: whether clients are sent elsewhere, and whether a leader hands over. The monitor of the disk contributes
-//! the [`Room`], and `survey` what the other voters say of themselves.
+//! from them: whether clients are sent elsewhere, and whether a leader transfers leadership. The monitor of the disk
+//! contributes the [`Room`], and `survey` what the other voters say of themselves.
 //!
 //! Many clients never open a stream again. So streams end only while a peer proves that the cluster goes on without
 //! this member (`proof`). Silence proves nothing: the others may have stopped, or this process may have.
@@ -94,7 +94,7 @@ pub struct Findings {
     pub own: Fitness,
     /// When this member last had a symptom with which it should not take the lead from a healthy one.
     pub troubled_at: Option<MonoTime>,
-    /// True while the last change of leader is too recent for a hand-over that can wait.
+    /// True while the last change of leader is too recent for a transfer that can wait.
     pub is_pausing: bool,
     /// True once this member has begun to give the lead away for good, because it stops.
     pub is_retiring: bool,

@@ -1,7 +1,7 @@
 //! Decides a member's health, and whether it hands leadership over. The functions read nothing but their arguments.
 //!
-//! A leader hands over only to a voter that is measurably better at what troubles the leader. So a trouble that all
-//! members share, such as equally slow disks or an entry that takes long everywhere, changes no leader.
+//! A leader transfers leadership only to a voter that is measurably better at what troubles the leader. So a trouble that
+//! all members share, such as equally slow disks or an entry that takes long everywhere, changes no leader.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -47,7 +47,7 @@ pub struct Symptoms {
     pub cannot_commit: bool,
     /// This leader has committed an entry of its own term.
     pub has_committed_in_term: bool,
-    /// True while the last change of leader is too recent for a hand-over that can wait.
+    /// True while the last change of leader is too recent for a transfer that can wait.
     pub is_pausing: bool,
 }
 
@@ -67,7 +67,7 @@ pub enum Role {
 pub struct Peer {
     pub id: MemberId,
     pub priority: i32,
-    /// It can take over at once. A hand-over to any other would stop the writes for an election timeout.
+    /// It can take over at once. A transfer to any other would stop the writes for an election timeout.
     pub has_committed: bool,
     /// It has the whole log on its disk, also the entries that the leader is still writing.
     pub has_all: bool,
@@ -77,7 +77,7 @@ pub struct Peer {
     pub could_commit: bool,
 }
 
-/// Why a leader hands over.
+/// Why a leader transfers leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// The leader puts nothing new into the log meanwhile, so the whole cluster waits.
@@ -130,14 +130,14 @@ pub fn troubles(of: &Symptoms, patience: &Patience) -> impl Iterator<Item = Reas
     all.into_iter().filter_map(move |(reason, holds)| (leads && holds).then_some(reason))
 }
 
-/// True if a leader with these symptoms might soon hand over. Such a member does not use its priority, or the lead would go
-/// back and forth.
+/// True if a leader with these symptoms might soon transfer leadership. Such a member does not use its priority, or the lead
+/// would go back and forth.
 pub fn is_troubled(of: &Symptoms, patience: &Patience) -> bool {
     let is_slow = of.write_age >= patience.heartbeat || of.backlog.lag >= patience.election / 2;
     is_slow || of.room != Room::Enough || of.is_damaged || of.database_hangs || health(of, patience) != Health::Serving
 }
 
-/// The peer to hand over to, if one is better than this member.
+/// The peer to transfer leadership to, if one is better than this member.
 pub fn successor(of: &Symptoms, peers: &[Peer], patience: &Patience) -> Option<(MemberId, Reason)> {
     troubles(of, patience).find_map(|reason| {
         let is_better = |peer: &&Peer| match (reason, peer.told) {
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_hands_over_only_to_a_better_peer() {
+    fn a_leader_transfers_only_to_a_better_peer() {
         use Reason::*;
         let leader = Symptoms { role: Role::Leader, ..Symptoms::default() };
         let silent =

@@ -1,4 +1,4 @@
-//! Carries the remaining times of leases from a leader that hands over to its successor. Otherwise each hand-over would
+//! Carries the remaining times of leases from a leader to its chosen successor. Otherwise each transfer would
 //! give a dead holder's lock its whole time again.
 //!
 //! The successor begins as after any election, with the whole times. Then the old leader tells it what was left, at its
@@ -42,11 +42,11 @@ struct HandedLeases {
 }
 
 impl LeaseRevoker {
-    /// Tells the new leader this member's count, if this member has handed over to it. `None` if nothing was told, or not
-    /// everything.
+    /// Tells the new leader this member's count, if this member has transferred leadership to it. `None` if nothing was
+    /// told, or not everything.
     pub(super) async fn hand_over(&self) -> Option<()> {
         let term = self.lessor.lock().term()?;
-        if self.status.hands_over_in.load(Ordering::Acquire) != term.0 || bug!("hand-over-forgets-lease-times") {
+        if self.status.transfers_in.load(Ordering::Acquire) != term.0 || bug!("hand-over-forgets-lease-times") {
             return None;
         }
         self.linearizer.linearize().await.ok()?;

@@ -13,7 +13,7 @@
 //! 3. *Ending.* The leader asks a quorum again, and then revokes ended leases by entries of the log (`expiry`). Until
 //!    such an entry is applied, the lease exists and cannot be renewed. A renewal in that time waits for the
 //!    revocation, and then reports that the lease is gone.
-//! 4. *Checkpoints.* Each new leader gives leases their whole time again, unless the old one has handed over
+//! 4. *Checkpoints.* Each new leader gives leases their whole time again, unless the old one has transferred leadership
 //!    (`hand_over`). So a lease without a holder could live for ever if leaders fail often. To prevent that, the leader
 //!    can write the time that each lease has left to the log,
 //!    as a checkpoint. Before it renews a lease with a checkpoint, it writes to the log that the lease has its whole

@@ -59,7 +59,7 @@ impl LeadershipTransfer {
             return Err(Error::BadLeaderTransferee);
         }
         let longest = self.config.request_timeout();
-        self.hand_over(to, limit.unwrap_or(longest).min(longest)).await?;
+        self.transfer_to(to, limit.unwrap_or(longest).min(longest)).await?;
         self.lessor.hand_over_now();
         Ok(())
     }
@@ -94,7 +94,7 @@ impl LeadershipTransfer {
         // share.
         let share = limit / u32::try_from(candidates.len().max(1)).unwrap_or(u32::MAX);
         for (.., candidate) in candidates {
-            match self.hand_over(candidate, share).await {
+            match self.transfer_to(candidate, share).await {
                 Ok(()) => {
                     let _ = timeout(&*self.rt, limit * LEASE_TIMEOUTS, self.lessor.hand_over_now().changed()).await;
                     // Members that do not know the new leader yet send their proposals here, and this member passes
@@ -107,7 +107,7 @@ impl LeadershipTransfer {
         tracing::warn!(local_member_id = %self.own, error = %failure, "leadership transfer failed");
     }
 
-    async fn hand_over(&self, to: MemberId, limit: Duration) -> Result<(), Error> {
+    async fn transfer_to(&self, to: MemberId, limit: Duration) -> Result<(), Error> {
         let rt = &self.rt;
         let started = rt.mono_now();
         let (deadline, mut ask_at) = (started + limit, started);

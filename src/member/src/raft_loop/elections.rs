@@ -18,7 +18,7 @@ enum Reason {
     Start,
     Gone,
     Silent,
-    HandedOver,
+    Transferred,
     /// This member itself has led, and stepped down.
     Deposed,
 }
@@ -30,7 +30,7 @@ impl Reason {
             Self::Start => ("start", "no leader was known since the start"),
             Self::Gone => ("gone", "the leader's process ended"),
             Self::Silent => ("silent", "the leader was silent"),
-            Self::HandedOver => ("handed_over", "the leader handed over"),
+            Self::Transferred => ("handed_over", "the leader handed over"),
             Self::Deposed => ("deposed", "the leader lost its majority"),
         }
     }
@@ -69,7 +69,7 @@ impl ElectionReport {
         for message in messages.iter().filter(|message| message.term() >= raft.term.0) {
             let from = Some(MemberId(message.from()));
             let reason = match message.r#type() {
-                MessageType::MsgTimeoutNow => Reason::HandedOver,
+                MessageType::MsgTimeoutNow => Reason::Transferred,
                 MessageType::MsgApp | MessageType::MsgHeartbeat => Reason::Silent,
                 MessageType::MsgHeartbeatResp if raft.is_leader && raft.has_committed_in_term => {
                     self.seen_at = now;
@@ -78,7 +78,7 @@ impl ElectionReport {
                 _ => continue,
             };
             *self = Self { leader: from, seen_at: now, reason };
-            if reason == Reason::HandedOver {
+            if reason == Reason::Transferred {
                 // Raft ignores the old leader from here on.
                 return;
             }

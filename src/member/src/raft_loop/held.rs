@@ -1,6 +1,6 @@
 //! Proposals that wait because Raft cannot take them now.
 //!
-//! Raft takes no proposal while there is no leader or while leadership is handed over, and no membership change while
+//! Raft takes no proposal while there is no leader or while leadership is transferred, and no membership change while
 //! another one is under way. That usually ends soon, so the raft loop holds proposals here instead of refusing them. A
 //! caller gets an error only when its deadline has passed.
 //!

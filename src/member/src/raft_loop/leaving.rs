@@ -180,7 +180,7 @@ fn removes(change: &raftpb::ConfChange, id: MemberId) -> bool {
 ///
 /// If no member takes over, the loop tries again until the change's deadline. The leader must not propose its own
 /// removal: it could not stay until the others know for certain that the removal is committed.
-pub(super) fn hand_over_first(node: &mut Node, own: MemberId, held: &HeldChange) -> bool {
+pub(super) fn transfer_first(node: &mut Node, own: MemberId, held: &HeldChange) -> bool {
     if !held.removes(own) {
         return false;
     }

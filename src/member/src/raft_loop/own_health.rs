@@ -15,7 +15,7 @@ use crate::health::{Fitness, Health};
 
 /// A change of leader is remembered for this many election timeouts.
 const REMEMBERED_TIMEOUTS: u32 = 300;
-/// The longest pause between two hand-overs is two to this power, in election timeouts.
+/// The longest pause between two transfers is two to this power, in election timeouts.
 const DOUBLINGS_MAX: usize = 6;
 /// The worst lag is remembered for one to two periods of this many election timeouts. Members with equally slow disks do
 /// not wait at the same moments.
@@ -66,7 +66,7 @@ impl HealthRecord {
         self.longest_write = self.longest_write.max(took);
     }
 
-    /// A hand-over costs a moment without writes, and disks may take turns at being slow. So the pause before the next
+    /// A transfer costs a moment without writes, and disks may take turns at being slow. So the pause before the next
     /// one doubles with each change of leader.
     fn is_pausing(&self, now: MonoTime, election: Duration) -> bool {
         let count = self.changes.iter().filter(|at| now - **at < REMEMBERED_TIMEOUTS * election).count();
@@ -182,7 +182,7 @@ impl RaftLoop {
         shared.wants_survey.notify_one();
         if let Some((successor, reason)) = policy::successor(&symptoms, &self.peers(now), &patience) {
             let took = faster_wal.map_or(symptoms.write_age, |(_, took)| took);
-            self.hand_over(successor, reason, took);
+            self.transfer_to(successor, reason, took);
         }
     }
 
@@ -219,7 +219,7 @@ impl RaftLoop {
     }
 
     /// `write_took` is the time of the WAL's write, if that is the reason.
-    fn hand_over(&mut self, successor: MemberId, reason: Reason, write_took: Duration) {
+    fn transfer_to(&mut self, successor: MemberId, reason: Reason, write_took: Duration) {
         let why = match reason {
             Reason::WalHangs => {
                 mark!("leader_with_a_hanging_disk_lets_go");

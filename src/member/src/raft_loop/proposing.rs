@@ -10,7 +10,7 @@ use quorate_types::{Error, Term};
 
 use super::RaftLoop;
 use super::held::{self, ProposedChange};
-use super::leaving::hand_over_first;
+use super::leaving::transfer_first;
 use crate::messages::{Proposal, RaftToApply};
 
 impl RaftLoop {
@@ -81,7 +81,7 @@ impl RaftLoop {
         self.hold_proposals(proposals);
         self.held.refuse_other_terms(Some(term));
         self.propose_batch();
-        // A membership change in that batch may have begun a hand-over.
+        // A membership change in that batch may have begun a transfer.
         let _ = self.node.takes_proposals() && self.node.propose([data]);
     }
 
@@ -105,7 +105,7 @@ impl RaftLoop {
             && !self.node.is_changing()
             && let Some(next) = self.held.next_change()
         {
-            if hand_over_first(&mut self.node, self.context.own, next) {
+            if transfer_first(&mut self.node, self.context.own, next) {
                 return;
             }
             if self.node.leads_in().is_some() && next.is_outdated(self.node.voters().len()) {

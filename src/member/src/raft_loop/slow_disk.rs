@@ -1,4 +1,4 @@
-//! Finds out that a leader's disk is much slower than those of a majority, so that the leader hands over.
+//! Finds out that a leader's disk is much slower than those of a majority, so that the leader transfers leadership.
 //!
 //! The leader and its followers write the same entries at the same time. So each write is a race, and needs no history of
 //! what is normal. If all disks are slow, nobody wins it, and the leader stays.
@@ -52,8 +52,8 @@ impl SlowDisk {
         }
     }
 
-    /// Notes that a write has ended. Returns the member to hand over to, and how long the write took, if slow writes
-    /// have followed each other for an election timeout. A single one counts only if it hangs.
+    /// Notes that a write has ended. Returns the member to transfer leadership to, and how long the write took, if slow
+    /// writes have followed each other for an election timeout. A single one counts only if it hangs.
     pub fn end(&mut self, now: MonoTime, limits: &RaftLimits) -> Option<(MemberId, Duration)> {
         let (Race { others, .. }, began_at) = self.writing.take()?;
         let took = now - began_at;

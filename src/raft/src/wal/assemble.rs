@@ -212,7 +212,7 @@ impl Assembler {
         self.next_index_max = self.next_index_max.map(|next| next.max(position.index.next()));
         match self.from {
             Some(from) if position.index == from.index && position.term != from.term => {
-                return Err(WalError::MarkMismatch { file: at.file.to_path_buf(), mark: from, found: position });
+                return Err(WalError::SnapshotMismatch { file: at.file.to_path_buf(), wanted: from, found: position });
             }
             // A second snapshot record at the same position says nothing new, and entries may stand between the two.
             Some(from) if position.index < from.index || (position == from && self.from_found) => return Ok(()),
@@ -259,7 +259,7 @@ impl Assembler {
         let last_kept = self.last_index_kept();
         if let Some(from) = self.from {
             if !self.from_found {
-                return Err(WalError::MarkNotFound { dir: dir.to_path_buf(), mark: from });
+                return Err(WalError::SnapshotNotFound { dir: dir.to_path_buf(), wanted: from });
             }
             if consistent_index > last_kept {
                 return Err(end.damaged(format!(

@@ -152,26 +152,26 @@ pub enum WalError {
     #[error(
         "wal: no snapshot record for index {} and term {} in {}: the database and the log belong to different members, \
          or the log was cut. Restore this member from a snapshot or a backup, or replace it",
-        mark.index, mark.term, dir.display()
+        wanted.index, wanted.term, dir.display()
     )]
-    MarkNotFound {
+    SnapshotNotFound {
         /// The log's directory.
         dir: PathBuf,
         /// The snapshot position that was asked for.
-        mark: SnapshotPosition,
+        wanted: SnapshotPosition,
     },
 
     /// The log has a snapshot record with the right index, but another term.
     #[error(
         "wal: snapshot mismatch in {}: index {} has term {} there, the storage says {}: storage and log are not of \
          one member. Restore this member from a snapshot or a backup, or replace it",
-        file.display(), found.index, found.term, mark.term
+        file.display(), found.index, found.term, wanted.term
     )]
-    MarkMismatch {
+    SnapshotMismatch {
         /// The segment.
         file: PathBuf,
         /// The snapshot position that was asked for.
-        mark: SnapshotPosition,
+        wanted: SnapshotPosition,
         /// The snapshot position that was found.
         found: SnapshotPosition,
     },

@@ -256,9 +256,9 @@ pub fn finding_of(config: &MemberConfig, error: &StartError) -> Option<Finding> 
             Finding::Damage
         }
         // The database is older than the log that was kept for it.
-        StartError::Wal(WalError::StartsLater { .. } | WalError::MarkNotFound { .. } | WalError::IndexGap { .. }) => {
-            Finding::Damage
-        }
+        StartError::Wal(
+            WalError::StartsLater { .. } | WalError::SnapshotNotFound { .. } | WalError::IndexGap { .. },
+        ) => Finding::Damage,
         StartError::Inconsistent(_) if config.auto_repair == AutoRepair::Diverged => Finding::Damage,
         StartError::Wal(error) if is_damage(error) => Finding::LostLog,
         StartError::DataDir(DataDirError::Incomplete { .. }) | StartError::AlreadyBootstrapped { .. } => {

@@ -1,7 +1,7 @@
 //! The task that watches the free space. `background` starts the task. It measures the free space at regular times, and
 //! whenever a flush finds less than the reserve free.
 //!
-//! A member that lacks room *steps aside* if the others can go on without it: it hands over if it leads, and then takes no
+//! A member that lacks room *steps aside* if the others can go on without it: it gives up leadership, and then takes no
 //! message of Raft, as if it were cut off. Otherwise it takes part, and raises the NOSPACE alarm. It asks again at each
 //! look, so it comes back if another voter fails, and takes its alarm back if that voter returns.
 //!

@@ -456,8 +456,8 @@ fn a_log_opens_only_at_a_snapshot_record_with_the_right_term() {
     let open = |position| {
         Wal::open(disk.rt(), dir(), position, LogIndex(0), small()).map(|(_, recovered)| indices(&recovered))
     };
-    assert!(matches!(open(from(3, 1)), Err(WalError::MarkNotFound { .. })));
-    assert!(matches!(open(from(4, 2)), Err(WalError::MarkMismatch { .. })));
+    assert!(matches!(open(from(3, 1)), Err(WalError::SnapshotNotFound { .. })));
+    assert!(matches!(open(from(4, 2)), Err(WalError::SnapshotMismatch { .. })));
     assert_eq!(open(from(4, 1)).unwrap(), [5]);
     assert_eq!(open(SnapshotPosition::START).unwrap(), [1, 2, 3, 4, 5]);
 }

@@ -45,8 +45,8 @@ fn is_damage(error: &WalError) -> bool {
             | WalError::ChainBroken { .. }
             | WalError::MetadataMismatch { .. }
             | WalError::IndexGap { .. }
-            | WalError::MarkNotFound { .. }
-            | WalError::MarkMismatch { .. }
+            | WalError::SnapshotNotFound { .. }
+            | WalError::SnapshotMismatch { .. }
     )
 }
 
