@@ -27,7 +27,7 @@ fi
 case " $* " in
 # The store's property tests compute for a long time.
 *" --crate-name quorate_store "*" --test "*) exec "$@" -C opt-level=1 ;;
-# So does the steward's model check, whose small functions are inlined only within one codegen unit.
+# So does the reconciler's model check, whose small functions are inlined only within one codegen unit.
 *" --crate-name model "*" --test "*) exec "$@" -C opt-level=2 -C codegen-units=1 ;;
 *" --test "*) exec "$@" -C opt-level=0 ;;
 # The simulator's commands only call its library, but take two minutes to optimise.

@@ -243,11 +243,11 @@ where
                 let (member, path) = (self.member.clone(), path.to_owned());
                 return Box::pin(async move { Ok(leases::handle(&member, &path, request).await.map(PeerBody::Api)) });
             }
-            (STANDING_PATH, &Method::GET) if let Some(steward) = self.api.steward() => {
-                response::respond(StatusCode::OK, response::JSON, steward.standing())
+            (STANDING_PATH, &Method::GET) if let Some(reconciler) = self.api.reconciler() => {
+                response::respond(StatusCode::OK, response::JSON, reconciler.standing())
             }
-            (JOIN_PATH | REPAIR_PATH, &Method::POST) if let Some(steward) = self.api.steward().cloned() => {
-                return Box::pin(async move { Ok(healing::handle(&*steward, request).await.map(PeerBody::Api)) });
+            (JOIN_PATH | REPAIR_PATH, &Method::POST) if let Some(reconciler) = self.api.reconciler().cloned() => {
+                return Box::pin(async move { Ok(healing::handle(&*reconciler, request).await.map(PeerBody::Api)) });
             }
             (LEAVE_PATH, &Method::POST) => {
                 let (api, request) = (self.api.clone(), request.map(RequestBody::new));
@@ -261,8 +261,10 @@ where
             (path, method) => match path.strip_prefix(members::PROMOTE) {
                 Some(id) if method == Method::POST => {
                     let (port, id, token) = (self.clone(), id.to_owned(), login::token(request.headers()));
-                    let is_own =
-                        self.api.steward().is_some_and(|steward| steward.grants_own_promotion(request.headers()));
+                    let is_own = self
+                        .api
+                        .reconciler()
+                        .is_some_and(|reconciler| reconciler.grants_own_promotion(request.headers()));
                     return Box::pin(async move { Ok(port.promote(token, is_own, &id).await.map(PeerBody::Api)) });
                 }
                 Some(_) => refuse_method("POST"),

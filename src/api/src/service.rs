@@ -73,8 +73,8 @@ impl ApiService {
         Self { traffic, ..self.clone() }
     }
 
-    pub(crate) fn steward(&self) -> Option<&Arc<dyn quorate_member::SelfHealing>> {
-        self.api.steward.as_ref()
+    pub(crate) fn reconciler(&self) -> Option<&Arc<dyn quorate_member::SelfHealing>> {
+        self.api.reconciler.as_ref()
     }
 
     /// A service for the listener at `address`.

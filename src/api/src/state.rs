@@ -47,8 +47,8 @@ const LEAVES_AT_ONCE: usize = 16;
 /// The options of an [`Api`].
 #[derive(Clone, Debug)]
 pub struct ApiOptions {
-    /// The member's steward. Without one, no peer is accepted or repaired.
-    pub steward: Option<Arc<dyn SelfHealing>>,
+    /// The member's reconciler. Without one, no peer is accepted or repaired.
+    pub reconciler: Option<Arc<dyn SelfHealing>>,
     /// Further metrics for `/metrics`, such as those of the process.
     pub registries: Vec<Registry>,
     /// A watch that asks for progress notifications gets one after this time without an event. Each stream lengthens
@@ -86,7 +86,7 @@ pub struct ApiOptions {
 impl Default for ApiOptions {
     fn default() -> Self {
         Self {
-            steward: None,
+            reconciler: None,
             registries: Vec::new(),
             watch_progress_interval: Duration::from_secs(10 * 60),
             has_gateway: true,
@@ -139,7 +139,7 @@ impl Deref for Api {
 pub struct ApiState {
     pub(crate) rt: Rt,
     pub(crate) member: Member,
-    pub(crate) steward: Option<Arc<dyn SelfHealing>>,
+    pub(crate) reconciler: Option<Arc<dyn SelfHealing>>,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) registries: Vec<Registry>,
     pub(crate) watch_progress_interval: Duration,
@@ -210,7 +210,7 @@ impl Api {
             elements_max: elements::most(member.config().max_txn_ops),
             rt,
             member,
-            steward: options.steward,
+            reconciler: options.reconciler,
             metrics: Arc::new(metrics),
             registries,
             watch_progress_interval: options.watch_progress_interval,

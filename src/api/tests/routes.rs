@@ -162,7 +162,7 @@ fn paths_in_sources(crates: &[&str]) -> BTreeSet<String> {
 async fn peer_routes(served: &ServedMember) -> BTreeSet<String> {
     let mut port = PeerPort::new(served.service.clone(), served.member.clone());
     let mut routes = BTreeSet::new();
-    for path in paths_in_sources(&["api", "serve", "member", "steward", "raft"]) {
+    for path in paths_in_sources(&["api", "serve", "member", "reconciler", "raft"]) {
         let path = if path.ends_with('/') { path + "ID" } else { path };
         for verb in ["GET", "POST", "PUT", "DELETE"] {
             let request = Request::builder().method(verb).uri(&path).body(Full::<Bytes>::default()).unwrap();

@@ -9,12 +9,12 @@ use quorate_client::Connection;
 use quorate_member::{Lobby, Member, MemberConfig};
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest};
+use quorate_reconciler::Reconciler;
 use quorate_runtime::net::{Address, ListenOptions};
 use quorate_runtime::sync::watch;
 use quorate_runtime::{BoxFuture, Rt, clock, select};
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_serve::server::serve;
-use quorate_steward::Steward;
 
 /// How long tests wait for an event. All events come much earlier, even on a slow machine.
 pub const PATIENCE: Duration = Duration::from_secs(20);
@@ -55,9 +55,9 @@ pub fn with_member(
 /// Starts a member with a client port. The future is boxed, or its code would be compiled into each test.
 fn start(rt: Rt, config: MemberConfig, options: ApiOptions) -> BoxFuture<'static, ServedMember> {
     Box::pin(async move {
-        let steward = Steward::start(&rt, &config, None, &Lobby::default()).await.unwrap();
+        let reconciler = Reconciler::start(&rt, &config, None, &Lobby::default()).await.unwrap();
         let (member, options) =
-            (steward.member().clone(), ApiOptions { steward: Some(std::sync::Arc::new(steward)), ..options });
+            (reconciler.member().clone(), ApiOptions { reconciler: Some(std::sync::Arc::new(reconciler)), ..options });
         member.ready().await;
         let any_port = Address::Tcp(SocketAddr::from(([127, 0, 0, 1], 0)));
         let listener = rt.listen(any_port, ListenOptions::default()).await.unwrap();

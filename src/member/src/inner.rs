@@ -1,4 +1,4 @@
-//! Exports the parts of a member that `quorate_steward` works with.
+//! Exports the parts of a member that `quorate_reconciler` works with.
 
 pub use crate::auth::root_header;
 pub use crate::bootstrap::{

@@ -26,8 +26,8 @@
 //!
 //! `start` opens the data (`bootstrap`), connects the parts, and runs the loops. After a crash, `bootstrap` finds out
 //! how far the database got, and the log is replayed from there. `background` lists the tasks that run beside the
-//! loops. `messages` has everything that the handles and the loops send each other. `quorate_steward` decides whether a member may start, and uses `inner`. The tools for a stopped member use
-//! `offline`; they copy a running member with `backup`.
+//! loops. `messages` has everything that the handles and the loops send each other. `quorate_reconciler` decides whether a member may start, and uses `inner`. The tools for a stopped member
+//! use `offline`; they copy a running member with `backup`.
 
 mod admission;
 mod apply_loop;
@@ -136,7 +136,7 @@ impl From<Arc<MemberParts>> for Member {
 /// Starting and stopping.
 impl Member {
     /// Bootstraps or recovers the member, or has it join a cluster, and starts its loops on the reactor that calls this.
-    /// Returns once they run; a leader may come later (see [`Member::ready`]). Such a member has no steward, so it is for tests.
+    /// Returns once they run; a leader may come later (see [`Member::ready`]). Such a member has no reconciler, so it is for tests.
     ///
     /// # Errors
     /// See [`StartError`].
@@ -153,7 +153,7 @@ impl Member {
         })
     }
 
-    /// The member's parts, for its steward.
+    /// The member's parts, for its reconciler.
     pub fn parts(&self) -> &MemberParts {
         &self.parts
     }

@@ -41,7 +41,7 @@ pub struct HandleQueues {
     pub ready: watch::Receiver<bool>,
 }
 
-/// Everything that a handle of a member can reach. Only the start, the steward and [`Member`](crate::Member)
+/// Everything that a handle of a member can reach. Only the start, the reconciler and [`Member`](crate::Member)
 /// see all of it; each loop and each background task gets only the parts that it uses.
 #[expect(missing_docs, reason = "the type of each field says what it is")]
 pub struct MemberParts {

@@ -7,8 +7,8 @@ use std::cell::RefCell;
 use std::panic;
 
 use quorate_member::MemberConfig;
+use quorate_reconciler::ask_for_repair;
 use quorate_runtime::Rt;
-use quorate_steward::ask_for_repair;
 
 use crate::lifecycle::run_again;
 

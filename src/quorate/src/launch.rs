@@ -4,11 +4,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::{fs, thread};
 
+pub use quorate_reconciler::decide::Content as DataDirContent;
 use quorate_runtime::Rt;
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
 use quorate_server::discovery::Discovery;
 use quorate_server::{Listening, Server, ServerConfig, StartFailure};
-pub use quorate_steward::decide::Content as DataDirContent;
 use quorate_types::GoDuration;
 
 use crate::config::Config;
@@ -24,7 +24,7 @@ pub fn prepare_data_dir(config: &Config) -> Result<DataDirContent, (&'static str
     let prepared = TokioRuntime::try_run(options, async |rt| {
         convert(&rt, config).await.map_err(|error| (unconverted, error))?;
         warn_if_others_may_read(config.data_dir());
-        quorate_steward::inspect(&rt, &config.server.member).map_err(|why| ("cannot use the data directory", why))
+        quorate_reconciler::inspect(&rt, &config.server.member).map_err(|why| ("cannot use the data directory", why))
     });
     let found = prepared.map_err(|error| (unconverted, format!("cannot start the runtime: {error}")))??;
     let message = match found {
@@ -176,7 +176,7 @@ mod tests {
     fn inspect(data_dir: &Path, wal_dir: Option<&Path>) -> Result<DataDirContent, String> {
         let config =
             MemberConfig { wal_dir: wal_dir.map(Path::to_path_buf), ..MemberConfig::single("m", data_dir, "", "") };
-        TokioRuntime::run(1, async |rt| quorate_steward::inspect(&rt, &config))
+        TokioRuntime::run(1, async |rt| quorate_reconciler::inspect(&rt, &config))
     }
 
     fn dir_with(files: &[(&str, &[u8])]) -> tempfile::TempDir {

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use quorate_api::{Api, ApiService, Traffic, serve_member};
 use quorate_member::{Member, StopReason};
+use quorate_reconciler::Reconciler;
 use quorate_runtime::net::Address;
 use quorate_runtime::sync::{oneshot, watch};
 use quorate_runtime::{BoxFuture, Rt, select, spawn};
-use quorate_steward::Steward;
 
 use crate::config::ServerConfig;
 use crate::listeners::BoundListener;
@@ -22,7 +22,7 @@ pub struct Server {
     pub(crate) rt: Rt,
     pub(crate) config: Box<ServerConfig>,
     pub(crate) member: Member,
-    pub(crate) steward: Steward,
+    pub(crate) reconciler: Reconciler,
     pub(crate) handlers: Arc<Api>,
     pub(crate) api: ApiService,
     /// The listeners for clients, until they serve.
@@ -50,10 +50,10 @@ impl Server {
     }
 
     async fn serve_and_stop(mut self, asked: BoxFuture<'_, ()>, on_ready: OnReady<'_>) -> StopReason {
-        let (member, steward) = (self.member.clone(), self.steward.clone());
+        let (member, reconciler) = (self.member.clone(), self.reconciler.clone());
         let is_asked = select! {
             biased;
-            () = async { asked.await; steward.until_spared().await } => true,
+            () = async { asked.await; reconciler.until_spared().await } => true,
             () = member.stopping() => false,
             never = self.serve_clients(on_ready) => match never {},
         };
@@ -107,7 +107,7 @@ impl Server {
         self.drain();
         self.clients.ended().await;
         self.member.stop();
-        let reason = self.steward.stopped().await;
+        let reason = self.reconciler.stopped().await;
         self.others.stop.send_replace(true);
         self.others.ended().await;
         if let Some(tracer) = &self.config.api.tracer {

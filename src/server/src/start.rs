@@ -9,10 +9,10 @@ use quorate_api::{Api, ApiOptions, ApiService, PeerPort, Traffic, serve_member};
 use quorate_http::ConnectionLimit;
 use quorate_member::{DataDirError, Lobby, StartError};
 use quorate_raft::transport::Carrier;
+use quorate_reconciler::Reconciler;
 use quorate_runtime::net::{Address, ListenOptions, Listener};
 use quorate_runtime::{BoxFuture, Rt, select};
 use quorate_serve::server::serve_peers;
-use quorate_steward::Steward;
 use quorate_tls::{Port, TlsServer};
 use quorate_traces::Tracer;
 use quorate_types::{GoDuration, Url};
@@ -123,8 +123,8 @@ impl Listening {
         let peers = Vec::from_iter(peers.into_iter().map(|bound| lend(bound, true)));
         let clients = Vec::from_iter(clients.into_iter().map(|(traffic, bound)| (traffic, lend(bound, false))));
         let metrics = Vec::from_iter(metrics.into_iter().map(|bound| lend(bound, false)));
-        let steward = Box::pin(start_member(&rt, &config, carrier, &lent)).await?;
-        let member = steward.member().clone();
+        let reconciler = Box::pin(start_member(&rt, &config, carrier, &lent)).await?;
+        let member = reconciler.member().clone();
         let mut lent = lent.into_iter().map(LentListener::take_back);
         let mut back =
             |(has_tls, has_plain)| BoundListener { listener: lent.next().expect("lent"), has_tls, has_plain };
@@ -139,7 +139,7 @@ impl Listening {
         let handlers = Api::new(
             rt.clone(),
             member.clone(),
-            ApiOptions { steward: Some(Arc::new(steward.clone())), ..config.api.clone() },
+            ApiOptions { reconciler: Some(Arc::new(reconciler.clone())), ..config.api.clone() },
         );
         let api = ApiService::new(Arc::clone(&handlers));
         let [client_limit, peer_limit, metrics_limit] = ConnectionLimit::sharing(free_descriptors());
@@ -175,7 +175,7 @@ impl Listening {
             rt,
             config: Box::new(config),
             member,
-            steward,
+            reconciler,
             handlers,
             api,
             waiting,
@@ -191,11 +191,11 @@ async fn start_member(
     config: &ServerConfig,
     carrier: Option<Arc<dyn Carrier>>,
     listeners: &[LentListener],
-) -> Result<Steward, StartError> {
+) -> Result<Reconciler, StartError> {
     let lobby = Arc::new(Lobby::default());
     let starting = async {
         loop {
-            match Steward::start(rt, &config.member, carrier.clone(), &lobby).await {
+            match Reconciler::start(rt, &config.member, carrier.clone(), &lobby).await {
                 Err(StartError::DataDir(DataDirError::Locked { path })) => wait_for_lock(rt, &path).await,
                 started => return started,
             }

@@ -52,9 +52,11 @@ impl Check {
             Check::LinearizableRead => read(api, false).await,
             Check::NonLearner if api.member.raft_status().is_learner => Err("not supported for learner".to_owned()),
             Check::NonLearner => Ok(()),
-            Check::DesiredState => {
-                api.steward.as_ref().and_then(|steward| steward.unavailable()).map_or(Ok(()), |why| Err(why.to_owned()))
-            }
+            Check::DesiredState => api
+                .reconciler
+                .as_ref()
+                .and_then(|reconciler| reconciler.unavailable())
+                .map_or(Ok(()), |why| Err(why.to_owned())),
             Check::DiskSpace => api.member.stepped_aside().map_or(Ok(()), |why| Err(why.to_owned())),
         }
     }

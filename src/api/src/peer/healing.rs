@@ -25,7 +25,7 @@ use crate::v2::V2Path;
 use crate::{ApiBody, gateway};
 
 /// Responds to a request to join, or for a repair.
-pub(super) async fn handle<B>(steward: &dyn SelfHealing, request: Request<B>) -> Response<ApiBody>
+pub(super) async fn handle<B>(reconciler: &dyn SelfHealing, request: Request<B>) -> Response<ApiBody>
 where
     B: Body<Data = Bytes, Error: Display>,
 {
@@ -34,9 +34,9 @@ where
         return error(StatusCode::BAD_REQUEST, "error reading body");
     };
     if is_join {
-        return respond(StatusCode::OK, JSON, steward.let_join(body).await);
+        return respond(StatusCode::OK, JSON, reconciler.let_join(body).await);
     }
-    let mut pieces = steward.give_state(body);
+    let mut pieces = reconciler.give_state(body);
     Response::new(ApiBody::Lines(Box::pin(futures_util::stream::poll_fn(move |context| pieces.poll_recv(context)))))
 }
 

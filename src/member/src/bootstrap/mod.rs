@@ -1,6 +1,6 @@
 //! Opens a member's data directory: the member bootstraps a cluster, joins one, or restarts after a stop or a crash.
 //!
-//! The start of a member calls [`open`] with a [`Plan`]. `quorate_steward` has decided by then that the member may run.
+//! The start of a member calls [`open`] with a [`Plan`]. `quorate_reconciler` has decided by then that the member may run.
 //!
 //! *Plans.* The plans for a bootstrap ([`new_cluster`]) and for a member that was added ([`joining`]) ask the other members
 //! before anything is created. So a start that is refused, because of a wrong flag or because the member has been running

@@ -1,5 +1,5 @@
 //! This member's lineage (`quorate_types::lineage`). The apply loop extends it, `file` keeps it over a restart, and
-//! the steward compares it with those of the peers.
+//! the reconciler compares it with those of the peers.
 
 pub mod archive_note;
 pub mod file;

@@ -1,4 +1,5 @@
-//! Keeps the steward's record: a JSON object in `member/quorate.mending`, with a spare copy in the file of the lineage.
+//! Keeps the reconciler's record: a JSON object in `member/quorate.mending`, with a spare copy in the file of the
+//! lineage.
 //!
 //! The record is all that disarms a forgotten instruction, so the loss of either file must not turn it into defaults.
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use quorate_member::inner::Finding;
 use quorate_member::{ClusterState, DesiredSource, DesiredState, MemberConfig, Restore};
+use quorate_reconciler::decide::{Action, Archive, Facts, Files, Peer, Phase, Reason, Resident, WayOut, way_out};
+use quorate_reconciler::look::disk::{Reading, Volume};
+use quorate_reconciler::look::peers::{self, Around};
+use quorate_reconciler::look::{self, Own};
+use quorate_reconciler::wire::{Intent, Refusal, Response, Running, Standing};
 use quorate_runtime::{BoxFuture, Rt};
-use quorate_steward::decide::{Action, Archive, Facts, Files, Peer, Phase, Reason, Resident, WayOut, way_out};
-use quorate_steward::look::disk::{Reading, Volume};
-use quorate_steward::look::peers::{self, Around};
-use quorate_steward::look::{self, Own};
-use quorate_steward::wire::{Intent, Refusal, Response, Running, Standing};
 use quorate_store::Member;
 use quorate_types::MemberId;
 
@@ -247,7 +247,7 @@ fn read(Local { address, host, .. }: &Local, config: &MemberConfig, desired: Opt
         has_database: true,
         noted: record.finding.as_ref().map(|(finding, _)| *finding),
         failed: data.is_damaged.then_some(Finding::Damage),
-        lacks_company: !quorate_steward::decide::has_company(each(data.voters()).count(), !data.is_learner()),
+        lacks_company: !quorate_reconciler::decide::has_company(each(data.voters()).count(), !data.is_learner()),
         ..Reading::default()
     };
     let is_half_forced = data.is_half_forced || (asked.is_told_to_force() && record.forces.is_some());

@@ -1,4 +1,4 @@
-//! What the steward's tasks share while the member runs.
+//! What the reconciler's tasks share while the member runs.
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, OnceLock};
@@ -10,7 +10,7 @@ use quorate_runtime::sync::watch;
 use crate::record::Record;
 use crate::wire::Intent;
 
-/// The steward's own state. It also stands for the parts of its member.
+/// The reconciler's own state. It also stands for the parts of its member.
 pub struct Parts {
     pub member: Member,
     /// The record as it was at the start.

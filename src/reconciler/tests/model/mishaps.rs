@@ -1,7 +1,7 @@
 //! Everything that can happen next: a step of the product, a mishap, or the end of one. Also the operator's ways out.
 
 use quorate_member::inner::Finding;
-use quorate_steward::decide::WayOut;
+use quorate_reconciler::decide::WayOut;
 
 use crate::process;
 use crate::tables::Noted;

@@ -20,10 +20,10 @@ mod view;
 mod world;
 
 use mishaps::{Event, obey};
-use quorate_runtime::bug;
-use quorate_steward::decide::{
+use quorate_reconciler::decide::{
     Action, Activity, Disk, Facts, Fault, Peer, PeerResponse, Phase, Reason, Survivor, Told, WayOut, decide,
 };
+use quorate_runtime::bug;
 use tables::{Table, key};
 use view::{Decider, Product};
 use world::{Host, Mode, OWN_FLAGS, Process, Roles, Volume, World, each};

@@ -1,5 +1,5 @@
-//! The steward of a member's data. It starts the member, and decides whether that member bootstraps, joins, is repaired or
-//! restored, goes on alone, or must not serve. docs/data-safety.md and docs/self-healing.md have the rules for operators.
+//! The reconciler of a member's data. It starts the member, and decides whether that member bootstraps, joins, is repaired
+//! or restored, goes on alone, or must not serve. docs/data-safety.md and docs/self-healing.md have the rules for operators.
 //!
 //! The pure functions in [`decide`] make all these decisions. A running member only stops when the decision changes. Its
 //! next start does the work, with no file open and no part in Raft. So a crash at any point leads to a start that goes on.
@@ -56,19 +56,19 @@ use quorate_runtime::{BoxFuture, Rt};
 pub use look::disk::{Reading, inspect};
 pub use record::ask_for_repair;
 
-/// A handle on a running member and its steward. Cheap to clone.
+/// A handle on a running member and its reconciler. Cheap to clone.
 #[derive(Clone)]
-pub struct Steward {
+pub struct Reconciler {
     parts: Arc<parts::Parts>,
 }
 
-impl std::fmt::Debug for Steward {
+impl std::fmt::Debug for Reconciler {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the steward of {}", self.parts.core.own)
+        write!(f, "the reconciler of {}", self.parts.core.own)
     }
 }
 
-impl Steward {
+impl Reconciler {
     /// Does what the member's data needs, and starts the member on the reactor that calls this. Messages to other members go
     /// through `carrier`, if there is one. The caller must respond on the member's ports from `lobby` while that is open.
     ///
@@ -103,7 +103,7 @@ impl Steward {
     }
 }
 
-impl SelfHealing for Steward {
+impl SelfHealing for Reconciler {
     fn unavailable(&self) -> Option<&'static str> {
         desired::presence::unavailable(&self.parts)
     }

@@ -1,4 +1,4 @@
-//! The steward of a running member: it asks `decide` whenever the facts may have changed, and stops the member if it must.
+//! The reconciler of a running member: it asks `decide` whenever the facts may have changed, and stops the member if it must.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -27,7 +27,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// An election, or a member's belief in a lost leader, lasts for up to this many election timeouts.
 const LEADERLESS_FOR: u32 = 3;
 
-/// Spawns the steward's tasks beside the member. `has_flag` is true if the process has `--force-new-cluster`.
+/// Spawns the reconciler's tasks beside the member. `has_flag` is true if the process has `--force-new-cluster`.
 pub fn spawn(started: Started, record: Record, has_flag: bool) -> Arc<Parts> {
     let Started { parts, flush_worker, lineage_file, gate, files } = started;
     assert!(record.volume.is_none(), "a volume that makes promises must not show a number");

@@ -1,8 +1,8 @@
 //! The state of the model, and what Raft does with it.
 
 use quorate_member::inner::Finding;
-use quorate_steward::decide::Reason;
-use quorate_steward::record::Record;
+use quorate_reconciler::decide::Reason;
+use quorate_reconciler::record::Record;
 use quorate_types::lineage::Lineage;
 
 use crate::tables::Noted;

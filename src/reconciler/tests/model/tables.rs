@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::hash::{BuildHasher as _, BuildHasherDefault, Hash, Hasher};
 use std::sync::LazyLock;
 
-use quorate_steward::record::Record;
+use quorate_reconciler::record::Record;
 
 #[expect(clippy::disallowed_types, reason = "this hasher has no seed")]
 pub type Table<T> = std::collections::HashMap<u64, T, BuildHasherDefault<Mix>>;
@@ -71,9 +71,9 @@ impl Noted {
         record.continued.tokens.dedup();
         match [self.0, &*NOTHING].into_iter().find(|known| **known == record) {
             Some(known) => Self(known),
-            None => {
-                Self(ALL.with(|all| all.get(&quorate_steward::wire::encode(&record), || &*Box::leak(Box::new(record)))))
-            }
+            None => Self(
+                ALL.with(|all| all.get(&quorate_reconciler::wire::encode(&record), || &*Box::leak(Box::new(record)))),
+            ),
         }
     }
 }

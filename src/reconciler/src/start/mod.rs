@@ -36,7 +36,7 @@ const ARCHIVE_PAUSE: Duration = Duration::from_secs(5);
 
 const HAS_CHANGED: &str = "the data directory has changed while this member waited; looking at it again";
 
-/// Starts a member; see [`Steward::start`](crate::Steward::start).
+/// Starts a member; see [`Reconciler::start`](crate::Reconciler::start).
 pub async fn start(
     rt: &Rt,
     config: &MemberConfig,

@@ -1,8 +1,8 @@
 //! A member's process: it gets its view of the world, asks the product, and does what that says.
 
 use quorate_member::inner::Finding;
-use quorate_steward::decide::{Action, Archive, Reason, WayOut};
-use quorate_steward::record::{Continued, Record};
+use quorate_reconciler::decide::{Action, Archive, Reason, WayOut};
+use quorate_reconciler::record::{Continued, Record};
 
 use crate::view::{Decision, Local, Product, View};
 use crate::world::{Crash, Data, Entry, HOSTS, Log, Mode, OWN_FLAGS, Process, Volume, World, each, set_of};
