@@ -154,8 +154,8 @@ lint: $(TOOLS)/installed ## linters for Python, Go, JavaScript and shell, and a 
 	$(STEP) "shellcheck" $(TOOLS)/bin/shellcheck .ci/run scripts/*.sh packaging/*.sh packaging/quorate.init packaging/service/*.sh packaging/service/prepare packaging/service/quorate-take-over packaging/deb/*inst packaging/deb/*rm interop/harness/machine/*.sh
 	$(STEP) "gofmt and go vet" scripts/vet.sh
 	$(STEP) "tsc and oxlint" env PYTHONPATH=interop python3 -m groups.simulator.browser
-	$(STEP) "import cycles" python3 scripts/circles.py src/*/src sim/src sim/program/src
-	$(STEP) "cycles of folders" python3 scripts/circles.py --folders src/member/src
+	$(STEP) "import cycles" python3 scripts/circles.py src/*/*/src sim/src sim/program/src
+	$(STEP) "cycles of folders" python3 scripts/circles.py --folders src/core/member/src
 
 deny: $(TOOLS)/installed
 	$(CARGO) fetch --locked --quiet
@@ -215,7 +215,7 @@ instructions: export CARGO_INCREMENTAL = 0
 instructions: export CARGO_PROFILE_DEV_CODEGEN_UNITS = 1
 instructions: debug-server
 	@command -v valgrind >/dev/null || { apt-get update && apt-get install -y valgrind; }
-	$(STEP) "instructions" $(TARGET)/debug/quorate-bench instructions --expected src/bench/instructions.json $(OPTIONS)
+	$(STEP) "instructions" $(TARGET)/debug/quorate-bench instructions --expected src/programs/bench/instructions.json $(OPTIONS)
 
 # The previous release, built with the same profile. BEFORE=path replaces it.
 BEFORE_PROGRAM = $(or $(BEFORE),$(call interop-path,previous_quorate,"$(PROFILE)"))

@@ -7,7 +7,7 @@ set -euo pipefail
 tools=${1:?the folder of ty and ruff}
 cd "$(dirname "$0")/.."
 left_out=(
-    interop/groups interop/clients src/store/fixtures
+    interop/groups interop/clients src/core/store/fixtures
     interop/{archive_cost,interop,top_cost}.py interop/harness/{gotests,install,load,machine,report,server}.py
     packaging/{image,licences}.py scripts/{circles,flags}.py
 )

@@ -8,10 +8,10 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use prost::Message as _;
 use quorate_api::fuzzing::{body, transaction};
+use quorate_http_server::grpc::compression::Encoding;
+use quorate_http_server::grpc::reader::MessageReader;
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, TxnRequest};
-use quorate_serve::grpc::compression::Encoding;
-use quorate_serve::grpc::reader::MessageReader;
 
 use super::Parser;
 use crate::cost::Allowance;

@@ -13,7 +13,7 @@ from pathlib import Path
 from harness import install
 from harness.report import Report
 
-CRATE = install.ROOT / "src" / "embed"
+CRATE = install.ROOT / "src/programs/embed"
 
 
 def dependencies() -> str:

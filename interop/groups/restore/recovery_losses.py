@@ -394,7 +394,7 @@ def check_web_identity(report: Report, tools: Tools) -> None:
 
 
 def check_secrecy(report: Report, tools: Tools) -> None:
-    archive, identity = tools.work / "secret", install.ROOT / "src/utl/fixtures/identity.txt"
+    archive, identity = tools.work / "secret", install.ROOT / "src/tools/quorateutl/fixtures/identity.txt"
     [key] = [word for word in identity.read_text().split() if word.startswith("age1")]
     with tools.member("forgetful", "--archive", archive, "--archive-recipients", key) as member:
         tools.await_archived(archive, write(tools, member, 3))

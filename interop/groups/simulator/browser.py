@@ -12,7 +12,7 @@ from pathlib import Path
 from harness import install
 from harness.report import Problem, Report
 
-PAGE = install.ROOT / "src/report/page"
+PAGE = install.ROOT / "src/tools/report/page"
 MARKUP = "</script><img/src=x/onerror=document.title=1><!--"
 # More than 50,000 calls, and a last line that fails.
 CROWDED = f"""title:   {MARKUP}
@@ -53,11 +53,11 @@ def lint() -> None:
     folder = tools()
     shutil.rmtree(folder / "page", ignore_errors=True)
     shutil.copytree(PAGE, folder / "page")
-    install.run(["node_modules/.bin/tsc"], "checking the types of src/report/page and interop/groups/simulator/browser", cwd=folder)
+    install.run(["node_modules/.bin/tsc"], "checking the types of src/tools/report/page and interop/groups/simulator/browser", cwd=folder)
     rules = [f"--deny={category}" for category in ("correctness", "suspicious")]
     # The rule asks for a copy of arrays that are sorted in place on purpose.
     command = ["node_modules/.bin/oxlint", *rules, "--allow=no-array-sort", "--no-ignore", "page", "click.js"]
-    install.run(command, "linting src/report/page and interop/groups/simulator/browser", cwd=folder)
+    install.run(command, "linting src/tools/report/page and interop/groups/simulator/browser", cwd=folder)
 
 
 if __name__ == "__main__":

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use prost::Message as _;
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, Value};
+use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
-use quorate_serve::Method;
 use serde_json::json;
 use tonic::Code;
 

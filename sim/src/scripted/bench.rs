@@ -4,11 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_http_server::Method;
+use quorate_lifecycle::ServerConfig;
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;
-use quorate_serve::Method;
-use quorate_server::ServerConfig;
 use quorate_types::Url;
 use serde_json::json;
 

@@ -6,11 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_http_server::Method;
 use quorate_member::AutoRepair;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::disk::{Disk, OpenMode};
 use quorate_runtime::{Rt, witness};
-use quorate_serve::Method;
 use quorate_store::{Store, StoreOptions, import_snapshot, write_lineage};
 use quorate_types::Error;
 use quorate_types::lineage::Lineage;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
+use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
-use quorate_serve::Method;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use quorate_http_server::Method;
 use quorate_member::offline::{NO_DATABASE, UNFINISHED};
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::disk::{Disk, OpenMode, read_file};
-use quorate_serve::Method;
 use serde_json::json;
 
 use super::Log;

@@ -12,10 +12,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all};
+use quorate_http_server::Method;
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_serve::Method;
 use serde_json::json;
 
 use self::troubles::{Scene, Trouble};

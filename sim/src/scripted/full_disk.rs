@@ -3,8 +3,8 @@
 //! member still serves reads.
 
 use futures_util::future::join_all;
+use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
-use quorate_serve::Method;
 use quorate_types::Error;
 use serde_json::{Value, json};
 

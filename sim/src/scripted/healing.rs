@@ -1,8 +1,8 @@
 //! The scripted test `healing`: what members with `--auto-join` must do, and above all what they must refuse.
 
+use quorate_http_server::Method;
 use quorate_member::PeerSecret;
 use quorate_proto::etcdserverpb as pb;
-use quorate_serve::Method;
 use serde_json::json;
 
 use super::Log;

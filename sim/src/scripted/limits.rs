@@ -2,8 +2,8 @@
 //! the usual size. That may cost only this client.
 
 use bytes::Bytes;
+use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
-use quorate_serve::Method;
 use quorate_types::Error;
 use serde_json::json;
 use tonic::Code;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
-use quorate_serve::Method;
 use quorate_types::Error;
 use serde_json::{Value, json};
 

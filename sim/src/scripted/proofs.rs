@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::v3lockpb::LockResponse;
-use quorate_serve::Method;
 use serde_json::{Value, json};
 
 use super::bench::Bench;

@@ -32,10 +32,10 @@ use std::time::Duration;
 use futures_util::future::Shared;
 use madsim::runtime::NodeHandle;
 use quorate_api::Api;
+use quorate_lifecycle::ServerConfig;
 use quorate_member::{ClusterState, Member, MemberConfig, StopReason};
 use quorate_runtime::Rt;
 use quorate_runtime::sync::oneshot;
-use quorate_server::ServerConfig;
 use quorate_store::View;
 use quorate_types::MemberId;
 

@@ -12,10 +12,10 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use aws_lc_rs::agreement::{PrivateKey, UnparsedPublicKey, X25519, agree};
+use quorate_lifecycle::tls::{TlsConfig, TlsSide};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{OpenMode, read_file};
 use quorate_runtime::spawn::run_on;
-use quorate_server::tls::{TlsConfig, TlsSide};
 use quorate_tls::{Protocol, TlsDialer, TlsSettings};
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair, PKCS_ED25519};
 use rustls::crypto::{

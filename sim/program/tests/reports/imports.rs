@@ -5,7 +5,8 @@ use super::*;
 #[test]
 fn an_import_fails_until_it_has_its_cure() {
     let directory = tempfile::tempdir().unwrap();
-    let logs = format!("{}/../../src/explain/tests/staged/quota-full_etcd-3.4.log.gz", env!("CARGO_MANIFEST_DIR"));
+    let logs =
+        format!("{}/../../src/tools/explain/tests/staged/quota-full_etcd-3.4.log.gz", env!("CARGO_MANIFEST_DIR"));
     std::fs::copy(logs, directory.path().join("a.log.gz")).unwrap();
     let (code, said) = program(directory.path(), "import a.log.gz --seeds 1 --save a.scenario");
     assert!(code == 0 && said.contains("keeps the budget: quota-backend-bytes="), "{said}");
@@ -20,7 +21,7 @@ fn an_import_fails_until_it_has_its_cure() {
 
 /// Imports a file of the staged logs. Returns what `import` says, and the lines of the scenario without its comments.
 fn import(directory: &Path, staged: &str) -> (String, String) {
-    let logs = format!("{}/../../src/explain/tests/staged/{staged}.log.gz", env!("CARGO_MANIFEST_DIR"));
+    let logs = format!("{}/../../src/tools/explain/tests/staged/{staged}.log.gz", env!("CARGO_MANIFEST_DIR"));
     std::fs::copy(logs, directory.join("a.log.gz")).unwrap();
     let (code, said) = program(directory, "import a.log.gz --seeds 1 --save a.scenario");
     assert_eq!(code, 0, "{said}");

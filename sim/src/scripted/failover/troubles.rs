@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
+use quorate_http_server::Method;
 use quorate_member::MemberConfig;
 use quorate_runtime::Rt;
-use quorate_serve::Method;
 use serde_json::json;
 use tonic::Code;
 

@@ -4,10 +4,10 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_http_server::Method;
 use quorate_member::{DesiredSource, DesiredState, MemberConfig, Restore};
 use quorate_runtime::disk::OpenMode;
 use quorate_runtime::{BoxFuture, Rt};
-use quorate_serve::Method;
 use serde_json::{Value, json};
 
 use super::site::{HEALS_SECS, HOSTS, PASSWORD, Site, USER};

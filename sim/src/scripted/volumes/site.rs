@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_archive::{ArchiveSettings, Location};
+use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::Disk as _;
-use quorate_serve::Method;
 use serde_json::json;
 
 use super::ledger::{self, Ledger, Writes};

@@ -9,7 +9,7 @@ use flate2::write::GzEncoder;
 use h2::client::ResponseFuture;
 use h2::{RecvStream, SendStream};
 use prost::Message;
-use quorate_serve::Method;
+use quorate_http_server::Method;
 use serde_json::Value;
 use tonic::{Code, Status};
 

@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use prost::Message as _;
 use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDescriptor, SerializeOptions};
-use quorate_serve::Method;
+use quorate_http_server::Method;
 use serde_json::Value;
 
 use crate::scripted::verdict::{Verdict, same};

@@ -13,9 +13,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use h2::client::SendRequest;
 use prost::Message;
+use quorate_http_server::Method;
 use quorate_runtime::Rt;
 use quorate_runtime::net::{Address, BoxStream};
-use quorate_serve::Method;
 
 pub use self::call::{Call, Door};
 pub use self::http::{Ask, Http, Page};

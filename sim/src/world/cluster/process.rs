@@ -5,12 +5,12 @@ use std::sync::atomic::Ordering;
 
 use futures_util::FutureExt as _;
 use quorate_archive::Location;
+use quorate_lifecycle::discovery::Discovery;
+use quorate_lifecycle::{Listening, ServerConfig, StartFailure};
 use quorate_member::{ClusterState, MemberConfig, StartError, StopReason};
 use quorate_raft::transport::Carrier;
 use quorate_runtime::sync::oneshot;
 use quorate_runtime::{Rt, witness};
-use quorate_server::discovery::Discovery;
-use quorate_server::{Listening, ServerConfig, StartFailure};
 use quorate_types::{GoDuration, Url};
 
 use super::{Cluster, Depth, MachineRole, MemberMachine, MemberServices, REMOVED};

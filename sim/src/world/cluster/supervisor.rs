@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use madsim::runtime::Handle;
+use quorate_lifecycle::ServerConfig;
 use quorate_member::StopReason;
 use quorate_runtime::spawn::Spawn as _;
-use quorate_server::ServerConfig;
 
 use super::{Cluster, FORCE_NEW_CLUSTER, ForcedStart, MemberMachine, MemberProcess, StopOutcome, process};
 use crate::world::disk::Death;

@@ -17,7 +17,7 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 
 use futures_util::FutureExt as _;
-use quorate_cli::files::BackupRequest;
+use quorate_command_line::files::BackupRequest;
 use quorate_member::{MemberConfig, offline};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{OpenMode, parent_dir, remove_all};

@@ -1,0 +1,37 @@
+//! The command `compaction`: removes old revisions of all keys.
+
+use quorate_command_line::flag::Flag;
+use quorate_proto::etcdserverpb::CompactionRequest;
+
+use crate::cli::{Body, Command, Invocation};
+use crate::client::with_client;
+use crate::failure::Failure;
+use crate::options::GlobalOptions;
+use crate::screen::say;
+use crate::text::parse_int;
+
+static PHYSICAL: Flag<bool> =
+    Flag::switch("physical", "'true' to wait for compaction to physically remove all old revisions");
+
+/// `compaction`
+pub static COMPACTION: Command = Command {
+    name: "compaction",
+    usage: "[options] <revision> [flags]",
+    short: "Compacts the event history in etcd",
+    flags: &[&PHYSICAL.definition],
+    body: Body::Run(run),
+    ..Command::EMPTY
+};
+
+fn run(invocation: &Invocation) -> Result<(), Failure> {
+    if invocation.arguments.len() != 1 {
+        return Err(Failure::arguments("compaction command needs 1 argument"));
+    }
+    let revision = parse_int(&invocation.text(0), 10).map_err(Failure::error)?;
+    let request = CompactionRequest { revision, physical: invocation.flag(&PHYSICAL) };
+    with_client(&GlobalOptions::read(invocation)?, async |client| {
+        Ok(client.write(async |link| link.kv().compact(request).await).await?)
+    })?;
+    say!("compacted revision {revision}");
+    Ok(())
+}
