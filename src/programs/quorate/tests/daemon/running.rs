@@ -504,7 +504,7 @@ fn profiles_name_the_functions_that_use_cpu_and_memory() {
     assert!(head.starts_with("HTTP/1.1 200"), "{head}");
     let heap = unpacked(&heap);
     // The memory that the CPU profiler keeps is large enough to be sampled in any case.
-    assert!(heap.contains("inuse_space") && heap.contains("quorate/profile.rs:"), "{heap}");
+    assert!(heap.contains("inuse_space") && heap.contains("quorate/profile/mod.rs:"), "{heap}");
     let (_, cmdline) = ask("cmdline");
     assert!(cmdline.ends_with(b"\0--enable-pprof"));
     assert!(ask("").1.starts_with(b"<!DOCTYPE html>"));

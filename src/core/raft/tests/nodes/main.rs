@@ -2,7 +2,6 @@
 //!
 //! Messages arrive in the order in which they were sent. On links that are cut they are lost.
 
-#[path = "nodes/scripts.rs"]
 mod scripts;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

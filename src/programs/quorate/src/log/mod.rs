@@ -584,7 +584,7 @@ mod tests {
         );
         let line: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!(line["level"], "info");
-        assert!(line["caller"].as_str().unwrap().starts_with("quorate/log.rs:"), "{head}");
+        assert!(line["caller"].as_str().unwrap().starts_with("log/mod.rs:"), "{head}");
         assert!(head.starts_with(r#"{"level":"info","ts":"2"#), "{head}");
         assert!(!text.contains('\x1b'));
     }

@@ -298,7 +298,7 @@ mod tests {
         for bug in ALL {
             assert!(seeded.remove(bug.name), "the product has no bug {}", bug.name);
         }
-        seeded.retain(|name| !include_str!("../../interop/groups/security/flaws.py").contains(name));
+        seeded.retain(|name| !include_str!("../../../interop/groups/security/flaws.py").contains(name));
         assert_eq!(seeded, [].into(), "no test searches for these bugs");
     }
 
