@@ -139,7 +139,7 @@ impl Checker for OperatorsChecker {
 }
 
 /// How many different hashes there can be at `revision` with the same compaction. See the head of
-/// `src/core/store/src/hash_kv.rs`.
+/// `src/core/store/src/hash_kv/mod.rs`.
 fn hashes_max(case: &Case, revision: i64) -> usize {
     match case.truth() {
         Ok(truth) if truth.replay.model.rows_with_prefix(b"", revision).is_empty() => 2,

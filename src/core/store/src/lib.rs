@@ -15,121 +15,72 @@
 //! entry, and the index of that entry. After a crash [`Store::open`] reads the file, and the member applies the later
 //! entries from its log again.
 //!
-//! | file | holds |
+//! | module | holds |
 //! |---|---|
 //! | `store` | the writer: it applies entries, publishes views and schedules jobs |
 //! | `apply` | what each kind of entry changes |
+//! | `state` | what entries change: leases, alarms, members and the quota |
 //! | `mvcc` | keys, revisions, ranges, transactions, compaction |
-//! | `lease` `alarm` `membership` `quota` | one state machine each |
 //! | `auth` | users, roles, and who may do what |
 //! | `v2` | the files and directories of the v2 API |
-//! | `view` `publish` | the state as readers see it, and how the writer hands it to them |
-//! | `pending` `rows` | rows in memory, and the look-up of a row there or in the database |
-//! | `row_cache` `row_scan` | a cache for rows, and all rows in order |
-//! | `cursor` `pages` | how many rows are read past redb's cache, and the layout of its pages |
-//! | `cached_read` | how a reactor reads pages that the kernel has cached |
+//! | `view` | the state as readers see it, and how the writer hands it to them |
+//! | `rows` | rows in memory, their look-up there or in the database, and how large rows are compressed and cut |
 //! | `watch` | which watcher wants which keys, and what it has not been sent yet |
 //! | `hash_kv` | etcd's hash over rows, by which members detect that their data differ |
-//! | `compaction_hashes` | the hashes that compactions leave |
 //! | `snapshot` | the whole state as etcd's snapshot file, and back |
-//! | `job` `tables` | what is written to the database, and the tables that hold it |
-//! | `open` `format` `backend` | creating and opening the database, its bytes, its access to the disk |
-//! | `gathered_pages` | how the pages of a commit reach the file in few writes |
-//! | `packing` `pieces` `dense` | how large rows are compressed and cut, and how pages stay full |
-//! | `upkeep` `carry_over` `trim` | jobs in the background: packing old rows, and giving free space back |
-//! | `defragment` | copies the database into a smaller file |
-//! | `usage` | keys, living bytes and history by prefix |
-//! | `row_sizes` | the keys and sizes of rows, for limits by prefix |
-//! | `verify` `scrub` | examine a database: one that no member uses, and that of a running member |
-//! | `notes` | the lineage of a database file, and how it has compared with its peers |
-//! | `operations` | counts what entries did |
+//! | `database` | the file: its format and tables, the jobs that write it, and how its pages are read and written |
+//! | `maintenance` | packing old rows, giving free space back, defragmenting, and verifying |
 //! | `options` | limits, intervals and memory |
-//! | `replicated` | everything except rows as plain values, so that states can be compared |
 //!
 //! This crate has no clock, no threads and no network. Its only I/O is the database's, and that goes through the
 //! runtime's disk.
 
-mod alarm;
 mod apply;
 mod auth;
-mod backend;
-mod cached_read;
-mod carry_over;
-mod compaction_hashes;
-mod cursor;
-mod defragment;
-mod dense;
+mod database;
 mod error;
-mod format;
-mod gathered_pages;
 mod hash_kv;
-mod job;
-mod kept_packing;
-mod lease;
-mod membership;
+mod maintenance;
 pub mod mvcc;
-mod notes;
-mod open;
-mod operations;
 mod options;
-mod own_pages;
-mod packing;
-mod pages;
-mod pending;
-mod pieces;
-mod publish;
-mod quota;
-mod replicated;
-mod response;
-mod row_cache;
-mod row_reader;
-mod row_scan;
-mod row_sizes;
 mod rows;
-mod scrub;
 pub mod second_name;
 mod snapshot;
 mod state;
 mod store;
-mod sum;
 mod sync;
-mod tables;
 #[cfg(test)]
 mod testing;
-mod trim;
-mod upkeep;
-mod usage;
 pub mod v2;
-mod verify;
 mod view;
 pub mod watch;
 
+pub use apply::response::Response;
 pub use apply::{ApplyOutcome, ApplyProgress, Command};
 pub use auth::{Auth, AuthInfo, AuthOutcome, ByName, KeyAccess, REPLACED_PASSWORDS, old_password_hash};
+pub use database::job::{Job, JobOutcome};
+pub use database::notes::{Comparison, Notes, StateHashes, write_lineage};
 pub use error::{ReadError, StoreError};
 pub use hash_kv::{CompactionHash, HashKv, RowHasher};
-pub use job::{Job, JobOutcome};
-pub use lease::Grant;
-pub use membership::{Member, Membership};
+pub use maintenance::scrub::{ScrubPass, applied_of_database, summary_of_database};
+pub use maintenance::verify::verify_database;
 pub use mvcc::apply_cost::ApplyCost;
 pub use mvcc::row_list::{KeyResponse, ListCost, ResponseMut, RowList};
 pub use mvcc::txn::is_read_only;
 pub use mvcc::unread::UnreadResponse;
-pub use notes::{Comparison, Notes, StateHashes, write_lineage};
-pub use operations::Operations;
 pub use options::StoreOptions;
-pub use packing::unpack_inline;
-pub use quota::cost_bytes;
-pub use replicated::Replicated;
-pub use response::Response;
-pub use row_sizes::{OldRevisions, PrefixHistory, RowLengths};
-pub use scrub::{ScrubPass, applied_of_database, summary_of_database};
+pub use rows::packing::unpack_inline;
+pub use rows::row_sizes::{OldRevisions, PrefixHistory, RowLengths};
 pub use snapshot::{
     EtcdV2Store, ImportOutcome, Restoration, SnapshotExport, SnapshotSource, StoppedPosition, create_stopped,
     difference, hash_kv_of_file, import_converted, import_received, import_restored, import_sent, import_snapshot,
     import_stopped, member_ids_of_file, membership_of_stopped, position_of_stopped, usage_of_file,
 };
+pub use state::lease::Grant;
+pub use state::membership::{Member, Membership};
+pub use state::operations::Operations;
+pub use state::quota::cost_bytes;
+pub use state::replicated::Replicated;
 pub use store::entry_read::{EntryRead, EntryReadOutcome};
 pub use store::{Compacted, Defragmented, Finished, Retired, Store};
-pub use verify::verify_database;
 pub use view::{Change, StoreReader, View};

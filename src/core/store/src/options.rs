@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::backend::BackendOptions;
+use crate::database::backend::BackendOptions;
 
 /// Limits, intervals and memory of one store.
 #[derive(Clone, Debug, PartialEq, Eq)]

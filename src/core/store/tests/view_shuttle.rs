@@ -7,9 +7,9 @@
 //! The files under test are compiled here a second time, with instrumented versions of the types in `src/sync.rs`.
 
 #[allow(dead_code, reason = "this test uses a part of the module, the store all of it")]
-#[path = "../src/pending.rs"]
+#[path = "../src/rows/pending.rs"]
 mod pending;
-#[path = "../src/publish.rs"]
+#[path = "../src/view/publish.rs"]
 mod publish;
 #[allow(dead_code, reason = "this test uses a part of the module, the store all of it")]
 #[path = "../src/mvcc/revision.rs"]

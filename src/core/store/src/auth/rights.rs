@@ -14,7 +14,7 @@ use quorate_types::{Error, LeaseId};
 
 use super::key_set::{KeySet, OPEN_END};
 use super::{Auth, AuthInfo, ROOT};
-use crate::lease::LeaseTable;
+use crate::state::lease::LeaseTable;
 
 /// The keys that a user may read and write, through all of the user's roles.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -4,7 +4,7 @@ use std::cell::Cell;
 
 use quorate_runtime::{bug, tunable};
 
-use crate::cached_read::CachedBudget;
+use crate::database::cached_read::CachedBudget;
 
 /// The number of rows that one slice of an entry may write before other tasks run.
 pub(crate) const SLICE_ROWS: usize = if cfg!(test) { 3 } else { 1000 };

@@ -11,10 +11,10 @@ use quorate_proto::etcdserverpb::response_op::Response as OpResponse;
 use quorate_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
 
 use super::revision::RowRevision;
+use crate::apply::response::Response;
 use crate::error::StoreError;
-use crate::response::Response;
-use crate::row_reader::{ListShape, RowReader};
 use crate::rows::Rows;
+use crate::rows::row_reader::{ListShape, RowReader};
 
 /// Rows in the order in which a response has them.
 pub struct RowList {

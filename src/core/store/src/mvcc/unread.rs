@@ -12,8 +12,8 @@ use super::KeptKeys;
 use super::range;
 use super::revision::RowRevision;
 use super::row_list::{KeyResponse, ListCost, ResponseMut, RowList};
+use crate::apply::response::Response;
 use crate::error::{ReadError, StoreError};
-use crate::response::Response;
 use crate::rows::Rows;
 
 /// What the response to one operation lacks.

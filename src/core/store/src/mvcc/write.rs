@@ -20,11 +20,11 @@ use super::lookahead::KeptRows;
 use super::range::{header, range, stored};
 use super::revision::RowRevision;
 use super::unread::{UnreadPart, of_checked_range};
+use crate::database::format::ROW_OVERHEAD_BYTES;
 use crate::error::StoreError;
-use crate::format::ROW_OVERHEAD_BYTES;
-use crate::operations::Operations;
-use crate::pending::KeyValueRow;
+use crate::rows::pending::KeyValueRow;
 use crate::state::StoreState;
+use crate::state::operations::Operations;
 
 /// A range in an entry with more bytes of rows is left to the entry's caller.
 const AT_ONCE_BYTES: usize = 64 << 10;

@@ -7,7 +7,7 @@ use quorate_runtime::Rt;
 use super::LEASE;
 use super::file::SnapshotFile;
 use crate::error::StoreError;
-use crate::membership::Membership;
+use crate::state::membership::Membership;
 use crate::view::View;
 
 /// Returns the first part of the state in which the file and `view` differ, in words. `in_v2_store` are the members of

@@ -21,11 +21,11 @@ use super::{
 };
 use crate::auth::Auth;
 use crate::error::{FileName, StoreError};
-use crate::lease::Grant;
-use crate::membership::{DowngradeInfo, Membership};
 use crate::mvcc::revision::RowRevision;
-use crate::row_scan::RowScan;
 use crate::rows::Rows;
+use crate::rows::row_scan::RowScan;
+use crate::state::lease::Grant;
+use crate::state::membership::{DowngradeInfo, Membership};
 use crate::sync::Arc;
 use crate::v2::V2Snapshot;
 

@@ -19,15 +19,15 @@ use super::{
     ConfStateJson, FINISHED_COMPACT, KEY, LEASE, META, PACKED_ROWS, SCHEDULED_COMPACT, STORAGE_VERSION, SnapshotRowKey,
     TERM, V2,
 };
-use crate::alarm::ActiveAlarms;
 use crate::auth::{self, Auth};
 use crate::error::StoreError;
-use crate::lease::{Grant, TTL_MAX_SECS};
-use crate::membership::Membership;
 use crate::mvcc::encode::KeyValueRef;
 use crate::mvcc::revision::RowRevision;
-use crate::packing::Packing;
-use crate::pending::KeyValueRow;
+use crate::rows::packing::Packing;
+use crate::rows::pending::KeyValueRow;
+use crate::state::alarm::ActiveAlarms;
+use crate::state::lease::{Grant, TTL_MAX_SECS};
+use crate::state::membership::Membership;
 
 fn failed(error: quorate_bolt::ReadError) -> StoreError {
     match error {

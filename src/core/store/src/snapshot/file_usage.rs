@@ -8,8 +8,8 @@ use quorate_types::usage::{UsageQuery, UsageTally};
 use super::V2;
 use super::file::SnapshotFile;
 use crate::error::StoreError;
-use crate::usage::count_row;
 use crate::v2;
+use crate::view::usage::count_row;
 
 /// Counts what a member with these data would count. Reads all rows twice, and needs memory for the key index.
 pub fn usage_of_file(rt: &Rt, bolt_file: &Path, query: UsageQuery) -> Result<UsageTally, StoreError> {

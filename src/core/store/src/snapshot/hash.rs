@@ -24,7 +24,7 @@ pub(crate) fn hash(state: &StateWithoutRows, rows: &Rows) -> Result<u32, StoreEr
         }
         if name == KEY {
             let mut scan = rows.scan(state.revision)?;
-            let mut row = |row: crate::row_scan::ScannedRow<'_>| {
+            let mut row = |row: crate::rows::row_scan::ScannedRow<'_>| {
                 add(SnapshotRowKey::new(row.revision, row.tombstone).bytes());
                 add(row.encoded);
             };

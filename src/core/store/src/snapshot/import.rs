@@ -33,18 +33,18 @@ use redb::{Database, WriteTransaction};
 use super::file::{MetaBucket, SnapshotFile, conf_state_of};
 use super::members::membership_of_stopped;
 use super::{KEY, LEASE, V2};
-use crate::alarm::ActiveAlarms;
 use crate::auth::Auth;
+use crate::database::format::{ROW_OVERHEAD_BYTES, StateRecord};
+use crate::database::open;
+use crate::database::tables;
 use crate::error::{FileName, StoreError};
-use crate::format::{ROW_OVERHEAD_BYTES, StateRecord};
-use crate::lease::Grant;
-use crate::membership::{Member, Membership};
 use crate::mvcc::revision::RowRevision;
-use crate::open;
 use crate::options::StoreOptions;
-use crate::packing::{self, Packing};
-use crate::pending::KeyValueRow;
-use crate::tables;
+use crate::rows::packing::{self, Packing};
+use crate::rows::pending::KeyValueRow;
+use crate::state::alarm::ActiveAlarms;
+use crate::state::lease::Grant;
+use crate::state::membership::{Member, Membership};
 use crate::v2::{V2Import, V2Keys, V2Replay};
 
 /// The size of the rows, or of the leases, that one transaction copies.

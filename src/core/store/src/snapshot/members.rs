@@ -12,7 +12,7 @@ use quorate_types::MemberId;
 use super::file::SnapshotFile;
 use super::{CLUSTER, CLUSTER_VERSION, DOWNGRADE, MEMBERS, MEMBERS_REMOVED};
 use crate::error::StoreError;
-use crate::membership::{DowngradeInfo, Member, Membership};
+use crate::state::membership::{DowngradeInfo, Member, Membership};
 
 /// Returns the members of a stopped etcd after the last entry in its database. `in_v2_store` are those of its v2 store
 /// after that entry, if the etcd goes by them.

@@ -12,12 +12,12 @@ use bytes::Bytes;
 use quorate_runtime::mark;
 
 use super::SnapshotRowKey;
-use crate::cursor::PieceCursors;
+use crate::database::cursor::PieceCursors;
+use crate::database::format::StoredRow;
 use crate::error::StoreError;
-use crate::format::StoredRow;
 use crate::mvcc::revision::RowRevision;
-use crate::packing::{PackedRow, Packing};
-use crate::row_scan::RowScan;
+use crate::rows::packing::{PackedRow, Packing};
+use crate::rows::row_scan::RowScan;
 use crate::rows::{DurableRows, Rows};
 use crate::sync::Arc;
 

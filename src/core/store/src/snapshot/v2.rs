@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use serde::Serialize;
 
-use crate::membership::{Member, Membership};
+use crate::state::membership::{Member, Membership};
 
 /// The number of slots in the event history. etcd writes event n to slot n modulo this number, without checking how
 /// many slots there are.

@@ -8,19 +8,19 @@ use quorate_runtime::{bug, invariant, mark, tunable};
 use quorate_types::{LogIndex, Revision};
 
 use super::{Compacted, Defragmented, Finished, Retired, Store};
-use crate::carry_over::Carried;
-use crate::defragment::DatabaseCopy;
-use crate::error::StoreError;
-use crate::format::{FORMAT, StateRecord};
-use crate::hash_kv::HashComputation;
-use crate::job::{
+use crate::database::format::{FORMAT, StateRecord};
+use crate::database::job::{
     CommittedJob, CommittedJobKind, Flush, Job, JobOutcome, JobResult, JobWork, ReplacementDatabase, flush_bytes_max,
 };
-use crate::membership::Membership;
+use crate::error::StoreError;
+use crate::hash_kv::HashComputation;
+use crate::maintenance::carry_over::Carried;
+use crate::maintenance::defragment::DatabaseCopy;
+use crate::maintenance::upkeep::Upkeep;
 use crate::mvcc::compact::RunningCompaction;
 use crate::state::RowTotals;
+use crate::state::membership::Membership;
 use crate::sync::Arc;
-use crate::upkeep::Upkeep;
 use crate::v2::V2Flush;
 use crate::view::View;
 

@@ -10,7 +10,7 @@ use super::disk::Rng;
 use super::large_rows::{compact, delete, object, put, random, uncached, values, verified};
 use super::{TestBench, entry};
 use crate::StoreOptions;
-use crate::format::StoredRow;
+use crate::database::format::StoredRow;
 use crate::mvcc::revision::RowRevision;
 
 fn below(prefix: &str) -> RangeRequest {

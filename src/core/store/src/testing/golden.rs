@@ -35,9 +35,9 @@ use quorate_proto::raftpb::{ConfChange, ConfState};
 use redb::{ReadableDatabase, ReadableTable};
 
 use super::{TestBench, entry};
-use crate::format;
+use crate::database::format;
+use crate::database::tables::{KEY, META, NARROW};
 use crate::mvcc::encode::KeyValueRef;
-use crate::tables::{KEY, META, NARROW};
 use crate::{ApplyOutcome, AuthInfo, Command, Compacted, Finished, ReadError, Response, StoreOptions, is_read_only};
 
 type ScriptResult<T = String> = Result<T, Box<dyn Error>>;

@@ -9,9 +9,9 @@ use quorate_types::Revision;
 use super::disk::{MemoryDisk, Rng};
 use super::snapshots::{bench_of, contents, exported, file_from, file_of, import};
 use super::{FILE, TestBench, entry};
+use crate::maintenance::verify::verify_on;
 use crate::mvcc::encode::KeyValueRef;
 use crate::mvcc::revision::RowRevision;
-use crate::verify::verify_on;
 use crate::{ReadError, Store, StoreOptions};
 
 pub(super) fn random(rng: &mut Rng, len: usize) -> Vec<u8> {

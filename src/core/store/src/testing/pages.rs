@@ -10,13 +10,13 @@ use quorate_runtime::disk::{Disk as _, OpenMode};
 use super::FILE;
 use super::disk::MemoryDisk;
 use crate::StoreOptions;
-use crate::backend::open_database;
-use crate::cursor::{Commit, Cursor};
-use crate::format::{self, KEY_TABLE, RowKey};
-use crate::gathered_pages::GatheredPages;
+use crate::database::backend::open_database;
+use crate::database::cursor::{Commit, Cursor};
+use crate::database::format::{self, KEY_TABLE, RowKey};
+use crate::database::gathered_pages::GatheredPages;
 use crate::mvcc::revision::RowRevision;
-use crate::row_cache::RowCache;
 use crate::rows::KEY;
+use crate::rows::row_cache::RowCache;
 use crate::sync::Arc;
 
 fn key(number: u16) -> RowKey {

@@ -10,7 +10,7 @@ use quorate_types::MemberId;
 
 use super::state::V2State;
 use super::statistics::{Counters, count};
-use crate::membership::{Member, Membership};
+use crate::state::membership::{Member, Membership};
 
 /// Whether clients have to log in, and which members can read entries about v2 keys.
 pub(crate) struct V2Admission {

@@ -15,7 +15,7 @@ use super::record::NodeRecord;
 use super::removal::Removal;
 use super::state::V2State;
 use crate::error::StoreError;
-use crate::membership::Membership;
+use crate::state::membership::Membership;
 
 /// A `PUT` to this path records which members can read entries about v2 keys. No client can address the path.
 pub const READERS_PATH: &str = "/0/v2_readers";

@@ -6,7 +6,7 @@
 use std::any::Any;
 
 use super::nodes::Nodes;
-use crate::cached_read;
+use crate::database::cached_read;
 use crate::error::StoreError;
 
 /// What a read has found. Only the point that asked knows the type.

@@ -15,9 +15,9 @@ use super::overlay::{OverlayMap, OverlayPosition};
 use super::path;
 use super::recent::RecentNodes;
 use super::record::NodeRecord;
+use crate::database::format::{self, V2_NODE_TABLE};
+use crate::database::sum;
 use crate::error::{FileName, StoreError, guarded};
-use crate::format::{self, V2_NODE_TABLE};
-use crate::sum;
 
 /// The bytes that a row counts in addition to its path and its value, in the sizes that operators see.
 const NODE_OVERHEAD_BYTES: usize = 64;

@@ -24,7 +24,7 @@ use super::snapshot::V2Snapshot;
 use super::statistics::{Counters, Statistics, count};
 use super::watch::{self, V2WatchRequest, V2Watcher, Watchers};
 use crate::error::StoreError;
-use crate::membership::Membership;
+use crate::state::membership::Membership;
 
 /// The node that says whether clients of the v2 API have to log in.
 const LOGINS_PATH: &str = "/2/enabled";

@@ -21,9 +21,9 @@ use super::nodes::{DurableNodes, Nodes, weight_bytes};
 use super::path;
 use super::record::{EventRecord, NodeRecord, StoreRecord};
 use super::state::{NodeTotals, V2Flush, V2State};
+use crate::database::format::{self, V2, V2_EVENT_TABLE, V2_EXPIRATION_TABLE, V2_NODE_TABLE};
+use crate::database::{sum, tables};
 use crate::error::{FileName, StoreError};
-use crate::format::{self, V2, V2_EVENT_TABLE, V2_EXPIRATION_TABLE, V2_NODE_TABLE};
-use crate::{sum, tables};
 
 pub(super) const NODE: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new(V2_NODE_TABLE);
 const EXPIRATION: TableDefinition<'static, &[u8], &[u8]> = TableDefinition::new(V2_EXPIRATION_TABLE);

@@ -20,7 +20,7 @@ use super::event::{Event, HeldBytes};
 use super::interests::Interests;
 use super::limits::WatchLimits;
 use super::stream::HubResponse;
-use crate::cached_read::CachedBudget;
+use crate::database::cached_read::CachedBudget;
 use crate::error::StoreError;
 use crate::mvcc::encode::KeyValueRef;
 use crate::mvcc::revision::RowRevision;

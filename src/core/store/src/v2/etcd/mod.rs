@@ -26,7 +26,7 @@ use super::record::NodeRecord;
 use super::state::{V2Flush, V2State};
 use crate::apply::Command;
 use crate::error::StoreError;
-use crate::membership::{Member, Membership};
+use crate::state::membership::{Member, Membership};
 
 /// The v2 store at some entry of an etcd's log, with the members that etcd keeps in the same tree.
 pub struct V2Replay {
