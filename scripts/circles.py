@@ -16,6 +16,9 @@ from pathlib import Path
 
 FILES_MAX = 3
 
+# These folders only group others, so `--folders` looks into them.
+GROUPS = ("data", "services")
+
 Module = tuple[str, ...]
 
 COMMENT_OR_TEXT = re.compile(r"""(//[^\n]*|/\*.*?\*/)|r(#*)".*?"\2|b?"(?:\\.|[^"\\])*"|'(?:\\.|[^'\\])'""", re.DOTALL)
@@ -32,6 +35,11 @@ def module_of(file: Path, root: Path) -> Module:
     if parts == ("main",) and (root / "lib.rs").exists():
         return parts
     return parts[:-1] if parts[-1] in ("mod", "lib", "main") else parts
+
+
+def cut(module: Module, depth: int | None) -> Module:
+    """The ancestor of a module at `depth`. A group does not count as a level."""
+    return module[: depth + 1] if depth and module and module[0] in GROUPS else module[:depth]
 
 
 def code_of(file: Path) -> str:
@@ -113,7 +121,7 @@ class Crate:
         """What each module needs. Modules below `depth` count as their parent."""
         needs: dict[Module, set[Module]] = {}
         for module in self.files:
-            needs.setdefault(module[:depth], set()).update({other[:depth] for other in self.imports(module)} - {module[:depth]})
+            needs.setdefault(cut(module, depth), set()).update({cut(other, depth) for other in self.imports(module)} - {cut(module, depth)})
         return needs
 
     def circles(self, depth: int | None) -> list[list[Module]]:

@@ -19,15 +19,15 @@ use quorate_runtime::{BoxFuture, Rt, select, tunable};
 use quorate_types::{LogIndex, MemberId, Revision};
 use sha2::{Digest as _, Sha256};
 
-use crate::auth::redact::{Redacted, without_credentials};
 use crate::calls::linearizer::Linearizer;
 use crate::calls::proposer::Proposer;
 use crate::config::MemberConfig;
 use crate::config::desired::Restore;
-use crate::lineage::archive_note;
-use crate::maintenance::save::{self, SavedSnapshot, SnapshotPiece};
+use crate::data::lineage::archive_note;
 use crate::metrics::registry::register;
-use crate::parts::MemberParts;
+use crate::services::auth::redact::{Redacted, without_credentials};
+use crate::services::maintenance::save::{self, SavedSnapshot, SnapshotPiece};
+use crate::services::parts::MemberParts;
 use crate::shared::Core;
 
 /// The pause after the request that follows a snapshot has failed.

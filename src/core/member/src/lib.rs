@@ -33,42 +33,23 @@ mod admission;
 mod apply_loop;
 mod archiving;
 pub mod audit;
-mod auth;
 pub mod backup;
-mod barriers;
 mod bootstrap;
 mod calls;
 mod config;
-mod files;
+mod data;
 mod handle;
-mod health;
 pub mod ids;
 pub mod inner;
-mod leases;
-mod lineage;
-mod maintenance;
-mod membership;
-mod messages;
 mod metrics;
 pub mod offline;
-mod old_entries;
-mod parts;
 mod peers;
-mod prefix_limits;
-mod promises;
 mod raft_loop;
-mod raise;
-mod readers;
+mod services;
 mod shared;
-mod sim_report;
 mod start;
 mod status;
 mod stopping;
-mod tasks;
-mod v2;
-mod version;
-mod versions;
-mod watches;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -84,40 +65,40 @@ use quorate_types::{ClusterId, Error, LeaseId, MemberId, Revision};
 
 pub use admission::queue::{Permit, Queue, Ticket};
 pub use admission::shares;
-pub use auth::Credentials;
-#[cfg(feature = "testing")]
-pub use auth::{SimpleTokens, TokenChange, simple_token};
+pub use calls::readers::ReadLength;
 pub use calls::trace;
 pub use config::desired::{Access, DesiredSource, DesiredState, Restore};
+pub use config::version::{CLUSTER_VERSION, SERVER_VERSION};
 pub use config::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, PeerSecret, REVISION_INTERVAL};
-pub use files::data_dir::DataDirError;
-pub use files::start_error::StartError;
+pub use data::files::data_dir::DataDirError;
+pub use data::files::start_error::StartError;
 pub use handle::lobby::Lobby;
 pub use handle::reporter::report_without_data;
 pub use handle::self_healing::{JOIN_PATH, REPAIR_PATH, STANDING_PATH, SelfHealing};
-pub use leases::{HAND_OVER_PATH, LeaseRefusal, TimeToLive};
-pub use maintenance::save::{SavedSnapshot, SnapshotPiece};
-pub use membership::promotion::UNKNOWN_TOKEN;
-pub use membership::promotion::refusal_text;
-pub use messages::DefragmentError;
-pub use messages::REQUEST_BYTES_MAX;
 pub use metrics::{Metrics, Operation, RequestTimes};
 pub use peers::peer_http;
 pub use peers::peer_statistics::{FollowerStatistics, PeerStatistics};
-pub use prefix_limits::{Admitted, NotAdmitted, PrefixLimits, PrefixRules, PrefixRulesSource};
-pub use readers::ReadLength;
+pub use services::auth::Credentials;
+#[cfg(feature = "testing")]
+pub use services::auth::{SimpleTokens, TokenChange, simple_token};
+pub use services::leases::{HAND_OVER_PATH, LeaseRefusal, TimeToLive};
+pub use services::maintenance::save::{SavedSnapshot, SnapshotPiece};
+pub use services::membership::promotion::UNKNOWN_TOKEN;
+pub use services::membership::promotion::refusal_text;
+pub use services::prefix_limits::{Admitted, NotAdmitted, PrefixLimits, PrefixRules, PrefixRulesSource};
+pub use services::v2::V2Error;
+pub use services::watches::WatchStream;
+pub use shared::messages::DefragmentError;
+pub use shared::messages::REQUEST_BYTES_MAX;
 pub use status::RaftStatus;
 pub use status::append_traffic::AppendRate;
 pub use status::disk_use::{DiskUse, SPOOL_FILE, SharedDiskUse};
 pub use stopping::StopReason;
-pub use v2::V2Error;
-pub use version::{CLUSTER_VERSION, SERVER_VERSION};
-pub use watches::WatchStream;
 
-use health::Health;
-use maintenance::{quota, save};
-use parts::MemberParts;
-use version::Version;
+use config::version::Version;
+use services::maintenance::{quota, save};
+use services::parts::MemberParts;
+use status::health::Health;
 
 /// A handle on a running member. Cheap to clone.
 ///
@@ -144,7 +125,7 @@ impl Member {
         Box::pin(async move {
             let config = start::fit_to_volumes(&rt, config, &rt.worker("flush")).await;
             let plan = match config.initial_cluster_state {
-                _ if files::data_dir::has_member(&rt, &config)? => bootstrap::Plan::Restart,
+                _ if data::files::data_dir::has_member(&rt, &config)? => bootstrap::Plan::Restart,
                 ClusterState::New => bootstrap::Plan::Bootstrap(bootstrap::plan_bootstrap(&rt, &config).await?),
                 ClusterState::Existing => bootstrap::Plan::Join(bootstrap::plan_joining(&rt, &config).await?),
             };

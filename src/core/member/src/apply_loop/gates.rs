@@ -11,7 +11,7 @@ use quorate_runtime::Rt;
 use quorate_runtime::sync::mpsc;
 use quorate_types::Error;
 
-use crate::messages::{OutcomeSender, ProposalOutcome};
+use crate::shared::messages::{OutcomeSender, ProposalOutcome};
 
 /// An outcome, and the channel to the caller that waits for it.
 type Delivery = (OutcomeSender, ProposalOutcome);

@@ -11,8 +11,8 @@ use quorate_store::{Compacted, Defragmented, Finished, Job, JobOutcome, StoreErr
 use quorate_types::{GoDuration, HumanBytes, Revision};
 
 use super::{ApplyContext, ApplyLoop, sim_report};
-use crate::maintenance::disk_room::{self, DiskRoom};
-use crate::messages::ApplyToRaft;
+use crate::services::maintenance::disk_room::{self, DiskRoom};
+use crate::shared::messages::ApplyToRaft;
 
 pub(super) type RunningJob = BoxFuture<'static, Result<FinishedJob, spawn::WorkerGone>>;
 

@@ -9,7 +9,7 @@ use quorate_runtime::{Rt, bug, mark};
 use quorate_types::{Error, Term};
 
 use crate::apply_loop::gates::Gates;
-use crate::messages::{ProposalOutcome, ProposalWaiter};
+use crate::shared::messages::{ProposalOutcome, ProposalWaiter};
 
 /// The callers that wait, and the outcomes that are sent to them once the next view is published.
 pub struct Waiters {

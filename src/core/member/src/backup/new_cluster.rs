@@ -12,8 +12,8 @@ use quorate_types::{ClusterId, LogIndex, MemberId, Term};
 
 use crate::bootstrap::{UNKNOWN_PEER_URL, wal_options};
 use crate::config::MemberConfig;
-use crate::files::new_log::{Identity, NewLog};
-use crate::files::start_error::StartError;
+use crate::data::files::new_log::{Identity, NewLog};
+use crate::data::files::start_error::StartError;
 
 /// The snapshot and the log entries that a backup has copied from a member.
 pub struct Backup<'a> {

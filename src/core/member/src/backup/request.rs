@@ -9,7 +9,7 @@ use quorate_runtime::disk::{File, OpenMode, shrink_gently};
 use quorate_types::ClusterId;
 
 use super::request_file::{self, CONTENT_OFFSET};
-use crate::files::data_dir;
+use crate::data::files::data_dir;
 
 /// Time between two polls of the file.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);

@@ -12,9 +12,9 @@ use quorate_types::{ClusterId, Error};
 
 use super::request_file::{self, CONTENT_OFFSET, SnapshotResult};
 use crate::calls::linearizer::Linearizer;
-use crate::maintenance::disk_room::DiskRoom;
-use crate::maintenance::save::{self, SnapshotPiece};
 use crate::metrics::DatabaseMetrics;
+use crate::services::maintenance::disk_room::DiskRoom;
+use crate::services::maintenance::save::{self, SnapshotPiece};
 use crate::stopping::StopSignal;
 
 /// Time between two polls for a request.

@@ -38,9 +38,9 @@ use quorate_types::{ClusterId, MemberId};
 use super::RecoveredLog;
 use super::stopped::conf_change;
 use crate::config::MemberConfig;
-use crate::files::data_dir::DataDirError;
-use crate::files::start_error::StartError;
-use crate::raise::note;
+use crate::data::files::data_dir::DataDirError;
+use crate::data::files::start_error::StartError;
+use crate::data::raise::note;
 
 /// The peer URL of a member whose own log does not have it (etcd `server/storage/util.go`).
 pub const UNKNOWN_PEER_URL: &str = "http://localhost:2380";

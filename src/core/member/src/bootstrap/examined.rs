@@ -9,9 +9,9 @@ use quorate_types::lineage::Lineage;
 use super::stopped::conf_change;
 use super::stopped::{StoppedMember, recover_lineage};
 use crate::config::MemberConfig;
-use crate::files::data_dir::{self, DataDirError, DirContent};
-use crate::files::etcd_db;
-use crate::files::start_error::StartError;
+use crate::data::files::data_dir::{self, DataDirError, DirContent};
+use crate::data::files::etcd_db;
+use crate::data::files::start_error::StartError;
 
 /// The open files of a member that can restart.
 pub struct Examined {

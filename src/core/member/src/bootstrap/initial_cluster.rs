@@ -8,7 +8,7 @@ use quorate_runtime::{Rt, bug};
 
 use super::peer_urls::{self, RESOLVE_LIMIT};
 use crate::config::MemberConfig;
-use crate::files::start_error::StartError;
+use crate::data::files::start_error::StartError;
 
 /// The peer URLs that `--initial-cluster` gives to this member.
 pub fn own_urls(config: &MemberConfig) -> Result<&[String], StartError> {

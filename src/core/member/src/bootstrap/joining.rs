@@ -32,11 +32,11 @@ use super::initial_cluster;
 use super::others::{self, ClusterListing};
 use super::peer_urls::{self, RESOLVE_LIMIT};
 use crate::config::MemberConfig;
-use crate::files::start_error::StartError;
+use crate::config::version::Version;
+use crate::data::files::start_error::StartError;
 use crate::ids;
-use crate::membership::standbys;
-use crate::version::Version;
-use crate::versions::cluster_version::OLDEST;
+use crate::services::membership::standbys;
+use crate::services::versions::cluster_version::OLDEST;
 
 /// The time that each other member has to list the members.
 const ASK_LIMIT: Duration = Duration::from_secs(10);

@@ -24,7 +24,7 @@ use serde::Serialize;
 
 use super::{initial_cluster, others};
 use crate::config::MemberConfig;
-use crate::files::start_error::StartError;
+use crate::data::files::start_error::StartError;
 use crate::ids;
 
 /// The time that each other member has to respond (etcd `server/config/config.go`, `BootstrapTimeoutEffective`).

@@ -13,8 +13,8 @@ use quorate_runtime::Rt;
 use quorate_store::Member as StoredMember;
 use quorate_types::{ClusterId, MemberId};
 
+use crate::config::version::VersionResponse;
 use crate::peers::peer_http;
-use crate::version::VersionResponse;
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 

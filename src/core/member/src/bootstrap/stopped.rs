@@ -11,11 +11,11 @@ use quorate_types::{ClusterId, LogIndex, MemberId};
 
 use super::wal_options;
 use crate::config::MemberConfig;
-use crate::files::data_dir::DataDirError;
-use crate::files::etcd_db;
-use crate::files::start_error::StartError;
-use crate::lineage::file::{self as lineage_file, LineageFile};
-use crate::lineage::{self, LogOutline};
+use crate::data::files::data_dir::DataDirError;
+use crate::data::files::etcd_db;
+use crate::data::files::start_error::StartError;
+use crate::data::lineage::file::{self as lineage_file, LineageFile};
+use crate::data::lineage::{self, LogOutline};
 use crate::peers::incoming;
 
 /// The data of a member that does not run, as its next start finds them. The offline tools use them too.

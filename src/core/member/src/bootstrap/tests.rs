@@ -17,7 +17,7 @@ use quorate_types::{LogIndex, Term};
 
 use super::*;
 use crate::config::ClusterState;
-use crate::raise::Cause;
+use crate::data::raise::Cause;
 
 /// The settings of the member `m1`, one of `count` members.
 fn config(count: usize) -> MemberConfig {
@@ -516,6 +516,6 @@ fn a_look_at_a_member_that_has_never_had_a_leader_keeps_its_volumes() {
     let bootstrapped = data.lineage.clone();
     drop(data);
     drop(examine(&rt, &config, &volumes).unwrap());
-    let (_, saved) = crate::lineage::file::read(&rt, &config).unwrap().unwrap();
+    let (_, saved) = crate::data::lineage::file::read(&rt, &config).unwrap().unwrap();
     assert_eq!(saved.conflict(&bootstrapped), None);
 }

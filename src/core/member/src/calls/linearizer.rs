@@ -10,9 +10,9 @@ use quorate_runtime::sync::{mpsc, oneshot};
 use quorate_runtime::{Rt, clock};
 use quorate_types::Error;
 
-use crate::health::Health;
-use crate::messages::ReadWaiter;
+use crate::shared::messages::ReadWaiter;
 use crate::status::PublishedStatus;
+use crate::status::health::Health;
 
 /// Asks the raft loop for linearizable reads. Shared by the member's handles and background tasks.
 pub struct Linearizer {

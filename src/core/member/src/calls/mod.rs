@@ -2,6 +2,7 @@
 
 pub(crate) mod linearizer;
 pub(crate) mod proposer;
+pub(crate) mod readers;
 pub mod refusal;
 pub(crate) mod timed_out;
 pub mod trace;

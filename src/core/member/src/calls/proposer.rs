@@ -17,15 +17,15 @@ use quorate_store::{ApplyCost, Response, StoreError, StoreReader, UnreadResponse
 use quorate_types::{Error, MemberId, Term};
 
 use crate::admission::writes::{WriteBound, WriteCost};
+use crate::calls::readers::{ReadLength, Readers};
 use crate::calls::refusal::{EarlyRefusal, LARGE_REQUEST_BYTES};
 use crate::calls::timed_out::TimeoutCauses;
 use crate::calls::trace;
 use crate::config::MemberConfig;
 use crate::ids::RequestIds;
-use crate::messages::REQUEST_BYTES_MAX;
-use crate::messages::{Proposal, ProposalBody, ProposalOutcome, ProposalWaiter};
 use crate::metrics::{Operation, RequestTimes};
-use crate::readers::{ReadLength, Readers};
+use crate::shared::messages::REQUEST_BYTES_MAX;
+use crate::shared::messages::{Proposal, ProposalBody, ProposalOutcome, ProposalWaiter};
 use crate::status::PublishedStatus;
 use crate::status::ahead::LeaseDecision;
 use crate::stopping::StopSignal;

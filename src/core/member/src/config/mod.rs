@@ -3,6 +3,7 @@
 pub(crate) mod desired;
 mod own_operations;
 pub mod prefix_rules;
+pub(crate) mod version;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -18,8 +19,8 @@ use quorate_store::StoreOptions;
 use quorate_store::watch::WatchLimits;
 
 use crate::admission::shares;
+use crate::config::version::SERVER_VERSION;
 use crate::stopping::Finding;
-use crate::version::SERVER_VERSION;
 
 /// Proposals are refused while more than this many entries are committed and not applied (etcd
 /// `server/etcdserver/v3_server.go`). For revocations of leases it can be twice as many; see

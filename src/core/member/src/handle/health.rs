@@ -3,8 +3,8 @@
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 
 use crate::Member;
-use crate::health::Health;
 use crate::peers::report::{self, Question};
+use crate::status::health::Health;
 
 /// The member's health.
 impl Member {

@@ -4,9 +4,9 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use quorate_types::MemberId;
 
 use crate::Member;
-use crate::maintenance::disk_room;
+use crate::data::raise::Cause;
 use crate::peers::report::{AGE, Age, MemberReport, Office, Question, RecoveryReport, Reply};
-use crate::raise::Cause;
+use crate::services::maintenance::disk_room;
 
 /// The headers with which a process responds to `GET /version` at the peer port while it waits to join, or is repaired.
 pub fn report_without_data() -> HeaderMap {

@@ -37,8 +37,8 @@ use quorate_types::LogIndex;
 use quorate_types::lineage::Lineage;
 
 use crate::config::MemberConfig;
-use crate::files::data_dir::DataDirError;
-use crate::files::start_error::StartError;
+use crate::data::files::data_dir::DataDirError;
+use crate::data::files::start_error::StartError;
 
 const PREFIX: &str = "incoming-";
 const SUFFIX: &str = ".redb";

@@ -15,7 +15,7 @@ use quorate_store::{StoreOptions, StoreReader};
 use quorate_types::lineage::Lineage;
 use quorate_types::{LogIndex, MemberId};
 
-use crate::lineage::OwnLineage;
+use crate::data::lineage::OwnLineage;
 use crate::metrics::Metrics;
 use crate::peers::incoming::{self, BuildError, SnapshotSlot};
 use crate::stopping::{StopReason, StopSignal};

@@ -11,11 +11,11 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{Rt, tunable};
 use quorate_types::{LogIndex, MemberId};
 
+use crate::data::raise;
 use crate::peers::late_heartbeats::LateHeartbeats;
 use crate::peers::peer_inbox::PeerReport;
 use crate::peers::snapshot_sender::SnapshotSender;
-use crate::raise;
-use crate::sim_report;
+use crate::shared::sim_report;
 use crate::status::PublishedStatus;
 
 /// After a snapshot was sent, the entries that its receiver needs next are kept for this long (etcd

@@ -14,8 +14,8 @@ use quorate_types::{ClusterId, MemberId, Revision};
 use serde::{Deserialize, Serialize};
 
 use super::peer_http;
-use crate::health::Fitness;
-use crate::version::VersionResponse;
+use crate::config::version::VersionResponse;
+use crate::status::health::Fitness;
 
 /// Has the question, and the [`Reply`].
 const ROOM: HeaderName = HeaderName::from_static("x-quorate-room");

@@ -17,7 +17,7 @@ use quorate_types::MemberId;
 use crate::config::MemberConfig;
 use crate::metrics::{DatabaseMetrics, SnapshotTimer};
 use crate::peers::peer_inbox::PeerReport;
-use crate::sim_report;
+use crate::shared::sim_report;
 use crate::stopping::StopSignal;
 
 /// A new voter waits no longer for a compaction, because the quorum may need it.

@@ -10,8 +10,8 @@ use quorate_raft::node::{Node, NodeStatus};
 use quorate_runtime::clock::MonoTime;
 use quorate_types::{LogIndex, MemberId};
 
-use crate::health::policy::Role;
 use crate::status::PublishedStatus;
+use crate::status::health::policy::Role;
 
 /// Remembers when each follower last sent a message.
 pub struct PeerContacts {

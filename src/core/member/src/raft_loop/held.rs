@@ -18,8 +18,8 @@ use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{mark, tunable};
 use quorate_types::{Error, LogIndex, MemberId, Term};
 
-use crate::membership::context::expected_voters;
-use crate::messages::{BATCH_BYTES_MAX, Proposal, ProposalBody, ProposalWaiter};
+use crate::services::membership::context::expected_voters;
+use crate::shared::messages::{BATCH_BYTES_MAX, Proposal, ProposalBody, ProposalWaiter};
 use crate::status::ahead;
 
 /// The most requests that are proposed as one batch. A batch takes one write and one sync.
@@ -305,7 +305,7 @@ mod tests {
     use quorate_runtime::sync::oneshot;
 
     use super::*;
-    use crate::messages::ProposalOutcome;
+    use crate::shared::messages::ProposalOutcome;
 
     type PendingOutcome = oneshot::Receiver<ProposalOutcome>;
 

@@ -19,7 +19,7 @@ use quorate_types::lineage::Lineage;
 use quorate_types::{LogIndex, MemberId};
 
 use super::RaftLoop;
-use crate::lineage::{CHOOSE, request_id};
+use crate::data::lineage::{CHOOSE, request_id};
 use crate::raft_loop::held::HeldChange;
 use crate::stopping::{Finding, StopReason};
 

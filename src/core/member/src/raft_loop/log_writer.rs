@@ -20,8 +20,8 @@ use quorate_runtime::sync::{mpsc, oneshot};
 use quorate_runtime::{BoxFuture, Rt, tunable};
 use quorate_types::{GoDuration, LogIndex, Term};
 
-use crate::messages::RaftToApply;
 use crate::raft_loop::log_write::{self, NextWrite};
+use crate::shared::messages::RaftToApply;
 
 /// If the last write had one entry and was faster than this, the next write of one entry runs on the raft loop's own
 /// thread. That saves the hand-over to the log's thread and back. With a single client, the raft loop has nothing else

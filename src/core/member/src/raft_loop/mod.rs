@@ -59,18 +59,18 @@ pub use self::limits::RaftLimits;
 use self::own_health::HealthRecord;
 use self::queues::EntryQueues;
 use self::slow_disk::SlowDisk;
-use crate::lineage::OwnLineage;
-use crate::messages::{ApplyToRaft, Proposal, RaftCommand, RaftToApply, ReadWaiter};
+use crate::data::lineage::OwnLineage;
 use crate::metrics::Metrics;
 use crate::peers::incoming::{self, SnapshotSlot};
 use crate::peers::peer_inbox::PeerReport;
 use crate::peers::peer_outbox::Outbox;
-use crate::promises::{self, Promises};
 use crate::raft_loop::heard::PeerContacts;
 use crate::raft_loop::held::HeldProposals;
 use crate::raft_loop::log_read::OldEntryReader;
 use crate::raft_loop::log_writer::{FinishedWrite, LogWriter};
+use crate::shared::messages::{ApplyToRaft, Proposal, RaftCommand, RaftToApply, ReadWaiter};
 use crate::status::PublishedStatus;
+use crate::status::promises::{self, Promises};
 use crate::stopping::{StopReason, StopSignal};
 
 /// The most messages that are taken from a queue in one turn of the loop.

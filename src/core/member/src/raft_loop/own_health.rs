@@ -9,9 +9,9 @@ use quorate_runtime::{bug, mark};
 use quorate_types::{GoDuration, MemberId};
 
 use super::RaftLoop;
-use crate::health::policy::{self, Patience, Peer, Reason, Symptoms};
-use crate::health::proof::{Look, Proof};
-use crate::health::{Fitness, Health};
+use crate::status::health::policy::{self, Patience, Peer, Reason, Symptoms};
+use crate::status::health::proof::{Look, Proof};
+use crate::status::health::{Fitness, Health};
 
 /// A change of leader is remembered for this many election timeouts.
 const REMEMBERED_TIMEOUTS: u32 = 300;

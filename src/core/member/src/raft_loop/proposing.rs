@@ -11,7 +11,7 @@ use quorate_types::{Error, Term};
 use super::RaftLoop;
 use super::held::{self, ProposedChange};
 use super::leaving::transfer_first;
-use crate::messages::{Proposal, RaftToApply};
+use crate::shared::messages::{Proposal, RaftToApply};
 
 impl RaftLoop {
     /// When the held proposals are due, if the leader waits for further ones. It does so only while earlier entries are not
@@ -73,7 +73,7 @@ impl RaftLoop {
         self.propose_batch();
     }
 
-    /// See [`RaftCommand::ProposeAtOnce`](crate::messages::RaftCommand::ProposeAtOnce).
+    /// See [`RaftCommand::ProposeAtOnce`](crate::shared::messages::RaftCommand::ProposeAtOnce).
     pub(super) fn propose_at_once(&mut self, term: Term, data: Bytes, proposals: &mut mpsc::Receiver<Proposal>) {
         if self.node.leads_in() != Some(term) || !self.node.takes_proposals() || self.leads_with_a_full_queue() {
             return;

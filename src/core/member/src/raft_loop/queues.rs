@@ -13,7 +13,7 @@ use quorate_runtime::{bug, tunable};
 use quorate_types::LogIndex;
 
 use crate::admission::shares;
-use crate::health::Backlog;
+use crate::status::health::Backlog;
 
 /// The limit of each queue.
 const QUEUE_BYTES_MAX: usize = 64 << 20;

@@ -31,14 +31,14 @@ use rand_chacha::rand_core::SeedableRng as _;
 use super::log_writer::LogWriter;
 use super::{RaftContext, RaftInbox, RaftLimits, RecoveredRaft};
 use crate::config::MemberConfig;
-use crate::health::Room;
-use crate::lineage::OwnLineage;
-use crate::messages::{
-    ApplyToRaft, Proposal, ProposalBody, ProposalOutcome, ProposalWaiter, RaftCommand, RaftToApply, ReadWaiter,
-};
+use crate::data::lineage::OwnLineage;
 use crate::metrics::Metrics;
 use crate::peers::peer_outbox::Outbox;
+use crate::shared::messages::{
+    ApplyToRaft, Proposal, ProposalBody, ProposalOutcome, ProposalWaiter, RaftCommand, RaftToApply, ReadWaiter,
+};
 use crate::status::PublishedStatus;
+use crate::status::health::Room;
 use crate::stopping::StopSignal;
 
 /// The messages that were sent and not yet delivered.

@@ -25,20 +25,20 @@ use quorate_runtime::select;
 use quorate_runtime::sync::watch;
 
 use crate::backup::BackupResponder;
-use crate::leases::LeaseRevoker;
-use crate::maintenance::auto_compaction::AutoCompactor;
-use crate::maintenance::corruption::CorruptionMonitor;
-use crate::maintenance::disk_room::DiskRoom;
-use crate::maintenance::disk_room::monitor::DiskRoomMonitor;
-use crate::maintenance::{defragment, files_guard};
-use crate::parts::MemberParts;
-use crate::raise::Recovery;
+use crate::data::raise::Recovery;
+use crate::services::leases::LeaseRevoker;
+use crate::services::maintenance::auto_compaction::AutoCompactor;
+use crate::services::maintenance::corruption::CorruptionMonitor;
+use crate::services::maintenance::disk_room::DiskRoom;
+use crate::services::maintenance::disk_room::monitor::DiskRoomMonitor;
+use crate::services::maintenance::{defragment, files_guard};
+use crate::services::parts::MemberParts;
+use crate::services::v2::ExpiryProposer;
+use crate::services::versions::cluster_version::VersionMonitor;
 use crate::shared::Core;
 use crate::start::publish::Publisher;
+use crate::start::tasks::{claim, survey};
 use crate::start::waiting::StartReporter;
-use crate::tasks::{claim, survey};
-use crate::v2::ExpiryProposer;
-use crate::versions::cluster_version::VersionMonitor;
 
 /// Spawns all tasks. `ready` is set once the member may serve, which is after the raise of a `recovery`.
 pub fn spawn(
@@ -178,7 +178,12 @@ pub fn spawn(
     };
     rt.spawn(Box::pin(backup_responder.run()));
     if let Some(limits) = parts.prefix_limits.clone() {
-        rt.spawn(Box::pin(crate::prefix_limits::run(limits, parts.core.clone(), linearizer(), parts.ready.clone())));
+        rt.spawn(Box::pin(crate::services::prefix_limits::run(
+            limits,
+            parts.core.clone(),
+            linearizer(),
+            parts.ready.clone(),
+        )));
     }
     if let Some(threshold_bytes) = config.bootstrap_defrag_threshold_bytes {
         rt.spawn(Box::pin(defragment::at_start(parts.defragmenter.clone(), threshold_bytes)));

@@ -13,10 +13,10 @@ use quorate_types::{MemberId, Term};
 
 use super::publish::Publisher;
 use crate::archiving;
-use crate::messages::RaftCommand;
-use crate::parts::MemberParts;
+use crate::data::raise::{self, Cause, GUARD_TIME, Margin, Recovery, has_published, note};
 use crate::peers::report::{self, Question, RecoveryReport};
-use crate::raise::{self, Cause, GUARD_TIME, Margin, Recovery, has_published, note};
+use crate::services::parts::MemberParts;
+use crate::shared::messages::RaftCommand;
 
 /// Time between two looks of a member that waits for the raise.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);

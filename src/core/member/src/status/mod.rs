@@ -7,6 +7,8 @@
 pub mod ahead;
 pub mod append_traffic;
 pub mod disk_use;
+pub(crate) mod health;
+pub(crate) mod promises;
 pub mod read_age;
 
 use std::sync::Arc;
@@ -16,12 +18,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use quorate_runtime::sync::{Notify, watch};
 use quorate_types::{LogIndex, MemberId, Term};
 
-use crate::health::SharedHealth;
-use crate::promises::Promises;
-use crate::raise::RecoveryStatus;
+use crate::data::raise::RecoveryStatus;
 use crate::status::ahead::Revocations;
 use crate::status::append_traffic::AppendTraffic;
 use crate::status::disk_use::SharedDiskUse;
+use crate::status::health::SharedHealth;
+use crate::status::promises::Promises;
 use crate::status::read_age::ReadAge;
 
 /// Raft's state, as this member knows it.
@@ -79,7 +81,7 @@ pub struct PublishedStatus {
     /// True once this member has applied its own removal: from then on no proposal made here can reach the cluster.
     pub removed: AtomicBool,
     /// True if new members must get a snapshot instead of the log from its first entry. See
-    /// [`MembershipFollower::follow`](crate::membership::follow::MembershipFollower::follow).
+    /// [`MembershipFollower::follow`](crate::services::membership::follow::MembershipFollower::follow).
     pub joins_by_snapshot: AtomicBool,
     /// Counts events that may change the cluster's version: this member began to lead, the members changed, the version
     /// changed.
