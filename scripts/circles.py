@@ -25,7 +25,7 @@ COMMENT_OR_TEXT = re.compile(r"""(//[^\n]*|/\*.*?\*/)|r(#*)".*?"\2|b?"(?:\\.|[^"
 INLINE_TESTS = re.compile(r"#\[cfg\((?:test|all\(test[^\n]*)\)\]\s*(?:pub(?:\([^)]*\))? )?mod \w+ \{.*", re.DOTALL)
 OF_TESTS = re.compile(r"tests?(_.*)?|testing")
 USE = re.compile(r"^\s*(pub(?:\([^)]*\))? )?use ([^;]+);", re.MULTILINE)
-PATH = re.compile(r"\b((?:crate|super|self)(?:::\w+)+)")
+PATH = re.compile(r"(?<!pub\(in )\b((?:crate|super|self)(?:::\w+)+)")
 
 
 def module_of(file: Path, root: Path) -> Module:

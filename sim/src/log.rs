@@ -16,8 +16,9 @@ use crate::log_files::{DAEMON, LogFiles, Logs};
 use crate::world::clock::SimTime;
 use crate::world::cluster::{Cluster, machine_name};
 use crate::world::net::MachineId;
+use crate::world::process::whose;
 use crate::world::release::{Decision, Minor};
-use crate::world::{clock, lock, whose};
+use crate::world::{clock, lock};
 
 /// The number of lines that are kept.
 const KEPT_LINES: usize = 5000;

@@ -11,7 +11,7 @@ use tracing::{Event, Level};
 use crate::world::clock::{EPOCH_UNIX_NS, MachineClock};
 use crate::world::cluster::{Cluster, machine_name};
 use crate::world::net::MachineId;
-use crate::world::whose;
+use crate::world::process::whose;
 
 /// The target of the lines that only the daemon logs in production. They go only into the files.
 pub(crate) const DAEMON: &str = "quorate_daemon";

@@ -12,8 +12,8 @@ use std::sync::LazyLock;
 
 use quorate_runtime::tunable::{self, Scope, Threshold};
 
+use crate::world::process::whose;
 use crate::world::rng::Rng;
-use crate::world::whose;
 
 /// Every threshold of the product, in the order of their names.
 pub static ALL: LazyLock<Vec<Threshold>> = LazyLock::new(tunable::declared);

@@ -6,38 +6,23 @@
 //! that names the operations involved. The tests of a checker use falsified histories, which prove that it can fail.
 
 mod alarms;
-mod append_cycles;
-mod archive;
-mod archive_claims;
 mod audit_log;
 pub(crate) mod auto_compaction;
-mod carried_over;
+mod backups;
 mod case;
+mod clients;
 mod connections;
-mod durable_acks;
-mod elections;
-mod equal_hashes;
-mod equal_states;
-mod equal_tellings;
-mod leases;
-mod linearizable;
 mod liveness;
-mod locks;
 mod member_health;
 mod members;
 mod monotonic;
 mod operators;
 mod prefix_limits;
-mod raft_safety;
 mod replay;
-mod revisions;
-mod rights;
+mod replicas;
 mod secrets;
 mod turns;
-mod v2;
 mod versions;
-mod watch;
-mod whole_txns;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,12 +32,12 @@ use quorate_proto::etcdserverpb::{InternalRaftRequest, LeaseGrantRequest, LeaseR
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::witness::{self, StateReport, V2Applied};
 
-pub use self::archive::{ArchiveEvidence, ArchivedState, Pruning, Restore};
-pub use self::archive_claims::{ArchiveClaims, LagClaim};
 pub use self::audit_log::AuditEvidence;
+pub use self::backups::archive::{ArchiveEvidence, ArchivedState, Pruning, Restore};
+pub use self::backups::archive_claims::{ArchiveClaims, LagClaim};
 pub use self::case::Case;
 pub use self::connections::Departure;
-pub use self::equal_tellings::Telling;
+pub use self::replicas::equal_tellings::Telling;
 use crate::history::access::{Access, Caller};
 use crate::history::alarm::{AlarmCall, MemberDisarm};
 use crate::history::auth::AuthCall;
@@ -362,36 +347,36 @@ pub trait Checker {
 /// All checkers. Reports name the violations in this order.
 pub fn all() -> Vec<Box<dyn Checker>> {
     vec![
-        Box::new(raft_safety::RaftSafetyChecker),
+        Box::new(replicas::raft_safety::RaftSafetyChecker),
         Box::new(member_health::MemberHealthChecker),
-        Box::new(carried_over::CarriedOverChecker),
-        Box::new(durable_acks::DurableAcksChecker),
-        Box::new(whole_txns::WholeTxnsChecker),
-        Box::new(revisions::RevisionsChecker),
-        Box::new(linearizable::LinearizableChecker),
-        Box::new(append_cycles::AppendCyclesChecker),
-        Box::new(watch::WatchesChecker),
-        Box::new(leases::LeasesChecker),
-        Box::new(locks::LocksChecker),
-        Box::new(elections::ElectionsChecker),
+        Box::new(backups::carried_over::CarriedOverChecker),
+        Box::new(clients::durable_acks::DurableAcksChecker),
+        Box::new(clients::whole_txns::WholeTxnsChecker),
+        Box::new(clients::revisions::RevisionsChecker),
+        Box::new(clients::linearizable::LinearizableChecker),
+        Box::new(clients::append_cycles::AppendCyclesChecker),
+        Box::new(clients::watch::WatchesChecker),
+        Box::new(clients::leases::LeasesChecker),
+        Box::new(clients::locks::LocksChecker),
+        Box::new(clients::elections::ElectionsChecker),
         Box::new(alarms::AlarmsChecker),
         Box::new(prefix_limits::PrefixLimitsChecker),
         Box::new(operators::OperatorsChecker),
         Box::new(members::MembersChecker),
-        Box::new(rights::RightsChecker),
+        Box::new(clients::rights::RightsChecker),
         Box::new(secrets::SecretsChecker),
         Box::new(audit_log::AuditLogChecker),
-        Box::new(v2::V2Checker),
+        Box::new(clients::v2::V2Checker),
         Box::new(versions::VersionsChecker),
         Box::new(auto_compaction::AutoCompactionsChecker),
         Box::new(connections::ConnectionsChecker),
         Box::new(turns::TurnsChecker),
         Box::new(liveness::LivenessChecker),
-        Box::new(equal_hashes::EqualHashesChecker),
-        Box::new(equal_states::EqualStatesChecker),
-        Box::new(equal_tellings::EqualTellingsChecker),
-        Box::new(archive::ArchiveChecker),
-        Box::new(archive_claims::ArchiveClaimsChecker),
+        Box::new(replicas::equal_hashes::EqualHashesChecker),
+        Box::new(replicas::equal_states::EqualStatesChecker),
+        Box::new(replicas::equal_tellings::EqualTellingsChecker),
+        Box::new(backups::archive::ArchiveChecker),
+        Box::new(backups::archive_claims::ArchiveClaimsChecker),
     ]
 }
 
@@ -419,7 +404,10 @@ pub fn judge(evidence: &Evidence) -> Vec<Violation> {
 /// The violations in what members have reported to `quorate_runtime::witness`, which then forgets these reports.
 pub(crate) fn judge_reports() -> Vec<Violation> {
     let reported = Evidence { states: witness::held(), contradictions: witness::take(), ..Evidence::default() };
-    judge_by(vec![Box::new(raft_safety::RaftSafetyChecker), Box::new(equal_states::EqualStatesChecker)], &reported)
+    judge_by(
+        vec![Box::new(replicas::raft_safety::RaftSafetyChecker), Box::new(replicas::equal_states::EqualStatesChecker)],
+        &reported,
+    )
 }
 
 fn judge_by(checkers: Vec<Box<dyn Checker>>, evidence: &Evidence) -> Vec<Violation> {

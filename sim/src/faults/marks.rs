@@ -17,9 +17,9 @@ use super::{Fault, Stage};
 use crate::actions::{Action, DiskErrorRates};
 use crate::world::clock::{self, by};
 use crate::world::cluster::MemberMachine;
+use crate::world::process::{wakes, whose};
 use crate::world::rng::Rng;
 use crate::world::settings;
-use crate::world::{wakes, whose};
 
 /// The fault's name.
 pub const NAME: &str = "marks";

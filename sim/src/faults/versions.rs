@@ -30,7 +30,7 @@ use super::{Fault, Stage, draw_mean_secs, interval};
 use crate::actions::Action;
 use crate::history::operator::{OperatorRequest, OperatorResponse};
 use crate::timeline::{Deed, MachineSelector, TimelineCall, WantedResult};
-use crate::workloads::operate::downgrade;
+use crate::workloads::calling::operate::downgrade;
 use crate::world::clock;
 use crate::world::cluster::{Cluster, MemberMachine, StopOutcome};
 use crate::world::release::Minor;

@@ -18,7 +18,7 @@ use crate::world::bucket::SimBucket;
 use crate::world::clock::MachineClock;
 use crate::world::cluster::{client_machine, machine_name};
 use crate::world::disk::SimDisk;
-use crate::world::runtime::SimRuntime;
+use crate::world::process::runtime::SimRuntime;
 use crate::world::tools::Layout;
 use crate::world::trace::Trace;
 

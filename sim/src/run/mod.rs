@@ -7,14 +7,11 @@
 //!
 //! [`soak`] plays many seeds, and [`shrink`] cuts a failing run down.
 
-mod archive;
-pub mod audit;
 pub mod coverage;
 pub mod demands;
-mod departures;
 mod drawn_settings;
 mod ending;
-mod inspection;
+pub mod evidence;
 mod kind;
 mod observer;
 mod options;
@@ -24,14 +21,11 @@ mod plan;
 mod presets;
 mod quorum;
 mod report;
-mod retention;
 pub mod shards;
 pub mod shrink;
 pub mod soak;
 mod start;
-mod tellings;
 mod thread;
-mod upkeep;
 pub mod what_if;
 
 use std::sync::{Arc, Mutex};
@@ -41,8 +35,8 @@ use futures_util::future::join_all;
 use quorate_runtime::{mark, witness};
 use quorate_types::LogIndex;
 
-use self::archive::ArchiveAuditor;
 use self::ending::{hashes, heal, watch_with_leader};
+use self::evidence::archive::ArchiveAuditor;
 use self::observer::Observer;
 use self::thread::Notes;
 use crate::actions::Action;
@@ -55,7 +49,7 @@ use crate::preset::{Script, Setup};
 use crate::scenario::TimelineCaller;
 use crate::scenario::play::Player;
 use crate::thresholds;
-use crate::workloads::users::{self, UserLogin};
+use crate::workloads::calling::users::{self, UserLogin};
 use crate::workloads::{Knowledge, SimClient, auth, quota};
 use crate::world::clock::{self, ClockErrors, SimTime, by};
 use crate::world::cluster::{CLIENT_PORT, Cluster, Depth, client_machine, client_runtime};
@@ -121,7 +115,7 @@ async fn play(
     };
     let is_random = options.scenario.is_none() && script.is_none();
     notes.plan.get_or_init(|| Arc::new(plan.as_scenario(options.seed)));
-    let promises = audit::Promises::of(&plan);
+    let promises = evidence::audit::Promises::of(&plan);
     thresholds::switch_to(&plan.thresholds);
     if plan.has_client_certificates {
         world.use_client_certificates();
@@ -143,7 +137,7 @@ async fn play(
     }
     let (is_watching, end) = quorate_runtime::sync::oneshot::channel();
     let departures =
-        world.new_node("departures").spawn(departures::watch(Arc::clone(&world), Arc::clone(&cluster), end));
+        world.new_node("departures").spawn(evidence::departures::watch(Arc::clone(&world), Arc::clone(&cluster), end));
     let client_count = plan.clients.len() as u64;
     // One more client reads the final state.
     let auditor_number = client_count;
@@ -285,7 +279,7 @@ async fn play(
     };
     if is_random && cluster.complaints().is_empty() {
         let begun_at = clock::now();
-        let undone = Box::pin(upkeep::undone(&cluster)).await.filter(|_| cluster.complaints().is_empty());
+        let undone = Box::pin(evidence::upkeep::undone(&cluster)).await.filter(|_| cluster.complaints().is_empty());
         found_at_once.extend(undone.map(|what| Violation { checker: checkers::AUDIT, what }));
         deadline = deadline.plus(clock::now().since(begun_at));
     }
@@ -296,7 +290,7 @@ async fn play(
     let hashes = by(deadline, hashes(&cluster)).await;
     let revision = |machine: &crate::world::cluster::MemberMachine| Some(machine.member()?.view().revision().0);
     let revisions = cluster.members().iter().map(|machine| (machine.name.clone(), revision(machine))).collect();
-    let told = by(deadline, tellings::of_all(&cluster, LogIndex(0))).await;
+    let told = by(deadline, evidence::tellings::of_all(&cluster, LogIndex(0))).await;
     if let Some(auditor) = &archive_auditor {
         auditor.await_last_revision().await;
     }
@@ -322,7 +316,7 @@ async fn play(
         tellings = told;
         if world.rng("start of all").percent(STARTS_OF_ALL_PERCENT) && cluster.complaints().is_empty() {
             world.tell("all members start anew");
-            let again = by(clock::now().plus(RECOVERY_LIMIT), tellings::again(&cluster, applied));
+            let again = by(clock::now().plus(RECOVERY_LIMIT), evidence::tellings::again(&cluster, applied));
             let again = again.await;
             all_came_back = again.is_some() || !cluster.complaints().is_empty();
             tellings.extend(again.into_iter().flatten());
@@ -429,7 +423,8 @@ async fn play(
     if wants_audit && violations.is_empty() {
         violations.extend(broken_promise);
         // The audit looks for the log in the data directory.
-        violations.extend(plan.limits.settings.wal_dir.is_none().then(|| audit::files(&world, &cluster)).flatten());
+        violations
+            .extend(plan.limits.settings.wal_dir.is_none().then(|| evidence::audit::files(&world, &cluster)).flatten());
     }
     if let Some(what) = unmet_line {
         // A failed line of the scenario comes first, because the other violations may follow from it.

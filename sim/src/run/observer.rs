@@ -12,8 +12,9 @@ use crate::log::{LogCollector, LogLine};
 use crate::workloads::Workload;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{Cluster, MemberMachine, machine_name};
+use crate::world::lock;
 use crate::world::net::MachineId;
-use crate::world::{lock, whose};
+use crate::world::process::whose;
 
 /// What an observer has seen in a run.
 #[derive(Debug, Default)]

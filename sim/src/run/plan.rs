@@ -53,7 +53,7 @@ pub struct Plan {
     pub spares: u64,
     /// True if the initial members are started at the beginning of the run.
     pub starts: bool,
-    /// True if authentication is on. The shared users of [`workloads::users`] are made at the beginning of the run.
+    /// True if authentication is on. The shared users of [`workloads::calling::users`] are made at the beginning of the run.
     pub has_users: bool,
     /// True if the initial members were restored from a backup: see [`crate::world::restored`].
     pub is_restored: bool,

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use super::coverage::{self, FaultAndWorkload};
 use super::{Options, RunReport, run};
 use crate::faults;
-use crate::workloads::fields;
+use crate::workloads::calling::fields;
 use crate::world::cluster::Depth;
 use crate::world::disk::DiskCounters;
 use crate::world::{lock, settings};

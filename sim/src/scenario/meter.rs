@@ -27,7 +27,7 @@ use super::session::{Question, Session};
 use crate::history::access::ROOT;
 use crate::history::queue;
 use crate::question;
-use crate::workloads::users::UserLogin;
+use crate::workloads::calling::users::UserLogin;
 use crate::world::clock::{self, SimTime, by};
 use crate::world::cluster::{Cluster, MemberMachine};
 use crate::world::lock;

@@ -110,7 +110,7 @@ mod tests {
     use quorate_runtime::mark;
 
     use super::*;
-    use crate::workloads::fields;
+    use crate::workloads::calling::fields;
     use crate::world::in_world;
 
     #[test]

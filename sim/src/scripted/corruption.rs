@@ -21,7 +21,7 @@ use super::verdict::{Verdict, demand, same, wait};
 use super::wire::{Ask, base64};
 use crate::world::disk::Death;
 use crate::world::mishap::Mishap;
-use crate::world::runtime::SimRuntime;
+use crate::world::process::runtime::SimRuntime;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 

@@ -18,7 +18,7 @@ use super::streams::WatchEnd;
 use crate::history::operator::{AddressedRequest, OperatorRequest, OperatorResponse};
 use crate::history::{KvRequest, KvResponse, Outcome};
 use crate::preset::CLIENT;
-use crate::workloads::link::join_pieces;
+use crate::workloads::calling::link::join_pieces;
 use crate::world::clock::{self, by};
 use crate::world::net::MachineId;
 use crate::world::rng::Rng;

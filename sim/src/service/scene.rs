@@ -18,7 +18,7 @@ use crate::faults::Stage;
 use crate::history::Recorder;
 use crate::history::access::ROOT;
 use crate::preset;
-use crate::workloads::values;
+use crate::workloads::calling::values;
 use crate::world::World;
 use crate::world::clock::{self, SimTime};
 use crate::world::cluster::{Cluster, client_runtime};

@@ -7,7 +7,7 @@
 //! moment.
 //!
 //! If the outcome of a change is unknown, the client leaves that user or role alone and makes a new one. So most rights
-//! are known for certain. The other clients of the run call as the shared users of [`super::users`], which stay as they
+//! are known for certain. The other clients of the run call as the shared users of [`super::calling::users`], which stay as they
 //! are.
 
 use std::time::Duration;
@@ -19,8 +19,8 @@ use quorate_proto::{authpb, etcdserverpb as pb};
 use quorate_runtime::BoxFuture;
 use quorate_types::Error;
 
-use super::requests::draw_bounds;
-use super::users::{self, UserLogin};
+use super::calling::requests::draw_bounds;
+use super::calling::users::{self, UserLogin};
 use super::watch::{self, Watch};
 use super::{SimClient, Workload};
 use crate::history::access::{KeyRange, ROOT};

@@ -17,8 +17,8 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_runtime::BoxFuture;
 
+use super::calling::connection::Connection;
 use super::client::within;
-use super::connection::Connection;
 use super::{SimClient, Workload, watch};
 use crate::history::{KvRequest, KvResponse};
 use crate::world::cluster::Depth;

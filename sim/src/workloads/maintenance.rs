@@ -20,8 +20,8 @@ use quorate_runtime::BoxFuture;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
+use super::calling::connection::Connection;
 use super::client::within;
-use super::connection::Connection;
 use super::{SimClient, Workload};
 use crate::history::{KvRequest, KvResponse};
 use crate::world::clock;

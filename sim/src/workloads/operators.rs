@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_runtime::BoxFuture;
 
-use super::operate::downgrade;
+use super::calling::operate::downgrade;
 use super::{SimClient, Workload};
 use crate::history::operator::OperatorRequest;
 use crate::world::cluster::Depth;

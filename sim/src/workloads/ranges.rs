@@ -4,7 +4,7 @@
 
 use quorate_runtime::BoxFuture;
 
-use super::requests::{Draws as _, Parts};
+use super::calling::requests::{Draws as _, Parts};
 use super::{SimClient, Workload};
 use crate::history::KvRequest;
 use crate::world::rng::Rng;

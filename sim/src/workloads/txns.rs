@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_runtime::BoxFuture;
 
-use super::requests::{Draws as _, Parts};
+use super::calling::requests::{Draws as _, Parts};
 use super::{SimClient, Workload};
 use crate::history::lease::{LeaseRequest, LeaseResponse};
 use crate::history::{KvRequest, Outcome};

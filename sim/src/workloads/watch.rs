@@ -17,7 +17,8 @@ use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::{BoxFuture, select};
 
-use super::{SimClient, Workload, fields};
+use super::calling::fields;
+use super::{SimClient, Workload};
 use crate::history::WatchTicket;
 use crate::history::watch::is_progress;
 use crate::world::clock;

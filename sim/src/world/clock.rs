@@ -17,7 +17,8 @@ use madsim::time::TimeHandle;
 use quorate_runtime::Rt;
 use quorate_runtime::clock::{MonoTime, WallTime};
 
-use crate::world::{lock, wakes};
+use crate::world::lock;
+use crate::world::process::wakes;
 
 /// Simulated time since the run began, the same for all machines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

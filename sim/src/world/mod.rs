@@ -17,24 +17,19 @@ pub mod cluster;
 pub mod discovery;
 pub mod disk;
 pub(crate) mod edits;
-pub mod line;
 mod locking;
 pub mod loss;
 pub mod mishap;
 pub mod net;
-pub(crate) mod reactors;
+pub mod process;
 pub(crate) mod release;
 pub mod restored;
 pub mod rng;
-pub(crate) mod runtime;
 pub mod service;
 pub mod settings;
-pub(crate) mod tls;
 pub mod tools;
 pub(crate) mod trace;
 pub mod units;
-pub(crate) mod wakes;
-pub(crate) mod whose;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -45,9 +40,9 @@ use madsim::task::NodeId;
 
 use crate::world::clock::SimTime;
 use crate::world::net::SimNet;
+use crate::world::process::wakes::WakeOrder;
 use crate::world::rng::Rng;
 use crate::world::trace::Trace;
-use crate::world::wakes::WakeOrder;
 
 pub use locking::lock;
 
@@ -87,7 +82,7 @@ impl World {
 
     /// Makes all connections to members use TLS. Call it before there are machines.
     pub(crate) fn use_tls(&self) {
-        tls::begin(self.rng("tls"));
+        process::tls::begin(self.rng("tls"));
         self.has_tls.store(true, Ordering::Relaxed);
     }
 

@@ -10,8 +10,8 @@ use crate::world::clock::{self, MachineClock};
 use crate::world::cluster::{machine_name, member_ip};
 use crate::world::disk::{Death, SimDisk};
 use crate::world::net::MachineId;
-use crate::world::reactors::Reactors;
-use crate::world::runtime::SimRuntime;
+use crate::world::process::reactors::Reactors;
+use crate::world::process::runtime::SimRuntime;
 use crate::world::{World, lock};
 
 /// A machine that runs one service at a time. Its disk outlives the processes.

@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 
 use super::{TimelineCaller, checked};
-use crate::workloads::connection::Connection;
+use crate::workloads::calling::connection::Connection;
 use crate::world::cluster::MemberMachine;
 use crate::world::net::MachineId;
 

@@ -11,7 +11,7 @@ use quorate_proto::mvccpb::event::EventType;
 use super::{RETRY_AFTER, TimelineCaller, bare, range};
 use crate::history::access::KeyRange;
 use crate::history::{Recorder, WatchTicket};
-use crate::workloads::connection::Connection;
+use crate::workloads::calling::connection::Connection;
 use crate::world::clock;
 use crate::world::net::MachineId;
 

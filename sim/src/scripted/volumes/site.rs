@@ -21,7 +21,7 @@ use crate::scripted::wire::{Tester, base64};
 use crate::world::bucket::SimBucket;
 use crate::world::cluster::REMOVED;
 use crate::world::disk::{Death, VolumeImage};
-use crate::world::runtime::SimRuntime;
+use crate::world::process::runtime::SimRuntime;
 use crate::world::{clock, settings};
 
 /// The hosts of the cluster, and the one of the cluster nearby.

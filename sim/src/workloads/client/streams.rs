@@ -9,7 +9,7 @@ use quorate_proto::etcdserverpb as pb;
 use super::{SimClient, Watched, within};
 use crate::history::lease::{LeaseRequest, LeaseResponse};
 use crate::history::{Outcome, Ticket};
-use crate::workloads::fields;
+use crate::workloads::calling::fields;
 use crate::workloads::watch::OpenStream;
 
 impl SimClient {

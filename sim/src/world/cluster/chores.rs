@@ -9,7 +9,7 @@ use quorate_types::lineage::Lineage;
 
 use super::{Cluster, MemberMachine};
 use crate::world::lock;
-use crate::world::runtime::SimRuntime;
+use crate::world::process::runtime::SimRuntime;
 use crate::world::tools::{Chore, ChoreUnderWay, Comparison, Layout};
 
 impl Cluster {

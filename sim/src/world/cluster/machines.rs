@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use quorate_runtime::Rt;
 
+use crate::world::World;
 use crate::world::disk::SimDisk;
 use crate::world::net::MachineId;
-use crate::world::runtime::SimRuntime;
-use crate::world::{World, tls};
+use crate::world::process::runtime::SimRuntime;
+use crate::world::process::tls;
 
 /// Makes a machine for client number `client`. Returns the runtime of its only process, which lives as long as the run.
 /// Its connections use TLS if those of members do.

@@ -14,7 +14,7 @@ use crate::world::clock::{self, SimTime};
 use crate::world::disk::{Death, SimDisk};
 use crate::world::mishap::{LogLoss, Mishap};
 use crate::world::net::MachineId;
-use crate::world::runtime::SimRuntime;
+use crate::world::process::runtime::SimRuntime;
 use crate::world::trace::Trace;
 use crate::world::{World, lock};
 

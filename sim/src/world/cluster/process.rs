@@ -18,11 +18,12 @@ use crate::log_files::DAEMON;
 use crate::world::disk::Death;
 use crate::world::net::frames::FrameNet;
 use crate::world::net::meter::MeteredListener;
+use crate::world::process::runtime::SimRuntime;
+use crate::world::process::tls;
 use crate::world::release::{Installed, Minor};
-use crate::world::runtime::SimRuntime;
 use crate::world::settings::{self, Setting};
 use crate::world::tools::NO_ROOM;
-use crate::world::{clock, edits, lock, restored, tls};
+use crate::world::{clock, edits, lock, restored};
 
 /// Runs process `number` of `machine` until its member stops or fails to start.
 pub(super) async fn live(

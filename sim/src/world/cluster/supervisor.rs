@@ -10,8 +10,8 @@ use quorate_runtime::spawn::Spawn as _;
 
 use super::{Cluster, FORCE_NEW_CLUSTER, ForcedStart, MemberMachine, MemberProcess, StopOutcome, process};
 use crate::world::disk::Death;
-use crate::world::reactors::Reactors;
-use crate::world::runtime::SimRuntime;
+use crate::world::process::reactors::Reactors;
+use crate::world::process::runtime::SimRuntime;
 use crate::world::settings::Setting;
 use crate::world::trace::TraceEvent;
 use crate::world::{clock, lock};

@@ -43,9 +43,10 @@ use quorate_runtime::sync::Notify;
 use crate::world::clock::{self, SimTime};
 use crate::world::disk::file::CachedFile;
 use crate::world::disk::names::{CachedDirectory, InodeId};
+use crate::world::lock;
+use crate::world::process::reactors;
 use crate::world::rng::{Latency, Rng};
 use crate::world::trace::{Trace, TraceEvent};
-use crate::world::{lock, reactors};
 
 /// How the disk behaves. Faults change this at any time.
 #[derive(Clone, Copy, Debug)]

@@ -170,7 +170,7 @@ fn the_clock_of_a_job_moves_with_its_disk_calls() {
     use quorate_runtime::spawn::{self, Spawn};
 
     let (in_job, outside) = crate::world::in_world(1, |world| async move {
-        let rt = Arc::new(crate::world::runtime::SimRuntime::new(&world, 1, "process", &disk(1)));
+        let rt = Arc::new(crate::world::process::runtime::SimRuntime::new(&world, 1, "process", &disk(1)));
         let (file, worker) = (create(&rt.disk, "/var/lib/database", b"a"), rt.worker("reader"));
         let (job_rt, began) = (Arc::clone(&rt), rt.mono_now());
         let job = move || {

@@ -19,7 +19,7 @@ pub struct Conduct {
     pub hang_ups: Vec<HangUp>,
     /// Turns in which a server read more from one connection than it should.
     pub long_turns: Vec<LongTurn>,
-    /// Calls that waited while later ones were served: see [`crate::world::line`].
+    /// Calls that waited while later ones were served: see [`crate::world::process::line`].
     pub starved: Vec<String>,
     /// For each connection that a listening server has dropped: false if a fault excuses that.
     pub judged_ends: Vec<bool>,

@@ -9,10 +9,10 @@ use std::sync::{Arc, OnceLock};
 use quorate_runtime::Rt;
 use quorate_runtime::spawn::Worker;
 
+use crate::certificate::pem::PemFile;
 use crate::chain::Roots;
 use crate::files::FileCache;
 use crate::identity;
-use crate::pem::PemFile;
 
 /// The authorities in a CA file. Clones share them.
 #[derive(Clone)]

@@ -16,6 +16,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::authorities::Authorities;
 use crate::certificate::Certificate;
+use crate::certificate::validity::Validity;
 use crate::chain::Roots;
 use crate::error_text::handshake_error_text;
 use crate::files::FileCache;
@@ -23,7 +24,6 @@ use crate::identity::{self, FixedCertificate, Identity};
 use crate::revocation::{self, RevocationList};
 use crate::settings::{TlsSettings, system_roots};
 use crate::time::WallClock;
-use crate::validity::Validity;
 use crate::verifier::{HandshakeNotes, ServerVerifier};
 
 /// Makes TLS connections as a client.

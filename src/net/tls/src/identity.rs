@@ -8,9 +8,9 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, Priva
 use rustls::sign::{CertifiedKey, SigningKey};
 
 use crate::certificate::Certificate;
-use crate::der;
+use crate::certificate::der;
+use crate::certificate::pem::{Block, PemFile};
 use crate::files::{self, FileCache};
-use crate::pem::{Block, PemFile};
 use crate::protocol::Protocol;
 
 /// A certificate and its key, parsed from their files and cached.

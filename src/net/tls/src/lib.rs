@@ -15,11 +15,9 @@
 //!
 //! The program sets up TLS for a member from its flags (`tls` in `quorate`).
 
-mod address_check;
 mod authorities;
 mod certificate;
 mod chain;
-mod der;
 mod dialer;
 mod error_text;
 mod files;
@@ -27,30 +25,25 @@ mod files;
 pub mod fuzzing;
 mod generated;
 mod identity;
-mod listener;
 mod p521;
-mod pem;
-mod prefixed;
 mod protocol;
 mod revocation;
 mod server;
-mod server_name;
 mod settings;
 #[cfg(test)]
 mod testing;
 #[cfg(test)]
 mod tests;
 mod time;
-mod validity;
 mod verifier;
 
 pub use authorities::{Authorities, LoadedAuthorities};
+pub use certificate::validity::Validity;
 pub use dialer::TlsDialer;
 pub use error_text::handshake_error_text;
 pub use generated::generated;
 pub use identity::common_name;
-pub use listener::TlsListener;
 pub use protocol::Protocol;
+pub use server::listener::TlsListener;
 pub use server::{HANDSHAKE_LIMIT, Port, TlsServer};
 pub use settings::TlsSettings;
-pub use validity::Validity;

@@ -325,6 +325,6 @@ fn files_that_cannot_be_used_are_named_at_the_start() {
 #[test]
 fn files_may_begin_with_a_byte_order_mark() {
     let file = "\u{feff}-----BEGIN CERTIFICATE-----\r\nYQ==\r\n-----END CERTIFICATE-----\r\n".repeat(2);
-    let found = crate::pem::PemFile::read(file.as_bytes());
+    let found = crate::certificate::pem::PemFile::read(file.as_bytes());
     assert_eq!((found.blocks.len(), found.damaged), (2, 0));
 }

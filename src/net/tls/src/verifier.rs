@@ -97,7 +97,7 @@ impl ClientCertVerifier for ClientVerifier {
         leaf: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_in_1_2(&crate::server_name::restored(message), leaf, signed, &self.settings.protocol)
+        verify_in_1_2(&crate::server::server_name::restored(message), leaf, signed, &self.settings.protocol)
     }
 
     fn verify_tls13_signature(

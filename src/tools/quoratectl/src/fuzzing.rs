@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use crate::client::page::Page;
-use crate::commands::{ROOT, top, txn};
+use crate::commands::keys::txn;
+use crate::commands::{ROOT, top};
 use crate::doctor::facts::{Facts, MemberFacts};
 use crate::doctor::look::Look;
 use crate::doctor::metrics::Metrics;

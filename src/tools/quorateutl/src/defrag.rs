@@ -8,8 +8,8 @@ use quorate_runtime::clock::MonoTime;
 use quorate_store::{Store, StoreOptions};
 use quorate_types::HumanBytes;
 
+use crate::directory::stopped::{ClaimedMember, Patience};
 use crate::failure::{Failure, Outcome};
-use crate::stopped::{ClaimedMember, Patience};
 
 /// All jobs of the database are due at this time.
 const ALL_DUE: MonoTime = MonoTime::from_nanos(u64::MAX);

@@ -5,9 +5,9 @@ use std::io::{self, BufWriter, Write as _};
 use quorate_explain::{Id, Reader, When};
 
 use crate::cli::Values;
+use crate::disks::progress;
 use crate::failure::{ExitStatus, Failure, Outcome};
 use crate::output::{Format, write_out};
-use crate::progress;
 
 pub fn run(values: &Values) -> Outcome {
     let (paths, format, lists) = (values.words(), values.format()?, values.switch("unplaced"));

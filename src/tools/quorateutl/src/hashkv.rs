@@ -7,10 +7,10 @@ use quorate_store::{HashKv, ReadError, Store, StoreOptions, hash_kv_of_file};
 use quorate_types::Revision;
 use serde::Serialize;
 
+use crate::directory::stopped::{ClaimedMember, DatabaseKind, Owner, Patience, data_dir_of};
+use crate::disks::overlay;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, CommandOutput, Format, Out};
-use crate::overlay;
-use crate::stopped::{ClaimedMember, DatabaseKind, Owner, Patience, data_dir_of};
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]

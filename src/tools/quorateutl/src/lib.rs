@@ -13,10 +13,9 @@
 //! | `for_ctl` `usage` | read files for `quoratectl`'s commands `du`, `history`, `undelete` and `backup` |
 //! | `explain` | tells from logs what happened to a cluster |
 //! | `defrag` `migrate` `about` | the other commands |
-//! | `snap_file` `old_log` | etcd's Raft snapshots, and the log of etcd 2 |
-//! | `stopped` | whose directory it is, and the lock that keeps a member from starting on it |
-//! | `new_dir` `files` `ownership` | write a data directory, so that a crash never leaves half of one; and keep its owner |
-//! | `with_disk` `overlay` `hooks` `progress` | run a member's own code on files that must not change, or with a progress bar |
+//! | `etcd_files` | etcd's Raft snapshots, and the log of etcd 2 |
+//! | `directory` | lock a stopped member's directory; write a new one, so that a crash never leaves half of one; and keep its owner |
+//! | `disks` | run a member's own code on files that must not change, or with a progress bar |
 //!
 //! The data are read and written by the same code as in a member: `quorate-store`, `quorate-raft` and `quorate-member`.
 //! Only `ownership`, `explain` and decryption reach files past the runtime, so the simulator can run the other commands ([`run_on`]).
@@ -33,30 +32,23 @@ mod check;
 mod cli;
 mod convert;
 mod defrag;
+mod directory;
+mod disks;
 mod dump;
+mod etcd_files;
 #[cfg(feature = "explain")]
 mod explain;
 mod failure;
-mod files;
 #[cfg(feature = "undelete")]
 mod for_ctl;
 mod hashkv;
-mod hooks;
 mod migrate;
-mod new_dir;
-mod old_log;
 mod output;
-mod overlay;
-mod ownership;
-mod progress;
-mod snap_file;
 mod snapshot;
-mod stopped;
 #[cfg(test)]
 mod testing;
 #[cfg(feature = "undelete")]
 mod usage;
-mod with_disk;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -65,6 +57,7 @@ use std::process::ExitCode;
 
 use cli::{CliAction, Values};
 use convert::{ConvertOptions, Say};
+use directory::stopped::Owner;
 use dump::db::RecordFilter;
 use dump::wal::EntryFilter;
 use failure::{ExitStatus, Failure, Outcome};
@@ -78,14 +71,13 @@ use quorate_runtime::{BoxFuture, Rt};
 use quorate_runtime_tokio::{RuntimeOptions, TokioRuntime};
 use snapshot::encrypted::Decrypted;
 use snapshot::restore::RestoreOptions;
-use stopped::Owner;
 
 #[cfg(feature = "undelete")]
 pub use archive::past::{ArchiveHistory, PastCopy};
 pub use convert::{check_platform, prepare_start};
+pub use disks::overlay::read_only;
 #[cfg(feature = "undelete")]
 pub use for_ctl::FileReader;
-pub use overlay::read_only;
 
 /// Runs a command line. The first argument is the name under which the program was called; help texts use it.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
@@ -214,9 +206,10 @@ async fn execute_for_member(rt: &Rt, program: &str, names: &[&str], values: &Val
     let archive = || values.path("archive").or_else(|| values.words().pop());
     let data_dir = (names == ["archive", "take-over"]).then(archive).flatten().unwrap_or_else(|| data_dir(values));
     let say = |line: String| output::write_out(&(line + "\n"));
-    execute(&ownership::for_member_in(rt, &data_dir), program, names, values, &say, &output::write_out).await?;
+    execute(&directory::ownership::for_member_in(rt, &data_dir), program, names, values, &say, &output::write_out)
+        .await?;
     if names == ["backup"] {
-        ownership::give_copy(&data_dir, &values.required_path("to")?);
+        directory::ownership::give_copy(&data_dir, &values.required_path("to")?);
     }
     Ok(())
 }

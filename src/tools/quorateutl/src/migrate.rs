@@ -12,9 +12,9 @@ use quorate_member::CLUSTER_VERSION;
 use quorate_runtime::Rt;
 use quorate_types::Quoted;
 
+use crate::directory::stopped::{ClaimedMember, Patience};
+use crate::disks::overlay;
 use crate::failure::{ExitStatus, Failure, Outcome};
-use crate::overlay;
-use crate::stopped::{ClaimedMember, Patience};
 
 /// A version `X.Y`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

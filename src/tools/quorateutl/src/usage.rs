@@ -7,9 +7,10 @@ use quorate_runtime::Rt;
 use quorate_store::{Store, StoreOptions, usage_of_file};
 use quorate_types::usage::{UsageQuery, UsageTally};
 
+use crate::directory::stopped::{ClaimedMember, DatabaseKind, Owner, data_dir_of};
+use crate::disks::overlay;
 use crate::failure::{Failure, Outcome};
-use crate::stopped::{ClaimedMember, DatabaseKind, Owner, data_dir_of};
-use crate::{overlay, snapshot};
+use crate::snapshot;
 
 /// Counts the keys in a snapshot, in a data directory of Quorate or etcd, or in the database of one.
 pub async fn count(rt: &Rt, path: &Path, query: UsageQuery) -> Outcome<UsageTally> {

@@ -25,8 +25,9 @@ use super::headers::{self, CLUSTER_ID, SERVER_VERSION};
 use super::old_form::PeerProgram;
 use super::response_body::{ResponseBody, StreamBody};
 use super::settings::{PATH_PACKED_SNAPSHOT, PATH_POST, PATH_PROBING, PATH_SNAPSHOT, PATH_STREAM};
+use super::snapshots::snapshot_receive;
 use super::wait_limit::WaitLimit;
-use super::{Transport, probe, snapshot_receive};
+use super::{Transport, probe};
 
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const NO_SNIFF: HeaderName = HeaderName::from_static("x-content-type-options");

@@ -31,8 +31,6 @@
 
 pub mod codec;
 mod connection;
-mod frame_receive;
-mod frame_send;
 mod frames;
 mod handler;
 mod headers;
@@ -44,15 +42,12 @@ mod peer;
 mod peer_response;
 mod pipeline;
 mod probe;
-mod probe_results;
 mod queue;
 mod reader;
 mod request_body;
 mod response_body;
 mod settings;
-mod snapshot_receive;
-mod snapshot_send;
-mod upload;
+mod snapshots;
 mod url;
 mod wait_limit;
 
@@ -72,13 +67,13 @@ pub use headers::{EtcdVersion, OLDEST_PEER, READS_V2};
 pub use inbox::{Full, Inbox, ReceivedSnapshot, SavedIn, SnapshotWay};
 pub use old_form::{PeerProgram, unwrap_entries};
 pub use peer::PeerStatus;
-pub use probe_results::RoundTrips;
+pub use probe::probe_results::RoundTrips;
 pub use request_body::RequestBody;
 pub use response_body::ResponseBody;
 pub(crate) use settings::QUEUED_BYTES_DEFAULT;
 pub use settings::{LINK_HEARTBEAT_INTERVAL, PEER_LIMIT_MIN, PeerLimits, TransportConfig, TransportLimits};
-pub use snapshot_receive::RECEIVED_SUFFIX;
-pub use upload::SnapshotBody;
+pub use snapshots::snapshot_receive::RECEIVED_SUFFIX;
+pub use snapshots::upload::SnapshotBody;
 pub use url::{PeerAddress, PeerUrl};
 
 use codec::StreamKind;
@@ -127,7 +122,7 @@ impl RunningPeer {
     fn become_member(&mut self) {
         self.is_member = true;
         if self.peer.local().carrier.is_some() {
-            self.spawn(frame_send::keep_in_touch(self.peer.clone()));
+            self.spawn(frames::frame_send::keep_in_touch(self.peer.clone()));
         } else {
             for kind in [StreamKind::MsgApp, StreamKind::Message] {
                 self.spawn(reader::read(self.peer.clone(), kind));
@@ -270,7 +265,7 @@ impl Transport {
                     lost.insert(to);
                 }
             }
-            lost.extend(frame_send::send_each(carried, |to| &peers.by_id[&to].peer));
+            lost.extend(frames::frame_send::send_each(carried, |to| &peers.by_id[&to].peer));
             // `wake` does nothing for a peer that got no message.
             peers.by_id.values().for_each(|handle| handle.peer.wake());
         }
@@ -296,8 +291,8 @@ impl Transport {
         };
         match found {
             Some((peer, stop)) => {
-                let report = snapshot_send::SendReport::new(peer);
-                spawn_until(&self.local.rt, stop, snapshot_send::send(report, message, body));
+                let report = snapshots::snapshot_send::SendReport::new(peer);
+                spawn_until(&self.local.rt, stop, snapshots::snapshot_send::send(report, message, body));
             }
             None => {
                 tracing::warn!(peer = %to, "a snapshot was not sent: the peer is unknown");

@@ -19,7 +19,7 @@ use super::codec::StreamKind;
 use super::local::LocalMember;
 use super::old_form::PeerProgram;
 use super::outbox::{Outbox, PushResult};
-use super::probe_results::{ProbeResults, RoundTrips};
+use super::probe::probe_results::{ProbeResults, RoundTrips};
 use super::queue::{ByteLimit, PostQueue};
 use super::url::UrlPicker;
 

@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 
-use super::upload::Upload;
+use super::snapshots::upload::Upload;
 
 /// The error type that hyper expects of a body.
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;

@@ -33,8 +33,8 @@ use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, UnixTime
 use x509_parser::x509::X509Version;
 
 use self::rules::{allows, check_extension, check_names, check_place, plausibility};
+use crate::certificate::der::element;
 use crate::certificate::{Certificate, SUBJECT_ALTERNATIVE_NAME};
-use crate::der::element;
 use crate::protocol::Protocol;
 
 /// The largest number of signatures that are verified for one certificate, as in Go. A peer could send many

@@ -10,8 +10,8 @@ use std::net::IpAddr;
 use quorate_types::Quoted;
 use x509_parser::extensions::GeneralName;
 
+use crate::certificate::der::{SEQUENCE, element, elements};
 use crate::certificate::{Certificate, ip_address};
-use crate::der::{SEQUENCE, element, elements};
 
 /// The DER tags of the two lists in the extension.
 const PERMITTED: u8 = 0xa0;

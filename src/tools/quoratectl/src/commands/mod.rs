@@ -2,34 +2,22 @@
 
 mod alarm;
 mod auth;
-mod auth_apply;
 mod check;
-mod compaction;
 mod completion;
 mod defrag;
-mod del;
 mod doctor;
 mod downgrade;
-mod du;
 mod elect;
 mod endpoint;
-mod get;
 mod help;
+pub mod keys;
 pub mod lease;
 mod lock;
-mod make_mirror;
 mod member;
-mod member_keep;
-mod move_leader;
-mod put;
 mod reclaim;
 mod recovery;
-mod role;
 mod snapshot;
 pub mod top;
-pub mod txn;
-mod user;
-mod watch;
 
 use crate::cli::{Body, Command, Invocation, Section};
 use crate::client::{GrpcClient, with_client};
@@ -45,13 +33,13 @@ pub static ROOT: Command = Command {
         Section {
             title: "Key-value commands",
             commands: &[
-                &compaction::COMPACTION,
-                &del::DEL,
-                &get::GET,
+                &keys::compaction::COMPACTION,
+                &keys::del::DEL,
+                &keys::get::GET,
                 &lease::LEASE,
-                &put::PUT,
-                &txn::TXN,
-                &watch::WATCH,
+                &keys::put::PUT,
+                &keys::txn::TXN,
+                &keys::watch::WATCH,
             ],
         },
         Section {
@@ -62,7 +50,7 @@ pub static ROOT: Command = Command {
                 &downgrade::DOWNGRADE,
                 &endpoint::ENDPOINT,
                 &member::MEMBER,
-                &move_leader::MOVE_LEADER,
+                &member::move_leader::MOVE_LEADER,
                 &snapshot::SNAPSHOT,
             ],
         },
@@ -70,7 +58,7 @@ pub static ROOT: Command = Command {
             title: "Troubleshooting commands",
             commands: &[
                 &doctor::DOCTOR,
-                &du::DU,
+                &keys::du::DU,
                 &recovery::history::HISTORY,
                 &reclaim::RECLAIM,
                 &top::TOP,
@@ -78,7 +66,7 @@ pub static ROOT: Command = Command {
             ],
         },
         Section { title: "Concurrency commands", commands: &[&elect::ELECT, &lock::LOCK] },
-        Section { title: "Authentication commands", commands: &[&auth::AUTH, &role::ROLE, &user::USER] },
+        Section { title: "Authentication commands", commands: &[&auth::AUTH, &auth::role::ROLE, &auth::user::USER] },
         Section {
             title: "Utility commands",
             commands: &[
@@ -87,7 +75,7 @@ pub static ROOT: Command = Command {
                 &recovery::export::EXPORT,
                 &help::HELP,
                 &recovery::import::IMPORT,
-                &make_mirror::MAKE_MIRROR,
+                &keys::make_mirror::MAKE_MIRROR,
                 &help::OPTIONS,
                 &help::VERSION,
             ],

@@ -16,8 +16,8 @@ use quorate_store::{ApplyProgress, Command, Store, StoreOptions, import_snapshot
 use quorate_types::{LogIndex, Revision, Term};
 
 use super::scratch::Scratch;
+use crate::disks::progress;
 use crate::failure::{Failure, Outcome};
-use crate::progress;
 use crate::snapshot::checksum::{self, Checksum};
 
 /// A state of a series. Its files have no names.

@@ -15,8 +15,8 @@ use super::replay::Replay;
 use super::{OpenArchive, bad_arguments};
 use crate::cli::Values;
 use crate::convert::Say;
+use crate::directory::new_dir::NewDir;
 use crate::failure::Outcome;
-use crate::new_dir::NewDir;
 use crate::output::Format;
 use crate::snapshot::restore::{self, RestoreOptions};
 

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode};
 
+use crate::disks::with_disk::WithDisk;
 use crate::failure::{Failure, Outcome};
-use crate::with_disk::WithDisk;
 
 /// A directory that only `rt` sees. Its files are freed when this is dropped; those that are open stay usable.
 pub struct Scratch {

@@ -23,11 +23,11 @@ use quorate_command_line::files::BackupRequest;
 use quorate_member::MemberConfig;
 use quorate_runtime::Rt;
 
-use crate::failure::Outcome;
-use crate::new_dir::NewDir;
+use crate::directory::new_dir::NewDir;
 #[cfg(feature = "undelete")]
-use crate::ownership;
-use crate::stopped::{ClaimedMember, Owner, Patience};
+use crate::directory::ownership;
+use crate::directory::stopped::{ClaimedMember, Owner, Patience};
+use crate::failure::Outcome;
 
 /// `quorateutl backup`: copies the member in `data_dir` to `to`. `patience` is the time to wait for the member's stop.
 pub async fn run(rt: &Rt, data_dir: &Path, wal_dir: Option<PathBuf>, to: &Path, patience: Patience) -> Outcome {

@@ -12,10 +12,12 @@ use quorate_store::Command;
 use quorate_types::{LogIndex, Term};
 
 use super::of_etcd::leave_out;
+use crate::directory::files;
+use crate::directory::new_dir::NewDir;
+use crate::directory::stopped::ClaimedMember;
+use crate::disks::progress;
 use crate::failure::{Failure, Outcome};
-use crate::new_dir::NewDir;
-use crate::stopped::ClaimedMember;
-use crate::{files, progress, snapshot};
+use crate::snapshot;
 
 /// The file name of the temporary snapshot. It lies beside the new database until the database is complete.
 const SNAPSHOT: &str = "backup.db";

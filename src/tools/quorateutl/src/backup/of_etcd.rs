@@ -18,11 +18,13 @@ use quorate_runtime::Rt;
 use quorate_runtime::disk::OpenMode;
 use quorate_types::{ClusterId, LogIndex, MemberId, Quoted};
 
+use crate::directory::files;
+use crate::directory::new_dir::NewDir;
+use crate::directory::stopped::{locked, runs_on};
+use crate::disks::overlay;
+use crate::etcd_files::old_log;
+use crate::etcd_files::snap_file::SnapFile;
 use crate::failure::{Failure, Outcome};
-use crate::new_dir::NewDir;
-use crate::snap_file::SnapFile;
-use crate::stopped::{locked, runs_on};
-use crate::{files, old_log, overlay};
 
 /// The buckets of etcd's database that describe the old cluster.
 const MEMBERSHIP: [&[u8]; 3] = [b"cluster", b"members", b"members_removed"];

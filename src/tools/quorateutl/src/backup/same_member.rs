@@ -10,10 +10,11 @@ use quorate_raft::wal::WalOptions;
 use quorate_runtime::Rt;
 use quorate_types::HumanBytes;
 
+use crate::directory::files;
+use crate::directory::new_dir::NewDir;
+use crate::directory::stopped::ClaimedMember;
+use crate::disks::progress;
 use crate::failure::{Failure, Outcome};
-use crate::new_dir::NewDir;
-use crate::stopped::ClaimedMember;
-use crate::{files, progress};
 
 /// The suffixes of the files that are copied. Other files are temporary.
 const COPIED: [&str; 6] = [".redb", ".wal", ".history", ".mending", ".recovery", "keeps-revisions"];

@@ -20,10 +20,10 @@ use quorate_store::{Store, StoreOptions, verify_database};
 use quorate_types::{LogIndex, Term};
 use serde::Serialize;
 
+use crate::directory::stopped::{Patience, locked, runs_on};
+use crate::disks::overlay;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, Format};
-use crate::overlay;
-use crate::stopped::{Patience, locked, runs_on};
 
 /// The advice for damage that has no advice of its own.
 const ADVICE: &str = "Restore this member from a snapshot or a backup, or remove it from the cluster and add it again with an \

@@ -10,9 +10,9 @@ use quorate_command_line::help::hint;
 use quorate_command_line::words::{Known, ParsedWords};
 use quorate_types::{GoDuration, Quoted};
 
+use crate::directory::stopped::Patience;
 use crate::failure::{Failure, Outcome};
 use crate::output::Format;
-use crate::stopped::Patience;
 
 /// The flags and arguments of one command. A flag that the command does not have is empty.
 pub struct Values {

@@ -14,11 +14,12 @@ use quorate_types::Revision;
 use super::from_etcd::is_just_restored;
 use super::swap::Swap;
 use super::{Original, SMALL_FILES_BYTES, check_room, convert_for_start, differs, needs_conversion};
+use crate::directory::stopped::Owner;
+use crate::directory::{files, ownership};
 use crate::failure::{Failure, Outcome};
+use crate::hashkv;
 use crate::snapshot::checksum::{self, Checksum};
 use crate::snapshot::{self, restore};
-use crate::stopped::Owner;
-use crate::{files, hashkv, ownership};
 
 /// Prepares the directories of a member that is about to start. Unless the operator `has_asked` for a conversion, only
 /// files on which no etcd has run are converted. `prepare_tls` is called before other members are asked.

@@ -32,10 +32,13 @@ use super::copied_log::CopiedLog;
 use super::peers::{Incompatible, OLDEST_ETCD};
 use super::v2_keys::SnapshotKeys;
 use super::{ConvertOptions, DatabaseHashes, Identity, NewFiles, Source, compare, copied_log, to_v3, v2_keys};
+use crate::directory::files;
+use crate::directory::stopped::{Patience, locked, runs_on};
+use crate::disks::{overlay, progress};
+use crate::etcd_files::old_log;
 use crate::failure::{Failure, Outcome};
 use crate::migrate::Release;
-use crate::stopped::{Patience, locked, runs_on};
-use crate::{files, hashkv, old_log, overlay, progress, snapshot};
+use crate::{hashkv, snapshot};
 
 /// A stopped member of etcd.
 pub struct EtcdMember {

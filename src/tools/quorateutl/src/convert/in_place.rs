@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use quorate_runtime::Rt;
 
 use super::{name, other};
+use crate::directory::files;
+use crate::directory::stopped::Owner;
 use crate::failure::{Failure, Outcome};
-use crate::files;
-use crate::stopped::Owner;
 
 /// The paths that a conversion uses inside one directory.
 pub struct InPlace {

@@ -33,10 +33,10 @@ use quorate_runtime::Rt;
 use quorate_store::{HashKv, Member, Membership, View, difference};
 use quorate_types::{HumanBytes, Quoted};
 
+use crate::directory::ownership;
+use crate::directory::stopped::{Owner, Patience};
 use crate::failure::{Failure, Outcome};
 use crate::migrate::Release;
-use crate::ownership;
-use crate::stopped::{Owner, Patience};
 use peers::Incompatible;
 use swap::{NewFiles, Original, Swap};
 

@@ -31,9 +31,9 @@ use quorate_runtime::{Rt, bug};
 
 use super::in_place::InPlace;
 use super::{name, other};
+use crate::directory::files::{self, exists};
+use crate::directory::stopped::Owner;
 use crate::failure::{Failure, Outcome};
-use crate::files::{self, exists};
-use crate::stopped::Owner;
 
 /// The paths that a conversion uses.
 pub struct Swap {

@@ -19,9 +19,9 @@ use quorate_types::Revision;
 
 use super::peers::Incompatible;
 use super::{ConvertOptions, DatabaseHashes, Identity, NewFiles, Source, compare, to_v3, v2_keys};
+use crate::directory::stopped::ClaimedMember;
 use crate::failure::{Failure, Outcome};
 use crate::migrate::Release;
-use crate::stopped::ClaimedMember;
 use crate::{hashkv, snapshot};
 
 /// A stopped member of Quorate.

@@ -22,8 +22,8 @@ use quorate_store::{ApplyOutcome, ApplyProgress, Command, Store, StoreOptions};
 use quorate_types::{LeaseId, LogIndex, Term};
 
 use super::v2_keys;
+use crate::disks::overlay;
 use crate::failure::{Failure, Outcome};
-use crate::overlay;
 
 /// The limits for one transaction: the number of keys, and the bytes of keys and values.
 const KEYS_MAX: usize = 1000;

@@ -12,8 +12,8 @@ use quorate_store::v2::V2Replay;
 use quorate_store::{Command, Membership};
 use quorate_types::LogIndex;
 
+use crate::etcd_files::snap_file::SnapFile;
 use crate::failure::{Failure, Outcome};
-use crate::snap_file::SnapFile;
 
 /// The keys of the v2 API in a Raft snapshot, and the position of that snapshot.
 pub struct SnapshotKeys {

@@ -9,10 +9,10 @@ use quorate_types::Revision;
 use serde_json::{Value, json};
 
 use super::{DumpLine, DumpPrinter, text_of};
+use crate::directory::stopped::{ClaimedMember, Patience};
+use crate::disks::overlay;
 use crate::failure::Outcome;
 use crate::output::{Format, Out};
-use crate::overlay;
-use crate::stopped::{ClaimedMember, Patience};
 
 /// Which records are printed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

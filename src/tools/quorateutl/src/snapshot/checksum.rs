@@ -7,8 +7,8 @@ use quorate_runtime::Rt;
 use quorate_runtime::disk::{File, OpenMode};
 use sha2::{Digest as _, Sha256};
 
+use crate::disks::progress;
 use crate::failure::{Failure, Outcome};
-use crate::progress;
 
 const SHA_BYTES: usize = 32;
 const CHUNK_BYTES: usize = 128 << 10;

@@ -16,9 +16,9 @@ use quorate_runtime::Rt;
 use quorate_runtime::disk::OpenMode;
 use quorate_store::SnapshotSource;
 
+use crate::directory::stopped::{DatabaseKind, data_dir_of};
+use crate::disks::progress;
 use crate::failure::{Failure, Outcome};
-use crate::progress;
-use crate::stopped::{DatabaseKind, data_dir_of};
 
 /// Opens a bbolt file.
 pub fn open(rt: &Rt, path: &Path) -> Outcome<Reader> {

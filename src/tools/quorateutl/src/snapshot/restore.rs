@@ -20,11 +20,12 @@ use quorate_types::{LogIndex, Revision, Term, Url};
 use super::checksum::{self, Checksum};
 use super::encrypted::Decrypted;
 use super::with_log;
+use crate::directory::files;
+use crate::directory::new_dir::NewDir;
+use crate::directory::stopped::DatabaseKind;
+use crate::disks::{overlay, progress};
 use crate::failure::{Failure, Outcome};
 use crate::migrate::Release;
-use crate::new_dir::NewDir;
-use crate::stopped::DatabaseKind;
-use crate::{files, overlay, progress};
 
 /// The flags of `snapshot restore`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

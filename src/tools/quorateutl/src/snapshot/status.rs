@@ -16,10 +16,10 @@ use serde::Serialize;
 
 use super::{checksum, restore};
 use crate::archive::scratch::Scratch;
+use crate::directory::stopped::DatabaseKind;
+use crate::disks::progress;
 use crate::failure::{Failure, Outcome};
 use crate::output::{self, CommandOutput, Format, Out};
-use crate::progress;
-use crate::stopped::DatabaseKind;
 
 /// The length of a row's key, whose first 8 bytes are its revision. The key of a deletion has one byte more.
 const ROW_KEY_BYTES: usize = 17;

@@ -14,8 +14,9 @@ use sha2::{Digest as _, Sha256};
 use super::restore::{self, RestoreOptions};
 use super::status;
 use crate::convert::needs_conversion;
+use crate::disks::overlay;
+use crate::hashkv;
 use crate::testing::{MemberHistory, edit_bucket, files_in, run, write_member};
-use crate::{hashkv, overlay};
 
 /// Saves a snapshot of a stopped member, as `etcdctl snapshot save` writes it.
 async fn save(rt: &Rt, work: &Path, history: MemberHistory) -> PathBuf {

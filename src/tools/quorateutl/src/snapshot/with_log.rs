@@ -17,9 +17,9 @@ use super::checksum::{self, Checksum};
 use super::restore::open_verified;
 use crate::archive::scratch::Scratch;
 use crate::convert::{ConvertOptions, EtcdMember, apply_entry};
+use crate::directory::stopped::{DatabaseKind, Owner, data_dir_of};
+use crate::disks::overlay;
 use crate::failure::{Failure, Outcome};
-use crate::overlay;
-use crate::stopped::{DatabaseKind, Owner, data_dir_of};
 
 /// Writes the state after the last entry of the WAL to `snapshot`. False if `database` is not in a data directory with a
 /// WAL, or lacks no entry.

@@ -22,7 +22,7 @@ use quorate_types::Error;
 use quorate_undelete::{ArchivedPast, KeyRange, Namespace, Server, StoredPast, UndeleteError};
 use tonic::{Response, Status};
 
-use super::get;
+use super::keys::get;
 use crate::cli::Invocation;
 use crate::client::{CallError, GrpcClient};
 use crate::failure::{Exit, Failure};

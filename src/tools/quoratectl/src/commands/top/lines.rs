@@ -7,7 +7,7 @@ use quorate_types::{GoDuration, HumanBytes};
 use ratatui_core::text::Span;
 
 use super::summary::{Entry, Group, Order, Rates, Summary, View, fullness, shown};
-use crate::commands::du;
+use crate::commands::keys::du;
 
 /// The width of printed tables.
 const PRINTED_COLUMNS: usize = 80;

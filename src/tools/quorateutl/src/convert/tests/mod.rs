@@ -21,10 +21,11 @@ use quorate_types::{ClusterId, LogIndex, MemberId, Revision, Term};
 use super::peers::Incompatible;
 use super::swap::{NewFiles, Swap};
 use super::{ConvertOptions, DatabaseHashes, Identity, Original, Source, convert, convert_for_start, plan};
+use crate::directory::ownership;
+use crate::directory::stopped::Owner;
+use crate::disks::overlay;
 use crate::failure::Outcome;
-use crate::stopped::Owner;
 use crate::testing::{MemberHistory, copy_dir, files_in, run, write_member};
-use crate::{overlay, ownership};
 
 /// Everything that a conversion must keep.
 #[derive(Debug, PartialEq)]

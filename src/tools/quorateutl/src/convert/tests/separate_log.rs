@@ -11,8 +11,8 @@ use quorate_runtime::Rt;
 
 use super::{Owner, convert, convert_for_start, kept_with_log, options};
 use crate::convert::Original;
+use crate::disks::hooks::{DiskHooks, with_hooks};
 use crate::failure::Outcome;
-use crate::hooks::{DiskHooks, with_hooks};
 use crate::testing::{MemberHistory, copy_dir, run, write_member};
 
 /// Writes a member into `work/data`, with its log in `work/log`.

@@ -14,9 +14,9 @@ use quorate_store::v2::Node;
 
 use super::super::to_v3;
 use super::{convert, convert_to, options};
+use crate::directory::stopped::Owner;
+use crate::disks::overlay;
 use crate::failure::Outcome;
-use crate::overlay;
-use crate::stopped::Owner;
 use crate::testing::{MemberHistory, copy_dir, files_in, run, write_member};
 
 const FILES: [(&str, &str); 6] = [

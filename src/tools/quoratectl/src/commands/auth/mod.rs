@@ -1,0 +1,99 @@
+//! The command `auth`: switches authentication on and off, and shows whether it is on.
+
+pub(super) mod auth_apply;
+pub(super) mod role;
+pub(super) mod user;
+
+use quorate_proto::etcdserverpb::{
+    AuthDisableRequest, AuthEnableRequest, AuthRoleAddRequest, AuthStatusRequest, AuthUserGrantRoleRequest,
+};
+use quorate_types::Error;
+
+use super::auth::auth_apply::APPLY;
+use super::{AVAILABLE, execute};
+use crate::cli::{Body, Command, Invocation, Section};
+use crate::client::with_client;
+use crate::failure::Failure;
+use crate::options::GlobalOptions;
+use crate::output::AuthStatus;
+use crate::screen::say;
+
+/// `auth`
+pub static AUTH: Command = Command {
+    name: "auth",
+    short: "Enable or disable authentication. Use `{program} auth --help` to see subcommands",
+    long: "Enable or disable authentication",
+    body: Body::Group(&[Section { title: AVAILABLE, commands: &[&APPLY, &DISABLE, &ENABLE, &STATUS] }]),
+    ..Command::EMPTY
+};
+
+static DISABLE: Command = Command {
+    name: "disable",
+    usage: "[flags]",
+    short: "Disables authentication",
+    body: Body::Run(disable),
+    ..Command::EMPTY
+};
+
+static ENABLE: Command = Command {
+    name: "enable",
+    usage: "[flags]",
+    short: "Enables authentication",
+    body: Body::Run(enable),
+    ..Command::EMPTY
+};
+
+static STATUS: Command = Command {
+    name: "status",
+    usage: "[flags]",
+    short: "Returns authentication status",
+    body: Body::Run(status),
+    ..Command::EMPTY
+};
+
+/// The name of the user and of the role that may do everything.
+pub const ROOT: &str = "root";
+
+fn no_arguments(invocation: &Invocation, command: &str) -> Result<(), Failure> {
+    if invocation.arguments.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::arguments(format!("auth {command} command does not accept any arguments")))
+}
+
+fn status(invocation: &Invocation) -> Result<(), Failure> {
+    no_arguments(invocation, "status")?;
+    execute(invocation, async |client| {
+        Ok(AuthStatus(client.read(async |link| link.auth().auth_status(AuthStatusRequest {}).await).await?))
+    })
+}
+
+fn disable(invocation: &Invocation) -> Result<(), Failure> {
+    no_arguments(invocation, "disable")?;
+    with_client(&GlobalOptions::read(invocation)?, async |client| {
+        Ok(client.write(async |link| link.auth().auth_disable(AuthDisableRequest {}).await).await?)
+    })?;
+    say!("Authentication Disabled");
+    Ok(())
+}
+
+/// Enables authentication. If the user root has no role root, this adds the role and grants it first.
+fn enable(invocation: &Invocation) -> Result<(), Failure> {
+    no_arguments(invocation, "enable")?;
+    with_client(&GlobalOptions::read(invocation)?, async |client| {
+        let enable = || client.write(async |link| link.auth().auth_enable(AuthEnableRequest {}).await);
+        match enable().await {
+            Err(error) if error.is(Error::RootRoleNotExist) => {
+                let add = AuthRoleAddRequest { name: ROOT.into() };
+                client.write(async |link| link.auth().role_add(add.clone()).await).await?;
+                let grant = AuthUserGrantRoleRequest { user: ROOT.into(), role: ROOT.into() };
+                client.write(async |link| link.auth().user_grant_role(grant.clone()).await).await?;
+                enable().await?;
+            }
+            enabled => drop(enabled?),
+        }
+        Ok(())
+    })?;
+    say!("Authentication Enabled");
+    Ok(())
+}

@@ -1,0 +1,207 @@
+//! The command `user`: changes and shows users, their passwords and their roles.
+
+use quorate_command_line::flag::Flag;
+use quorate_proto::authpb::UserAddOptions;
+use quorate_proto::etcdserverpb::{
+    AuthRoleGetRequest, AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserDeleteRequest, AuthUserGetRequest,
+    AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
+};
+
+use crate::cli::{Body, Command, Invocation, Section};
+use crate::client::with_client;
+use crate::commands::{AVAILABLE, execute};
+use crate::failure::Failure;
+use crate::options::GlobalOptions;
+use crate::output::{Confirmation, RoleOutput, UserListOutput, UserOutput};
+use crate::password::{ask_for_new, read_line};
+use crate::screen::{print, say};
+
+static DETAIL: Flag<bool> = Flag::switch("detail", "Show permissions of roles granted to the user");
+static ADD_INTERACTIVE: Flag<bool> =
+    Flag::switch_on("interactive", "Read password from stdin instead of interactive terminal");
+static CHANGE_INTERACTIVE: Flag<bool> =
+    Flag::switch_on("interactive", "If true, read password from stdin instead of interactive terminal");
+static NEW_USER_PASSWORD: Flag<String> =
+    Flag::text("new-user-password", "", "Supply password from the command line flag");
+static NO_PASSWORD: Flag<bool> = Flag::switch("no-password", "Create a user without password (CN based auth only)");
+
+/// `user`
+pub static USER: Command = Command {
+    name: "user",
+    short: "User related commands. Use `{program} user --help` to see subcommands",
+    long: "User related commands",
+    body: Body::Group(&[Section {
+        title: AVAILABLE,
+        commands: &[&ADD, &DELETE, &GET, &GRANT_ROLE, &LIST, &PASSWD, &REVOKE_ROLE],
+    }]),
+    ..Command::EMPTY
+};
+
+static ADD: Command = Command {
+    name: "add",
+    usage: "<user name or user:password> [options] [flags]",
+    short: "Adds a new user",
+    flags: &[&ADD_INTERACTIVE.definition, &NEW_USER_PASSWORD.definition, &NO_PASSWORD.definition],
+    body: Body::Run(add),
+    ..Command::EMPTY
+};
+
+static DELETE: Command = Command {
+    name: "delete",
+    usage: "<user name> [flags]",
+    short: "Deletes a user",
+    body: Body::Run(delete),
+    ..Command::EMPTY
+};
+
+static GET: Command = Command {
+    name: "get",
+    usage: "<user name> [options] [flags]",
+    short: "Gets detailed information of a user",
+    flags: &[&DETAIL.definition],
+    body: Body::Run(get),
+    ..Command::EMPTY
+};
+
+static GRANT_ROLE: Command = Command {
+    name: "grant-role",
+    usage: "<user name> <role name> [flags]",
+    short: "Grants a role to a user",
+    body: Body::Run(grant_role),
+    ..Command::EMPTY
+};
+
+static LIST: Command =
+    Command { name: "list", usage: "[flags]", short: "Lists all users", body: Body::Run(list), ..Command::EMPTY };
+
+static PASSWD: Command = Command {
+    name: "passwd",
+    usage: "<user name> [options] [flags]",
+    short: "Changes password of user",
+    flags: &[&CHANGE_INTERACTIVE.definition],
+    body: Body::Run(passwd),
+    ..Command::EMPTY
+};
+
+static REVOKE_ROLE: Command = Command {
+    name: "revoke-role",
+    usage: "<user name> <role name> [flags]",
+    short: "Revokes a role from a user",
+    body: Body::Run(revoke_role),
+    ..Command::EMPTY
+};
+
+/// The only argument, a user's name.
+fn only_name(invocation: &Invocation, command: &str) -> Result<String, Failure> {
+    match invocation.arguments.len() {
+        1 => Ok(invocation.text(0)),
+        _ => Err(Failure::arguments(format!("user {command} command requires user name as its argument"))),
+    }
+}
+
+/// A new password, from the terminal or from a line of standard input.
+fn new_password(user: &str, interactive: bool) -> Result<String, Failure> {
+    if interactive {
+        return ask_for_new(user).map_err(Failure::arguments);
+    }
+    let line = read_line().map_err(|error| Failure::arguments(error.to_string()))?;
+    Ok(line.split_whitespace().next().unwrap_or_default().to_owned())
+}
+
+fn add(invocation: &Invocation) -> Result<(), Failure> {
+    let given = only_name(invocation, "add")?;
+    let no_password = invocation.flag(&NO_PASSWORD);
+    let (name, password) = match (invocation.flag(&NEW_USER_PASSWORD), given.split_once(':')) {
+        _ if no_password => (given, String::new()),
+        (password, _) if !password.is_empty() => (given, password),
+        (_, Some(("", _))) => return Err(Failure::arguments("empty user name is not allowed")),
+        (_, Some((name, password))) => (name.to_owned(), password.to_owned()),
+        (_, None) => {
+            let password = new_password(&given, invocation.flag(&ADD_INTERACTIVE))?;
+            (given, password)
+        }
+    };
+    let options = Some(UserAddOptions { no_password });
+    let request = AuthUserAddRequest { name: name.clone(), password, options, hashed_password: String::new() };
+    execute(invocation, async |client| {
+        let added = client.write(async |link| link.auth().user_add(request.clone()).await).await?;
+        Ok(Confirmation { header: added.header, text: format!("User {name} created") })
+    })
+}
+
+fn delete(invocation: &Invocation) -> Result<(), Failure> {
+    let name = only_name(invocation, "delete")?;
+    execute(invocation, async |client| {
+        let request = AuthUserDeleteRequest { name: name.clone() };
+        let deleted = client.write(async |link| link.auth().user_delete(request.clone()).await).await?;
+        Ok(Confirmation { header: deleted.header, text: format!("User {name} deleted") })
+    })
+}
+
+fn get(invocation: &Invocation) -> Result<(), Failure> {
+    let name = only_name(invocation, "get")?;
+    let options = GlobalOptions::read(invocation)?;
+    let printer = options.printer;
+    with_client(&options, async |client| {
+        let request = AuthUserGetRequest { name: name.clone() };
+        let response = client.read(async |link| link.auth().user_get(request.clone()).await).await?;
+        if !invocation.flag(&DETAIL) {
+            return printer.print(&UserOutput { name, response });
+        }
+        say!("User: {name}");
+        for role in response.roles {
+            print(b"\n");
+            let request = AuthRoleGetRequest { role: role.clone() };
+            let response = client.read(async |link| link.auth().role_get(request.clone()).await).await?;
+            printer.print(&RoleOutput { name: role, response })?;
+        }
+        Ok(())
+    })
+}
+
+fn list(invocation: &Invocation) -> Result<(), Failure> {
+    if !invocation.arguments.is_empty() {
+        return Err(Failure::arguments("user list command requires no arguments"));
+    }
+    execute(invocation, async |client| {
+        Ok(UserListOutput(client.read(async |link| link.auth().user_list(AuthUserListRequest {}).await).await?))
+    })
+}
+
+fn passwd(invocation: &Invocation) -> Result<(), Failure> {
+    let name = only_name(invocation, "passwd")?;
+    let password = new_password(&name, invocation.flag(&CHANGE_INTERACTIVE))?;
+    let request = AuthUserChangePasswordRequest { name, password, hashed_password: String::new() };
+    execute(invocation, async |client| {
+        let changed = client.write(async |link| link.auth().user_change_password(request.clone()).await).await?;
+        Ok(Confirmation { header: changed.header, text: "Password updated".into() })
+    })
+}
+
+fn grant_role(invocation: &Invocation) -> Result<(), Failure> {
+    if invocation.arguments.len() != 2 {
+        return Err(Failure::arguments("user grant command requires user name and role name as its argument"));
+    }
+    let request = AuthUserGrantRoleRequest { user: invocation.text(0), role: invocation.text(1) };
+    execute(invocation, async |client| {
+        let granted = client.write(async |link| link.auth().user_grant_role(request.clone()).await).await?;
+        Ok(Confirmation {
+            header: granted.header,
+            text: format!("Role {} is granted to user {}", request.role, request.user),
+        })
+    })
+}
+
+fn revoke_role(invocation: &Invocation) -> Result<(), Failure> {
+    if invocation.arguments.len() != 2 {
+        return Err(Failure::arguments("user revoke-role requires user name and role name as its argument"));
+    }
+    let request = AuthUserRevokeRoleRequest { name: invocation.text(0), role: invocation.text(1) };
+    execute(invocation, async |client| {
+        let revoked = client.write(async |link| link.auth().user_revoke_role(request.clone()).await).await?;
+        Ok(Confirmation {
+            header: revoked.header,
+            text: format!("Role {} is revoked from user {}", request.role, request.name),
+        })
+    })
+}
