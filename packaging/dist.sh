@@ -35,8 +35,8 @@ if [ -n "${3:-}" ]; then
     install -m 0755 "$3" "$stage/$name/quorate-sim"
     strip --strip-debug "$stage/$name/quorate-sim"
     "$here/help.sh" "$stage/$name/share" "$stage/$name/quorate-sim"
-    install -D -m 0644 -t "$stage/$name/scenarios" "$here"/../scenarios/*.{scenario,md}
-    install -D -m 0644 -t "$stage/$name/scenarios/programs" "$here"/../scenarios/programs/*.{scenario,py}
+    find "$here/../scenarios" \( -name '*.scenario' -o -name '*.md' -o -name '*.py' \) -printf '%P\0' |
+        xargs -0 -I {} install -D -m 0644 "$here/../scenarios/{}" "$stage/$name/scenarios/{}"
 fi
 "$here/licences.py" quorate ${3:+quorate-sim} >"$stage/$name/LICENSES-OF-LIBRARIES"
 install -m 0644 "$here"/../docs/*.{md,png} "$stage/$name/docs"

@@ -10,7 +10,7 @@ root=${2:?the folder in which the root of the target system is built}
 install -D -m 0755 "$1" "$root/usr/bin/quorate-sim"
 strip --strip-debug "$root/usr/bin/quorate-sim"
 "$here/help.sh" "$root/usr/share" "$root/usr/bin/quorate-sim"
-install -D -m 0644 -t "$root/usr/share/quorate-sim/scenarios" "$here"/../scenarios/*.{scenario,md}
-install -D -m 0644 -t "$root/usr/share/quorate-sim/scenarios/programs" "$here"/../scenarios/programs/*.{scenario,py}
+find "$here/../scenarios" \( -name '*.scenario' -o -name '*.md' -o -name '*.py' \) -printf '%P\0' |
+    xargs -0 -I {} install -D -m 0644 "$here/../scenarios/{}" "$root/usr/share/quorate-sim/scenarios/{}"
 install -d "$root/usr/share/doc/quorate-sim"
 "$here/licences.py" quorate-sim >"$root/usr/share/doc/quorate-sim/copyright"

@@ -1,24 +1,23 @@
 //! Plays every scenario file on a few seeds. `make scenarios` plays more of them, and each scenario with its bugs.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_sim::checkers::{AUDIT, EXPECT, NO_PANIC};
 use quorate_sim::run::soak::soak;
 use quorate_sim::run::{Options, run};
-use quorate_sim::scenario::catalogue::Coverage;
+use quorate_sim::scenario::catalogue::{self, Coverage};
 use quorate_sim::scenario::{Scenario, parse};
 
 const SEEDS: u64 = 5;
 
 #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
 fn scenarios() -> Vec<(String, Scenario)> {
-    let mut files: Vec<_> = std::fs::read_dir("../scenarios").unwrap().map(|entry| entry.unwrap().path()).collect();
-    files.retain(|file| file.extension().is_some_and(|extension| extension == "scenario"));
-    files.sort();
+    let files = catalogue::files_in(Path::new("../scenarios")).unwrap();
     let read = |file: &PathBuf| {
-        let path = format!("scenarios/{}", file.file_name().unwrap().to_string_lossy());
+        let path = file.strip_prefix("..").unwrap().display().to_string();
         let source = std::fs::read_to_string(file).unwrap();
         let scenario = parse(&path, &source).unwrap_or_else(|error| panic!("{}", error.render(&path, &source)));
         (source, scenario)
@@ -26,12 +25,19 @@ fn scenarios() -> Vec<(String, Scenario)> {
     files.iter().map(read).collect()
 }
 
+/// The catalogue links every file (`documents.rs`), so no folder is overlooked.
+#[test]
+fn the_scenarios_that_are_played_are_those_of_the_catalogue() {
+    let links = include_str!("../../scenarios/CATALOGUE.md").split(['(', ')']);
+    let links = links.filter(|link| link.ends_with(".scenario") && !link.starts_with("programs/"));
+    let played = BTreeSet::from_iter(scenarios().into_iter().map(|(_, scenario)| scenario.path));
+    assert_eq!(played, BTreeSet::from_iter(links.map(|link| format!("scenarios/{link}"))));
+}
+
 #[test]
 fn every_scenario_holds() {
-    let scenarios = scenarios();
-    assert!(scenarios.len() >= 16, "there are only {}", scenarios.len());
     // The group `player` of interop plays those that need real processes.
-    for (_, scenario) in scenarios.into_iter().filter(|(_, scenario)| !scenario.needs_real_processes()) {
+    for (_, scenario) in scenarios().into_iter().filter(|(_, scenario)| !scenario.needs_real_processes()) {
         let options = Options::of_scenario(Arc::new(scenario), 0);
         let tally = soak(0..crate::share_of(SEEDS), 2, &options, |_| ControlFlow::Continue(()));
         let failed: String = tally.failed.iter().map(|report| report.to_string()).collect();
@@ -89,7 +95,7 @@ fn every_failure_of_the_catalogue_has_a_scenario_with_a_bug_of_that_failure() {
     let scenarios = scenarios();
     for (_, scenario) in &scenarios {
         let is_its_own = |bug: &quorate_sim::bugs::Bug| {
-            bug.source.split(", ").any(|source| scenario.path.starts_with(&format!("scenarios/{source}-")))
+            bug.source.split(", ").any(|source| scenario.path.contains(&format!("/{source}-")))
         };
         coverage
             .note(scenario, scenario.bugs.iter().filter_map(|bug| quorate_sim::bugs::named(bug.name)).any(is_its_own));

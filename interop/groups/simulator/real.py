@@ -52,7 +52,7 @@ def check_failures(report: Report, options: Namespace, work: Path) -> None:
     mixed = [*alone, "--real", f"m2={install.etcd37()}"]
 
     def one(start: str, arguments: list[str], where: str) -> None:
-        files = sorted(SCENARIOS.glob(f"{start}*scenario"))
+        files = sorted(SCENARIOS.rglob(f"{start}*scenario"))
         if not files:
             raise Problem(f"{SCENARIOS} has no file that begins with {start}")
         for file in (file for file in files if report.wants(file.stem)):
@@ -60,12 +60,12 @@ def check_failures(report: Report, options: Namespace, work: Path) -> None:
             report.check(f"{file.stem} {where}", done.returncode == 0, done.stdout)
 
     def finds_its_bug() -> None:
-        file = next(SCENARIOS.glob("F-12-*"))
+        file = next(SCENARIOS.rglob("F-12-*"))
         done = play(options, file, work, "--server", str(options.server_with_bugs), "--seeds", "0", "--bug-seeds", "1")
         report.check(f"{file.stem} finds its seeded bug", done.returncode == 0 and "| advertised-urls-unchecked |" in done.stdout, done.stdout)
 
     def checker_finds_a_bug() -> None:
-        file = SCENARIOS / "F-54-a-deposed-leader-is-asked.scenario"
+        file = SCENARIOS / "v2/F-54-a-deposed-leader-is-asked.scenario"
         done = play(options, file, work, "--real", str(options.server_with_bugs), "--bug", "read-without-quorum")
         report.check("the clients' history shows a stale read", done.returncode == 1 and "FAIL check=linearizable" in done.stdout, done.stdout)
 
@@ -84,7 +84,7 @@ def check_player(report: Report, options: Namespace, work: Path) -> None:
         (work / f"{name}.scenario").write_text(HEADER + text)
         return work / f"{name}.scenario"
 
-    settings = next(SCENARIOS.glob("F-12-*"))
+    settings = next(SCENARIOS.rglob("F-12-*"))
     done = play(options, settings, work, "--server", str(options.server))
     report.check("a scenario that needs real processes passes with --server", done.returncode == 0, done.stdout)
 

@@ -1,7 +1,6 @@
 //! Reads scenario files from the disk, for the commands `scenario` and `bugs` of `quorate-sim`.
 #![expect(clippy::disallowed_methods, reason = "outside the simulated world")]
 
-use std::collections::BTreeSet;
 use std::path::Path;
 
 use quorate_sim::scenario::budget::Harm;
@@ -15,28 +14,20 @@ use crate::configuration;
 /// The key of the header that names a member's configuration.
 const CONFIG: &str = "config:";
 
-/// The extension of scenario files.
-const EXTENSION: &str = "scenario";
-
 /// Reads the given files, and all scenario files in the given directories, in the order of their names. The error is a
 /// complete message for the user.
 pub fn read_all<'a>(paths: impl Iterator<Item = &'a str>) -> Result<Vec<Scenario>, String> {
     let mut files = Vec::new();
     for path in paths.map(Path::new) {
         if path.is_dir() {
-            let listed = std::fs::read_dir(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-            let listed = listed.map_err(|error| format!("cannot list {}: {error}", path.display()))?;
-            let found = listed
-                .iter()
-                .map(|entry| entry.path())
-                .filter(|file| file.extension().is_some_and(|it| it == EXTENSION));
-            files.extend(BTreeSet::from_iter(found));
+            files
+                .extend(catalogue::files_in(path).map_err(|error| format!("cannot list {}: {error}", path.display()))?);
         } else {
             files.push(path.to_path_buf());
         }
     }
     if files.is_empty() {
-        return Err(format!("there is no *.{EXTENSION} here"));
+        return Err("there is no *.scenario here".to_owned());
     }
     files.iter().map(|file| read(file)).collect()
 }

@@ -1,13 +1,36 @@
-//! Counts how many of the failures in `CATALOGUE.md` the scenarios beside it cover.
+//! Finds the scenarios of a directory, and counts how many of the failures in its `CATALOGUE.md` they cover.
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
+use std::io;
+use std::path::{Path, PathBuf};
 
 use super::Scenario;
 
 /// The name of the catalogue in a directory of scenarios.
 pub const FILE_NAME: &str = "CATALOGUE.md";
+
+/// The folder of a catalogue whose scenarios test a user's program. They are played only if they are named.
+const FOR_PROGRAMS: &str = "programs";
+
+/// The scenario files of a directory, in the order of their names. Its folders count only if it has a catalogue.
+#[expect(clippy::disallowed_methods, reason = "outside the simulated world")]
+pub fn files_in(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let has_catalogue = directory.join(FILE_NAME).is_file();
+    let (mut files, mut left) = (Vec::new(), vec![directory.to_path_buf()]);
+    while let Some(folder) = left.pop() {
+        for entry in std::fs::read_dir(folder)? {
+            let path = entry?.path();
+            if path.extension().is_some_and(|extension| extension == "scenario") {
+                files.push(path);
+            } else if has_catalogue && path.is_dir() && !path.ends_with(FOR_PROGRAMS) {
+                left.push(path);
+            }
+        }
+    }
+    files.sort_by(|a, b| (a.file_name(), a).cmp(&(b.file_name(), b)));
+    Ok(files)
+}
 
 /// The documented failures, by their numbers. Each has whether all its scenarios were good, or `None` if none was played.
 pub struct Coverage(BTreeMap<String, Option<bool>>);
