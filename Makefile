@@ -154,7 +154,7 @@ lint: $(TOOLS)/installed ## linters for Python, Go, JavaScript and shell, and a 
 	$(STEP) "shellcheck" $(TOOLS)/bin/shellcheck .ci/run scripts/*.sh packaging/*.sh packaging/quorate.init packaging/service/*.sh packaging/service/prepare packaging/service/quorate-take-over packaging/deb/*inst packaging/deb/*rm interop/harness/machine/*.sh
 	$(STEP) "gofmt and go vet" scripts/vet.sh
 	$(STEP) "tsc and oxlint" env PYTHONPATH=interop python3 -m groups.simulator.browser
-	$(STEP) "import cycles" python3 scripts/circles.py src/*/*/src sim/src sim/program/src
+	$(STEP) "import cycles" python3 scripts/circles.py src/*/*/src sim/src sim/*/src
 	$(STEP) "cycles of folders" python3 scripts/circles.py --folders src/core/member/src
 
 deny: $(TOOLS)/installed

@@ -8,14 +8,15 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::world::cluster::{Cluster, machine_name};
-use crate::world::disk::{Death, DiskKnobs, SimDisk};
-use crate::world::mishap::Mishap;
-use crate::world::net::{MachineId, NetKnobs};
-use crate::world::rng::Latency;
-use crate::world::tools::Chore;
-use crate::world::units::{Share, Signed, Span};
-use crate::world::{World, clock};
+use quorate_sim_world::disk::{Death, DiskKnobs, SimDisk};
+use quorate_sim_world::mishap::Mishap;
+use quorate_sim_world::net::{MachineId, NetKnobs, machine_name};
+use quorate_sim_world::rng::Latency;
+use quorate_sim_world::units::{Share, Signed, Span};
+use quorate_sim_world::{World, clock};
+
+use crate::cluster::Cluster;
+use crate::cluster::tools::Chore;
 
 /// Something that happens to the world at one moment. In a run `M` is the number of a machine; members' machines begin
 /// at 1. In a scenario `M` is a phrase such as `the leader`, which may mean another machine each time.

@@ -30,15 +30,11 @@ compile_error!(
 
 pub mod actions;
 pub mod bugs;
-pub mod checkers;
+pub mod cluster;
 pub mod faults;
-pub mod history;
-mod lists;
 mod log;
 mod log_files;
-pub mod model;
 mod preset;
-pub mod recorded;
 pub mod recovery;
 pub mod run;
 pub mod scenario;
@@ -49,7 +45,6 @@ mod sources;
 pub mod thresholds;
 pub mod timeline;
 pub mod workloads;
-pub mod world;
 
 pub use log::LogCollector;
 pub use log_files::Logs;

@@ -5,20 +5,20 @@ use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;
 use std::sync::{Arc, LazyLock, Mutex};
 
+use quorate_sim_oracle::history::alarm::MemberDisarm;
+use quorate_sim_oracle::history::compaction::MemberCompaction;
+use quorate_sim_world::clock::SimTime;
+use quorate_sim_world::net::{MachineId, machine_name};
+use quorate_sim_world::process::whose;
+use quorate_sim_world::release::{Decision, Minor};
+use quorate_sim_world::{clock, lock};
 use tracing::field::{Field, Visit};
 use tracing::span;
 use tracing::subscriber::{DefaultGuard, Interest};
 use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
 
-use crate::history::alarm::MemberDisarm;
-use crate::history::compaction::MemberCompaction;
+use crate::cluster::Cluster;
 use crate::log_files::{DAEMON, LogFiles, Logs};
-use crate::world::clock::SimTime;
-use crate::world::cluster::{Cluster, machine_name};
-use crate::world::net::MachineId;
-use crate::world::process::whose;
-use crate::world::release::{Decision, Minor};
-use crate::world::{clock, lock};
 
 /// The number of lines that are kept.
 const KEPT_LINES: usize = 5000;

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use quorate_sim_world::clock::{EPOCH_UNIX_NS, MachineClock};
+use quorate_sim_world::net::{MachineId, machine_name};
+use quorate_sim_world::process::whose;
 use serde_json::Value;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level};
 
-use crate::world::clock::{EPOCH_UNIX_NS, MachineClock};
-use crate::world::cluster::{Cluster, machine_name};
-use crate::world::net::MachineId;
-use crate::world::process::whose;
+use crate::cluster::Cluster;
 
 /// The target of the lines that only the daemon logs in production. They go only into the files.
 pub(crate) const DAEMON: &str = "quorate_daemon";

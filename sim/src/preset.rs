@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
+use quorate_sim_oracle::checkers::Violation;
 
-use crate::checkers::Violation;
+use crate::cluster::Limits;
 use crate::faults::Stage;
 use crate::log::LogCollector;
 use crate::thresholds::ThresholdOverride;
-use crate::world::cluster::Limits;
 
 /// The number of the client whose machine a script uses. No client of the run has it, or the next one.
 pub(crate) const CLIENT: u64 = 40;

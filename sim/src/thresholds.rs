@@ -11,9 +11,8 @@ use std::fmt;
 use std::sync::LazyLock;
 
 use quorate_runtime::tunable::{self, Scope, Threshold};
-
-use crate::world::process::whose;
-use crate::world::rng::Rng;
+use quorate_sim_world::process::whose;
+use quorate_sim_world::rng::Rng;
 
 /// Every threshold of the product, in the order of their names.
 pub static ALL: LazyLock<Vec<Threshold>> = LazyLock::new(tunable::declared);

@@ -6,11 +6,12 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_sim_world::clock::{self, SimTime};
+use quorate_sim_world::lock;
+use quorate_sim_world::net::MachineId;
+
 use crate::actions::Action;
-use crate::world::clock::{self, SimTime};
-use crate::world::lock;
-use crate::world::net::MachineId;
-use crate::world::settings::Setting;
+use crate::cluster::settings::Setting;
 
 /// Everything that was done to the world and its members in a run, with its time. Clones share it.
 #[derive(Clone, Default)]

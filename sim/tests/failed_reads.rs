@@ -8,11 +8,11 @@ use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{PutRequest, RangeRequest, Request};
 use quorate_runtime::disk::{OpenMode, read_file, remove_all};
-use quorate_sim::world::clock::sleep;
-use quorate_sim::world::cluster::{Cluster, Depth, Limits, MemberMachine, client_runtime};
-use quorate_sim::world::disk::Death;
-use quorate_sim::world::settings::defaults;
-use quorate_sim::world::{World, in_world};
+use quorate_sim::cluster::settings::defaults;
+use quorate_sim::cluster::{Cluster, Depth, Limits, MemberMachine, client_runtime};
+use quorate_sim_world::clock::sleep;
+use quorate_sim_world::disk::Death;
+use quorate_sim_world::{World, in_world};
 
 const PAUSE: Duration = Duration::from_secs(10);
 

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_sim::cluster::Depth;
 use quorate_sim::run::coverage::{missing, of_plans};
 use quorate_sim::run::demands::{RUNS_FOR_ALL, RUNS_FOR_CRASHES, unmet};
 use quorate_sim::run::soak::Tally;
 use quorate_sim::run::{Options, Plan};
-use quorate_sim::world::cluster::Depth;
 
 #[test]
 fn a_plan_is_a_function_of_the_seed_and_seeds_differ() {

@@ -5,9 +5,9 @@ use std::time::Duration;
 use quorate_sim::actions::{Action, DiskErrorRates};
 use quorate_sim::scenario::*;
 use quorate_sim::timeline::{Deed, MachineSelector, TimelineLine};
-use quorate_sim::world::mishap::Mishap;
-use quorate_sim::world::net::NetKnobs;
-use quorate_sim::world::rng::{Latency, Rng};
+use quorate_sim_world::mishap::Mishap;
+use quorate_sim_world::net::NetKnobs;
+use quorate_sim_world::rng::{Latency, Rng};
 
 const HEADER: &str =
     "title:   t\nsource:  s\nthen:    w\ncluster: 3 members and 2 spare machines, with users, with TLS\n";

@@ -5,11 +5,11 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use quorate_sim::checkers::{AUDIT, EXPECT, NO_PANIC};
 use quorate_sim::run::soak::soak;
 use quorate_sim::run::{Options, run};
 use quorate_sim::scenario::catalogue::{self, Coverage};
 use quorate_sim::scenario::{Scenario, parse};
+use quorate_sim_oracle::checkers::{AUDIT, EXPECT, NO_PANIC};
 
 const SEEDS: u64 = 5;
 
@@ -78,7 +78,7 @@ fn scenarios_and_the_table_of_bugs_name_the_same_checker() {
         seeded.filter(|seeded| seeded.name == bug).map(|seeded| seeded.caught_by.clone()).collect::<Vec<_>>()
     };
     let checkers: Vec<_> =
-        quorate_sim::checkers::all().iter().map(|checker| checker.name()).chain([AUDIT, NO_PANIC]).collect();
+        quorate_sim_oracle::checkers::all().iter().map(|checker| checker.name()).chain([AUDIT, NO_PANIC]).collect();
     for bug in quorate_sim::bugs::ALL {
         match &named(bug.name)[..] {
             [] => assert_ne!(bug.checker, EXPECT, "{}: no scenario names it", bug.name),

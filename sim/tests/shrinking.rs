@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use quorate_sim::cluster::Depth;
 use quorate_sim::run::shrink::{is_fair, shrink};
 use quorate_sim::run::{Options, run};
 use quorate_sim::scenario::{Scenario, parse};
-use quorate_sim::world::cluster::Depth;
 
 #[test]
 fn a_failing_run_is_cut_down_to_a_short_scenario() {

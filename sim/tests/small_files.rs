@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{OpenMode, read_file};
-use quorate_sim::world::clock::sleep;
-use quorate_sim::world::cluster::{Cluster, Depth, Limits, MemberMachine};
-use quorate_sim::world::disk::Death;
-use quorate_sim::world::in_world;
-use quorate_sim::world::settings::{Setting, defaults};
+use quorate_sim::cluster::settings::{Setting, defaults};
+use quorate_sim::cluster::{Cluster, Depth, Limits, MemberMachine};
+use quorate_sim_world::clock::sleep;
+use quorate_sim_world::disk::Death;
+use quorate_sim_world::in_world;
 
 const PAUSE: Duration = Duration::from_secs(10);
 const RECORD: &str = "quorate.mending";

@@ -8,9 +8,9 @@ use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb::PutRequest;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_runtime::clock::timeout;
-use quorate_sim::world::cluster::{Cluster, Depth, Limits, client_runtime};
-use quorate_sim::world::settings::defaults;
-use quorate_sim::world::{clock, in_world};
+use quorate_sim::cluster::settings::defaults;
+use quorate_sim::cluster::{Cluster, Depth, Limits, client_runtime};
+use quorate_sim_world::{clock, in_world};
 
 /// After so many bytes the member stops applying entries, until its disk has taken the rows.
 const PENDING_BYTES_MAX: usize = 64 << 10;

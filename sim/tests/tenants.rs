@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_client::Connection;
-use quorate_member::{AutoCompaction, MemberConfig, PrefixRules, PrefixRulesSource};
+use quorate_member::{MemberConfig, PrefixRules, PrefixRulesSource};
 use quorate_proto::etcdserverpb::PutRequest;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_sim::world::clock::{now, sleep};
-use quorate_sim::world::cluster::{Cluster, Depth, Limits, client_runtime};
-use quorate_sim::world::in_world;
-use quorate_sim::world::settings::defaults;
+use quorate_sim::cluster::settings::defaults;
+use quorate_sim::cluster::{Cluster, Depth, Limits, client_runtime};
+use quorate_sim_world::clock::{now, sleep};
+use quorate_sim_world::in_world;
+use quorate_types::AutoCompaction;
 
 #[derive(Debug)]
 struct Tenants;

@@ -8,11 +8,12 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{
     AlarmRequest, AlarmType, AuthRoleAddRequest, AuthUserAddRequest, InternalRaftRequest, LeaseGrantRequest, PutRequest,
 };
-use quorate_sim::world::cluster::{Cluster, Depth, Limits, MemberMachine};
-use quorate_sim::world::disk::Death;
-use quorate_sim::world::settings::defaults;
-use quorate_sim::world::tools::{Chore, Layout, Vintage};
-use quorate_sim::world::{clock, in_world};
+use quorate_sim::cluster::settings::defaults;
+use quorate_sim::cluster::tools::{Chore, Vintage};
+use quorate_sim::cluster::{Cluster, Depth, Limits, MemberMachine};
+use quorate_sim_world::disk::Death;
+use quorate_sim_world::disk::Layout;
+use quorate_sim_world::{clock, in_world};
 
 /// Waits until the member serves, or a fuse has cut the power.
 async fn settle(cluster: &Cluster, machine: &MemberMachine) {

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb::Request;
-use quorate_sim::world::clock::sleep;
-use quorate_sim::world::cluster::{Cluster, Depth, Limits, MemberMachine};
-use quorate_sim::world::in_world;
-use quorate_sim::world::settings::defaults;
+use quorate_sim::cluster::settings::defaults;
+use quorate_sim::cluster::{Cluster, Depth, Limits, MemberMachine};
+use quorate_sim_world::clock::sleep;
+use quorate_sim_world::in_world;
 
 async fn put(machine: &MemberMachine, path: &str, ttl_secs: i64) {
     let expiration = machine.server().unwrap().rt.wall_now().unix_nanos().cast_signed() + ttl_secs * 1_000_000_000;

@@ -11,8 +11,8 @@ use quorate_settings::flags::file::FileWarning;
 use quorate_settings::flags::value::FlagType;
 use quorate_settings::flags::yaml::{self, YamlNode};
 use quorate_settings::flags::{self, CommandLineError, ServerAction, Settings, file, table};
-use quorate_sim::world::settings::Setting;
-use quorate_sim::world::units::Span;
+use quorate_sim::cluster::settings::Setting;
+use quorate_sim_world::units::Span;
 
 /// The flags that the simulator plays.
 const FLAGS: [&str; 22] = [

@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
+use quorate_sim::cluster::settings;
+use quorate_sim::cluster::settings::Setting;
 use quorate_sim::scenario::budget::Harm;
 use quorate_sim::scenario::catalogue::{self, Coverage};
 use quorate_sim::scenario::{Scenario, parse};
-use quorate_sim::world::settings;
-use quorate_sim::world::settings::Setting;
 
 use crate::configuration;
 

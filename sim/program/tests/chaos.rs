@@ -7,9 +7,9 @@
 use std::ops::ControlFlow;
 use std::process::Command;
 
+use quorate_sim::cluster::Depth;
 use quorate_sim::run::soak::{Tally, soak};
 use quorate_sim::run::{Options, RunReport, demands, run};
-use quorate_sim::world::cluster::Depth;
 
 fn number(name: &str) -> Option<u64> {
     #[expect(clippy::disallowed_methods, reason = "outside the simulated world")]

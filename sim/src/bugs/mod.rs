@@ -12,7 +12,8 @@ mod search;
 
 pub use search::{BugSearch, search, search_at_random, search_in};
 
-use crate::checkers::{AUDIT, EXPECT, NO_PANIC};
+use quorate_sim_oracle::checkers::{AUDIT, EXPECT, NO_PANIC};
+
 use crate::scripted::failover::{APPLIED_ONCE, ELECTIONS, OUTAGE};
 use crate::scripted::volumes::LAST_COPY;
 use crate::service;
@@ -289,8 +290,8 @@ pub fn named(name: &str) -> Option<&'static Bug> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::checkers;
     use crate::sources::names_after;
+    use quorate_sim_oracle::checkers;
 
     #[test]
     fn the_product_has_each_bug_of_the_table_and_others_only_for_interop() {

@@ -4,12 +4,13 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use quorate_sim_oracle::checkers::{EXPECT, NO_PANIC, PROGRESS, Violation};
+use quorate_sim_world::lock;
+
 use super::Bug;
-use crate::checkers::{EXPECT, NO_PANIC, PROGRESS, Violation};
 use crate::run::{Options, OtherWorld, RunReport, outages, service, soak};
 use crate::scenario::{Scenario, SeededBug};
 use crate::scripted::volumes::LAST_COPY;
-use crate::world::lock;
 
 /// The result of a search.
 #[derive(Clone, Debug)]

@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorate_sim_world::clock::{self, SimTime};
+use quorate_sim_world::lock;
+use quorate_sim_world::net::MachineId;
 use quorate_types::MemberId;
 
-use crate::world::clock::{self, SimTime};
-use crate::world::cluster::{Cluster, MemberMachine};
-use crate::world::lock;
-use crate::world::net::MachineId;
+use crate::cluster::{Cluster, MemberMachine};
 
 #[derive(Default)]
 pub(crate) struct Budget {

@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::BoxFuture;
+use quorate_sim_world::rng::Rng;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::rng::Rng;
 
 /// Changes the clocks of members. At the end their rates are right again.
 pub struct Clocks {

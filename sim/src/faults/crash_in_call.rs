@@ -13,12 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::BoxFuture;
+use quorate_sim_world::clock;
+use quorate_sim_world::rng::Rng;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::clock;
-use crate::world::cluster::MemberMachine;
-use crate::world::rng::Rng;
+use crate::cluster::MemberMachine;
 
 /// How long to wait for a fuse before it is removed.
 const FUSE_WAIT: Duration = Duration::from_secs(5);

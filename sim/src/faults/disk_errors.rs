@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::BoxFuture;
+use quorate_sim_world::rng::Rng;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::{Action, DiskErrorRates};
-use crate::world::rng::Rng;
 
 /// Makes disk calls of members fail at random.
 pub struct DiskErrors {

@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::BoxFuture;
+use quorate_sim_world::rng::Rng;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::rng::Rng;
 
 /// The name of this fault in [`ALL`](super::ALL).
 pub const NAME: &str = "full_disk";

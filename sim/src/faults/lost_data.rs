@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::{BoxFuture, witness};
+use quorate_sim_oracle::checkers::judges;
+use quorate_sim_world::clock;
+use quorate_sim_world::mishap::Mishap;
+use quorate_sim_world::rng::Rng;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::checkers::judges;
-use crate::world::clock;
-use crate::world::cluster::{Cluster, MemberMachine};
-use crate::world::mishap::Mishap;
-use crate::world::rng::Rng;
+use crate::cluster::{Cluster, MemberMachine};
 
 /// The fault's name.
 pub const NAME: &str = "lost_data";

@@ -11,15 +11,14 @@ use std::time::Duration;
 
 use quorate_runtime::sync::mpsc;
 use quorate_runtime::{BoxFuture, mark};
+use quorate_sim_world::clock::{self, by};
+use quorate_sim_world::process::{wakes, whose};
+use quorate_sim_world::rng::Rng;
 
 use super::crash_in_call::{FuseOutcome, burn_down};
 use super::{Fault, Stage};
 use crate::actions::{Action, DiskErrorRates};
-use crate::world::clock::{self, by};
-use crate::world::cluster::MemberMachine;
-use crate::world::process::{wakes, whose};
-use crate::world::rng::Rng;
-use crate::world::settings;
+use crate::cluster::{MemberMachine, settings};
 
 /// The fault's name.
 pub const NAME: &str = "marks";

@@ -15,23 +15,23 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_runtime::{BoxFuture, Rt, mark};
+use quorate_sim_oracle::history::access::ROOT;
+use quorate_sim_oracle::history::operator::{AddressedRequest, OperatorRequest, OperatorResponse};
+use quorate_sim_oracle::history::{Outcome, Service};
+use quorate_sim_world::clock;
+use quorate_sim_world::disk::Death;
+use quorate_sim_world::rng::Rng;
 use quorate_types::MemberId;
 use tonic::Status;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::history::access::ROOT;
-use crate::history::operator::{AddressedRequest, OperatorRequest, OperatorResponse};
-use crate::history::{Outcome, Service};
+use crate::cluster::{Cluster, MemberMachine, client_runtime};
 use crate::timeline::{Deed, MachineSelector, TimelineCall, WantedResult};
 use crate::workloads::alarms;
 use crate::workloads::calling::connection::{Connection, SharedToken};
 use crate::workloads::calling::operate;
 use crate::workloads::calling::users::{self, UserLogin};
-use crate::world::clock;
-use crate::world::cluster::{Cluster, MemberMachine, client_runtime};
-use crate::world::disk::Death;
-use crate::world::rng::Rng;
 
 /// The name of this fault in [`ALL`](super::ALL).
 pub const NAME: &str = "membership";

@@ -31,16 +31,16 @@ use std::time::Duration;
 use madsim::task::JoinHandle;
 use quorate_runtime::BoxFuture;
 use quorate_runtime::sync::Notify;
+use quorate_sim_oracle::history::Recorder;
+use quorate_sim_world::clock::{self, SimTime};
+use quorate_sim_world::net::MachineId;
+use quorate_sim_world::rng::Rng;
+use quorate_sim_world::trace::TraceEvent;
+use quorate_sim_world::{World, lock};
 
 use crate::actions::Action;
-use crate::history::Recorder;
+use crate::cluster::Cluster;
 use crate::timeline::{Deed, DeedLog, MachineSelector};
-use crate::world::clock::{self, SimTime};
-use crate::world::cluster::Cluster;
-use crate::world::net::MachineId;
-use crate::world::rng::Rng;
-use crate::world::trace::TraceEvent;
-use crate::world::{World, lock};
 
 /// The state that the faults and workloads of a run share: the world, the cluster, the records of the run, and the time
 /// at which faults end.

@@ -9,11 +9,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::BoxFuture;
+use quorate_sim_world::net::NetKnobs;
+use quorate_sim_world::rng::{Latency, Rng};
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::net::NetKnobs;
-use crate::world::rng::{Latency, Rng};
 
 /// Makes the network bad, and good again.
 pub struct Network {

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::BoxFuture;
+use quorate_sim_world::rng::Rng;
 
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::rng::Rng;
 
 /// Pauses members, and lets them go on.
 pub struct Pause {

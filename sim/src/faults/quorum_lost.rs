@@ -11,19 +11,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::{BoxFuture, witness};
+use quorate_sim_oracle::checkers::judges;
+use quorate_sim_world::clock;
+use quorate_sim_world::disk::Death;
+use quorate_sim_world::loss::DeclaredLoss;
+use quorate_sim_world::mishap::Mishap;
+use quorate_sim_world::rng::Rng;
 use quorate_types::MemberId;
 
 use super::{Fault, Stage};
 use crate::actions::Action;
-use crate::checkers::judges;
+use crate::cluster::settings::Setting;
+use crate::cluster::{FORCE_NEW_CLUSTER, MemberMachine};
 use crate::timeline::{Deed, MachineSelector, TimelineCall, WantedResult};
-use crate::world::clock;
-use crate::world::cluster::{FORCE_NEW_CLUSTER, MemberMachine};
-use crate::world::disk::Death;
-use crate::world::loss::DeclaredLoss;
-use crate::world::mishap::Mishap;
-use crate::world::rng::Rng;
-use crate::world::settings::Setting;
 
 /// The fault's name.
 pub const NAME: &str = "quorum_lost";

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::BoxFuture;
+use quorate_sim_world::disk::Layout;
+use quorate_sim_world::rng::Rng;
 
 use super::crash_in_call::{FuseOutcome, burn_down};
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
-use crate::world::rng::Rng;
-use crate::world::tools::{Chore, Layout, Vintage};
+use crate::cluster::tools::{Chore, Vintage};
 
 /// The name of this fault.
 pub(crate) const NAME: &str = "tools";

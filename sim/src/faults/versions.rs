@@ -24,18 +24,18 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb::MemberListRequest;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::operator::{OperatorRequest, OperatorResponse};
+use quorate_sim_world::clock;
+use quorate_sim_world::release::Minor;
+use quorate_sim_world::rng::Rng;
 
 use super::membership::Operator;
 use super::{Fault, Stage, draw_mean_secs, interval};
 use crate::actions::Action;
-use crate::history::operator::{OperatorRequest, OperatorResponse};
+use crate::cluster::settings::{SERVER_VERSION, Setting, release_of};
+use crate::cluster::{Cluster, MemberMachine, StopOutcome};
 use crate::timeline::{Deed, MachineSelector, TimelineCall, WantedResult};
 use crate::workloads::calling::operate::downgrade;
-use crate::world::clock;
-use crate::world::cluster::{Cluster, MemberMachine, StopOutcome};
-use crate::world::release::Minor;
-use crate::world::rng::Rng;
-use crate::world::settings::{SERVER_VERSION, Setting};
 
 /// The name of this fault in [`ALL`](super::ALL).
 pub const NAME: &str = "versions";
@@ -164,7 +164,7 @@ impl ReleaseOperator<'_> {
     async fn without_downgrade(&mut self, odds: &Versions, spoken: Minor) {
         let target = spoken.before();
         if all_are(&self.stage.cluster, spoken)
-            && target.release().is_some()
+            && release_of(target).is_some()
             && self.operator.rng.percent(odds.downgrades)
         {
             let asked = |action| downgrade(action, &target.to_string());
@@ -179,7 +179,7 @@ impl ReleaseOperator<'_> {
         let members = self.stage.cluster.members();
         let Some(lowest) = lowest(&self.stage.cluster) else { return };
         let behind: Vec<_> = members.into_iter().filter(|machine| speaks(machine) == Some(lowest)).collect();
-        if let Some(release) = lowest.after().release() {
+        if let Some(release) = release_of(lowest.after()) {
             let machine = self.operator.rng.pick(&behind);
             // From now on each start of this member uses the new release, also a start by the supervisor or by another
             // fault.
@@ -204,7 +204,7 @@ impl ReleaseOperator<'_> {
     async fn step_down(&mut self, target: Minor) -> bool {
         let mut above = self.stage.cluster.members();
         above.retain(|machine| machine.has_run() && speaks(machine) > Some(target));
-        let Some(release) = target.release().filter(|_| !above.is_empty()) else { return false };
+        let Some(release) = release_of(target).filter(|_| !above.is_empty()) else { return false };
         let machine = self.operator.rng.pick(&above);
         // If the member has crashed since its last report, its storage may have the newer version again.
         if self.ask(machine).await.is_none_or(|spoken| spoken.version != target) {

@@ -8,6 +8,7 @@ use quorate_archive::Point;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::Rt;
+use quorate_sim_world::rng::Rng;
 use quorate_undelete::ArchivedPast as _;
 use quorate_utl::{ArchiveHistory, output_on};
 use serde_json::Value;
@@ -15,7 +16,6 @@ use serde_json::Value;
 use super::scene::{RETENTION, SNAPSHOT_INTERVAL, Scene, app, text};
 use super::tools::{self, ARCHIVE};
 use crate::scripted::verdict::{Verdict, demand, same, wait};
-use crate::world::rng::Rng;
 
 /// The retention works after each snapshot, and keeps the last one before its limit.
 const KEPT_MS_MAX: u64 = (RETENTION.as_millis() + 2 * SNAPSHOT_INTERVAL.as_millis()) as u64 + 4000;

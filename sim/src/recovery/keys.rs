@@ -9,6 +9,7 @@ use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::{
     DeleteRangeRequest, InternalRaftRequest, LeaseGrantRequest, LeaseRevokeRequest, PutRequest,
 };
+use quorate_sim_world::rng::Rng;
 use quorate_undelete::{ArchivedPast as _, Deletions, Fate, Past, Plan, Rules, UndeleteError, Wanted, Written};
 use quorate_utl::ArchiveHistory;
 
@@ -16,7 +17,6 @@ use super::archive::{self, State};
 use super::scene::{Members, Scene, app, key};
 use super::tools::{self, ARCHIVE};
 use crate::scripted::verdict::{Verdict, demand, same, wait};
-use crate::world::rng::Rng;
 
 const KEYS: u64 = 40;
 const LIVING_LEASE: i64 = 1;

@@ -15,12 +15,13 @@ pub(crate) mod tools;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_sim_oracle::checkers::Violation;
+use quorate_sim_world::World;
+use quorate_sim_world::clock::{self, by};
+
 use self::scene::Scene;
-use crate::checkers::Violation;
 use crate::faults::Stage;
 use crate::preset::{Script, Setup};
-use crate::world::World;
-use crate::world::clock::{self, by};
 
 /// The name under which a recovery run reports a violation.
 pub(crate) const RECOVERY: &str = "recovery";

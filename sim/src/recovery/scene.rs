@@ -15,17 +15,17 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::Rt;
+use quorate_sim_oracle::history::KvRequest;
+use quorate_sim_oracle::history::lease::LeaseRequest;
+use quorate_sim_world::World;
+use quorate_sim_world::clock::{self, by};
 use quorate_undelete::{KeyRange, Live, Past as _, Server, UndeleteError};
 use tonic::{Code, Response, Status};
 
+use crate::cluster::{Cluster, Depth, Limits, client_runtime, settings};
 use crate::faults::{self, Stage};
-use crate::history::KvRequest;
-use crate::history::lease::LeaseRequest;
 use crate::preset::{self, Setup};
 use crate::scripted::verdict::{Verdict, wait};
-use crate::world::clock::{self, by};
-use crate::world::cluster::{Cluster, Depth, Limits, client_runtime};
-use crate::world::{World, settings};
 
 const FAULTS: [&str; 6] = ["kill", "crash_in_call", "partition", "network", "pause", "marks"];
 pub const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(8);

@@ -14,6 +14,7 @@ use quorate_proto::etcdserverpb::{
     InternalRaftRequest, LeaseGrantRequest, LeaseLeasesRequest, LeaseRevokeRequest, PutRequest, RequestOp, TxnRequest,
 };
 use quorate_proto::mvccpb::KeyValue;
+use quorate_sim_world::rng::Rng;
 use quorate_undelete::{
     ArchivedPast as _, Comparison, ExportFile, ExportHead, Import, Imported, KeyRange, Obstacle, Past, Rules,
     Server as _, UndeleteError, export,
@@ -23,7 +24,6 @@ use quorate_utl::ArchiveHistory;
 use super::scene::{Scene, app, text};
 use super::tools::{self, ARCHIVE};
 use crate::scripted::verdict::{Verdict, demand, same, wait};
-use crate::world::rng::Rng;
 
 /// The leases with their TTLs, which tell them apart. The second one ends after the exported moment.
 const LEASES: [(i64, i64); 2] = [(1, 100_000), (ENDED_LEASE, 200_000)];

@@ -12,15 +12,13 @@ use quorate_member::MemberConfig;
 use quorate_member::offline::StoppedMember;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_all;
-
-use crate::world::World;
-use crate::world::bucket::SimBucket;
-use crate::world::clock::MachineClock;
-use crate::world::cluster::{client_machine, machine_name};
-use crate::world::disk::SimDisk;
-use crate::world::process::runtime::SimRuntime;
-use crate::world::tools::Layout;
-use crate::world::trace::Trace;
+use quorate_sim_world::World;
+use quorate_sim_world::bucket::SimBucket;
+use quorate_sim_world::clock::MachineClock;
+use quorate_sim_world::disk::{Layout, SimDisk};
+use quorate_sim_world::net::{client_machine, machine_name};
+use quorate_sim_world::process::runtime::SimRuntime;
+use quorate_sim_world::trace::Trace;
 
 /// The number of the machine on which the tools run. No client or operator has it.
 pub const TOOL_MACHINE: u64 = 77;

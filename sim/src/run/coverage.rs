@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use super::report::FaultAndWorkload;
 use crate::faults;
-use crate::history::CallSpan;
 use crate::workloads;
-use crate::world::clock::SimTime;
+use quorate_sim_oracle::history::CallSpan;
+use quorate_sim_world::clock::SimTime;
 
 /// Returns the pairs of a fault and a workload that met in a run. `workloads` has the workload of each client, by its
 /// number.
@@ -66,7 +66,7 @@ pub fn of_plans(seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, Vec<u64>>
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{KvRequest, KvResponse, Operation, Outcome};
+    use quorate_sim_oracle::history::{KvRequest, KvResponse, Operation, Outcome};
 
     fn operation(client: u64, start_ms: u64, end_ms: u64, served: bool) -> Operation {
         let at = |ms: u64| SimTime::from_nanos(ms * 1_000_000);

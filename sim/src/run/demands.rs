@@ -9,8 +9,8 @@ use quorate_runtime::mark;
 
 use super::Kind;
 use super::soak::Tally;
+use crate::cluster::Depth;
 use crate::faults::versions;
-use crate::world::cluster::Depth;
 
 /// A sweep of at least this many runs must have crashes that lose unsynced bytes, and a torn tail of the log.
 pub const RUNS_FOR_CRASHES: u64 = 20;
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn every_checker_counts_its_cases() {
-        for name in crate::checkers::all().iter().map(|checker| checker.name()) {
+        for name in quorate_sim_oracle::checkers::all().iter().map(|checker| checker.name()) {
             assert!(CONDITIONS.iter().any(|what| what.split(':').next() == Some(name)), "{name}");
         }
     }

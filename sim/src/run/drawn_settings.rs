@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_member::{AutoCompaction, AutoRepair, MemberConfig};
+use quorate_member::{AutoRepair, MemberConfig};
+use quorate_sim_world::rng::Rng;
 use quorate_store::watch::WatchLimits;
+use quorate_types::AutoCompaction;
 
 use super::Options;
-use crate::world::cluster::Depth;
-use crate::world::edits::EditedState;
-use crate::world::rng::Rng;
-use crate::world::settings;
+use crate::cluster::edits::EditedState;
+use crate::cluster::{Depth, settings};
 
 /// Draws small limits for the members, so that events that are rare in production happen all the time. Each limit is
 /// drawn on its own.

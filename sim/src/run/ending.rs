@@ -4,17 +4,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_sim_oracle::checkers::{MemberHash, Violation};
+use quorate_sim_oracle::history::{KvResponse, Outcome};
+use quorate_sim_world::World;
+use quorate_sim_world::clock::{self, SimTime};
+use quorate_sim_world::disk::{Death, DiskKnobs};
+use quorate_sim_world::net::NetKnobs;
 
-use crate::checkers::{MemberHash, Violation};
+use crate::cluster::{Cluster, MemberMachine};
 use crate::faults::membership::Operator;
 use crate::faults::{lost_data, versions};
-use crate::history::{KvResponse, Outcome};
 use crate::workloads::{SimClient, tap};
-use crate::world::World;
-use crate::world::clock::{self, SimTime};
-use crate::world::cluster::{Cluster, MemberMachine};
-use crate::world::disk::{Death, DiskKnobs};
-use crate::world::net::NetKnobs;
 
 /// Repairs everything and starts every member.
 pub(super) fn heal(world: &World, cluster: &Arc<Cluster>) {
@@ -160,7 +160,7 @@ pub async fn audit(client: &mut SimClient) -> SimTime {
                 serializable: true,
                 ..Default::default()
             };
-            client.call(crate::history::KvRequest::Range(range)).await;
+            client.call(quorate_sim_oracle::history::KvRequest::Range(range)).await;
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Each seed plays one run, and chooses its kind.
 
-use crate::world::rng::Rng;
+use quorate_sim_world::rng::Rng;
 
 /// What a seed plays.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

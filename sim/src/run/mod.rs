@@ -33,6 +33,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_runtime::{mark, witness};
+use quorate_sim_oracle::checkers::{self, ArchiveEvidence, AuditEvidence, EXPECT, Evidence, Violation};
+use quorate_sim_oracle::history::{Outcome, Recorder, accounts};
+use quorate_sim_world::World;
+use quorate_sim_world::clock::{self, ClockErrors, SimTime, by};
+use quorate_sim_world::disk::DiskCounters;
+use quorate_sim_world::net::{CLIENT_PORT, client_machine};
 use quorate_types::LogIndex;
 
 use self::ending::{hashes, heal, watch_with_leader};
@@ -40,21 +46,16 @@ use self::evidence::archive::ArchiveAuditor;
 use self::observer::Observer;
 use self::thread::Notes;
 use crate::actions::Action;
-use crate::checkers::{self, ArchiveEvidence, AuditEvidence, EXPECT, Evidence, Violation};
+use crate::cluster::{Cluster, Depth, audit_log, client_runtime, restored};
 use crate::faults::membership::Operator;
 use crate::faults::{Stage, membership, versions};
-use crate::history::{Outcome, Recorder};
 use crate::log::LogCollector;
 use crate::preset::{Script, Setup};
 use crate::scenario::TimelineCaller;
 use crate::scenario::play::Player;
 use crate::thresholds;
-use crate::workloads::calling::users::{self, UserLogin};
+use crate::workloads::calling::users::UserLogin;
 use crate::workloads::{Knowledge, SimClient, auth, quota};
-use crate::world::clock::{self, ClockErrors, SimTime, by};
-use crate::world::cluster::{CLIENT_PORT, Cluster, Depth, client_machine, client_runtime};
-use crate::world::disk::DiskCounters;
-use crate::world::{World, audit_log, restored};
 
 pub use ending::{audit, farewell};
 pub use kind::Kind;
@@ -167,7 +168,7 @@ async fn play(
     for (number, workload) in plan.clients.into_iter().enumerate().filter_map(there) {
         let mut client = new_client(number as u64);
         if !workload.needs_root() && world.rng(&format!("user of client {number}")).percent(EVERYONE_PERCENT) {
-            client.act_as(UserLogin::shared(users::EVERYONE));
+            client.act_as(UserLogin::shared(accounts::EVERYONE));
         }
         let (node, stage) = (world.new_node(&format!("workload {number}")), Arc::clone(&stage));
         playing.push(node.spawn(async move {
@@ -288,7 +289,7 @@ async fn play(
         None => Some(versions::tell(&cluster)),
     };
     let hashes = by(deadline, hashes(&cluster)).await;
-    let revision = |machine: &crate::world::cluster::MemberMachine| Some(machine.member()?.view().revision().0);
+    let revision = |machine: &crate::cluster::MemberMachine| Some(machine.member()?.view().revision().0);
     let revisions = cluster.members().iter().map(|machine| (machine.name.clone(), revision(machine))).collect();
     let told = by(deadline, evidence::tellings::of_all(&cluster, LogIndex(0))).await;
     if let Some(auditor) = &archive_auditor {
@@ -349,7 +350,9 @@ async fn play(
         machines_with_passwords: cluster
             .machines
             .iter()
-            .filter(|machine| workloads.contains(&Some(auth::NAME)) && machine.disk.contains(auth::PASSWORD.as_bytes()))
+            .filter(|machine| {
+                workloads.contains(&Some(auth::NAME)) && machine.disk.contains(accounts::PASSWORD.as_bytes())
+            })
             .map(|machine| machine.machine)
             .collect(),
         archived_objects: cluster.bucket.iter().flat_map(|bucket| bucket.objects().into_values()).collect(),

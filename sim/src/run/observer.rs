@@ -5,16 +5,16 @@ use std::sync::{Arc, Mutex};
 
 use quorate_report::Role;
 use quorate_runtime::witness;
+use quorate_sim_oracle::history::Recorder;
+use quorate_sim_oracle::history::shown::ShownCall;
+use quorate_sim_world::clock::{self, SimTime};
+use quorate_sim_world::lock;
+use quorate_sim_world::net::{MachineId, machine_name};
+use quorate_sim_world::process::whose;
 
-use crate::history::Recorder;
-use crate::history::shown::ShownCall;
+use crate::cluster::{Cluster, MemberMachine};
 use crate::log::{LogCollector, LogLine};
 use crate::workloads::Workload;
-use crate::world::clock::{self, SimTime};
-use crate::world::cluster::{Cluster, MemberMachine, machine_name};
-use crate::world::lock;
-use crate::world::net::MachineId;
-use crate::world::process::whose;
 
 /// What an observer has seen in a run.
 #[derive(Debug, Default)]

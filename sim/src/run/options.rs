@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::kind::Kind;
 use super::report::RunReport;
+use crate::cluster::Depth;
 use crate::scenario::Scenario;
-use crate::world::cluster::Depth;
 
 /// The options of a run. The seed decides everything that they do not set.
 #[derive(Clone, Debug, PartialEq, Eq)]

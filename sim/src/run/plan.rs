@@ -5,17 +5,16 @@
 use std::time::Duration;
 
 use quorate_jwt::TokenKind;
+use quorate_sim_world::rng::Rng;
 
 use super::{Kind, Options, drawn_settings};
+use crate::cluster::settings::{self, Setting};
+use crate::cluster::{Depth, Limits, audit_log};
 use crate::faults::{self, Fault, Pace, lost_data, membership};
 use crate::preset::Setup;
 use crate::scenario::{Load, Scenario};
 use crate::thresholds::{self, ThresholdOverride};
 use crate::workloads::{self, ClientOptions, Workload};
-use crate::world::audit_log;
-use crate::world::cluster::{Depth, Limits};
-use crate::world::rng::Rng;
-use crate::world::settings::{self, Setting};
 
 /// Clients and faults work until both numbers are reached.
 #[derive(Clone, Copy, Debug, Default)]
@@ -55,7 +54,7 @@ pub struct Plan {
     pub starts: bool,
     /// True if authentication is on. The shared users of [`workloads::calling::users`] are made at the beginning of the run.
     pub has_users: bool,
-    /// True if the initial members were restored from a backup: see [`crate::world::restored`].
+    /// True if the initial members were restored from a backup: see [`crate::cluster::restored`].
     pub is_restored: bool,
     /// The thresholds of the product that differ from production.
     pub thresholds: Vec<ThresholdOverride>,
@@ -299,7 +298,7 @@ impl Plan {
     /// Makes the plan of a scenario. The seed decides only the random parameters of its workloads.
     fn of_scenario(scenario: &Scenario, seed: u64) -> Self {
         let load = &scenario.load;
-        let mut settings = crate::world::settings::defaults();
+        let mut settings = crate::cluster::settings::defaults();
         scenario.settings.iter().for_each(|setting| setting.apply(&mut settings));
         settings.prefix_rules = workloads::tenants::Rules::of(load.clients.iter().flatten().copied());
         let client_options = ClientOptions {

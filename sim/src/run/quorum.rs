@@ -9,20 +9,19 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb as pb;
-
 use quorate_runtime::net::Address;
+use quorate_sim_oracle::checkers::{QUORUM_SERVES, Violation, judges};
+use quorate_sim_oracle::history::{KvRequest, Outcome};
+use quorate_sim_world::clock::{self, by};
+use quorate_sim_world::net::MachineId;
+use quorate_sim_world::rng::Rng;
 use quorate_types::Error;
 
 use super::ending;
 use crate::actions::{Action, DiskErrorRates};
-use crate::checkers::{QUORUM_SERVES, Violation, judges};
+use crate::cluster::MemberMachine;
 use crate::faults::{Stage, full_disk};
-use crate::history::{KvRequest, Outcome};
 use crate::workloads::SimClient;
-use crate::world::clock::{self, by};
-use crate::world::cluster::MemberMachine;
-use crate::world::net::MachineId;
-use crate::world::rng::Rng;
 
 /// The core must serve within this time.
 const LIMIT: Duration = Duration::from_secs(30);

@@ -6,17 +6,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_runtime::{bug, mark};
+use quorate_sim_oracle::checkers::Violation;
+use quorate_sim_world::World;
+use quorate_sim_world::clock::SimTime;
+use quorate_sim_world::disk::DiskCounters;
+use quorate_sim_world::net::NetCounters;
 
 use super::Kind;
-use crate::checkers::Violation;
+use crate::cluster::Depth;
 use crate::scenario::Scenario;
 use crate::scenario::budget::Impact;
 use crate::timeline::Deed;
-use crate::world::World;
-use crate::world::clock::SimTime;
-use crate::world::cluster::Depth;
-use crate::world::disk::DiskCounters;
-use crate::world::net::NetCounters;
 
 /// The names of a fault and of a workload.
 pub type FaultAndWorkload = (&'static str, &'static str);

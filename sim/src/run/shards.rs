@@ -6,11 +6,11 @@ use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 
+use quorate_sim_oracle::checkers::Violation;
 use serde::{Deserialize, Serialize};
 
 use super::RunReport;
 use super::soak::Tally;
-use crate::checkers::Violation;
 
 /// More shards than this are a mistake. It is the limit of an Indexed Job in Kubernetes.
 const SHARDS_MAX: u64 = 100_000;

@@ -13,11 +13,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_sim_world::clock::SimTime;
+use quorate_sim_world::net::machine_number;
+
 use super::{Options, RunReport, page, run};
+use crate::cluster::FORCE_NEW_CLUSTER;
 use crate::scenario::Scenario;
 use crate::timeline::{Deed, TimelineCall, TimelineLine, When};
-use crate::world::clock::SimTime;
-use crate::world::cluster::{FORCE_NEW_CLUSTER, machine_number};
 
 /// The number of seeds with which a candidate is tried: its own and those after it.
 const SEEDS_TRIED: u64 = 2;
@@ -45,7 +47,12 @@ pub fn shrink(options: &Options, failed: &RunReport, runs_max: u64, on_run: impl
     // No scenario can ask a scripted test's questions, or keep faults while a quorum is judged. Each run that stands
     // still takes minutes, and leaves a busy thread behind.
     if failed.violations.first().is_some_and(|first| {
-        [crate::checkers::SCRIPTED, crate::checkers::PROGRESS, crate::checkers::QUORUM_SERVES].contains(&first.checker)
+        [
+            quorate_sim_oracle::checkers::SCRIPTED,
+            quorate_sim_oracle::checkers::PROGRESS,
+            quorate_sim_oracle::checkers::QUORUM_SERVES,
+        ]
+        .contains(&first.checker)
     }) || !shrinker.fails(told(failed)?, SEEDS_TRIED_FIRST)
     {
         return None;

@@ -5,13 +5,14 @@ use std::ops::ControlFlow;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use quorate_sim_world::disk::DiskCounters;
+use quorate_sim_world::lock;
+
 use super::coverage::{self, FaultAndWorkload};
 use super::{Options, RunReport, run};
+use crate::cluster::{Depth, settings};
 use crate::faults;
 use crate::workloads::calling::fields;
-use crate::world::cluster::Depth;
-use crate::world::disk::DiskCounters;
-use crate::world::{lock, settings};
 
 /// The table names at most so many of the fields that no request has set.
 const FIELDS_SHOWN: usize = 5;

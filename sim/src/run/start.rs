@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::observer::Observer;
 use super::{Kind, Options, RunReport, play, thread};
-use crate::world::settings;
+use crate::cluster::settings;
 use crate::{recovery, scripted, service};
 
 pub(super) fn run(options: &Options, kind: Kind, observer: Option<Observer>) -> RunReport {

@@ -4,13 +4,14 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
+use quorate_sim_oracle::checkers::{NO_PANIC, PROGRESS, Violation};
+use quorate_sim_world::clock::SimTime;
+use quorate_sim_world::{World, lock};
+
 use super::{Options, RunReport, panics};
-use crate::checkers::{NO_PANIC, PROGRESS, Violation};
 use crate::log::LogCollector;
 use crate::scenario::Scenario;
 use crate::timeline::DeedLog;
-use crate::world::clock::SimTime;
-use crate::world::{World, lock};
 
 /// A run stands still if its time has not moved at this many looks in a row. Counting looks leaves out the time in
 /// which the process was stopped.

@@ -3,9 +3,9 @@
 //! The expectations of a scenario without a budget describe it as it is written, and one that fails ends the run. So both
 //! sides of a comparison play its events without the expectations, and for the same time.
 
+use crate::cluster::settings::Setting;
 use crate::scenario::Scenario;
 use crate::timeline::{Condition, Deed, Patience, TimelineCall, TimelineLine, WantedResult, When};
-use crate::world::settings::Setting;
 
 /// Returns `scenario` with `changes` to its settings.
 pub fn with_settings(scenario: &Scenario, changes: &[Setting]) -> Scenario {

@@ -3,12 +3,13 @@
 use std::fmt;
 use std::time::Duration;
 
+use quorate_sim_oracle::checkers::Violation;
+use quorate_sim_world::clock::SimTime;
+
 use super::Scenario;
 use super::read::{LineWords, ScenarioError};
 use super::values::count;
 use super::values::{read_time as time, written_time as span};
-use crate::checkers::Violation;
-use crate::world::clock::SimTime;
 
 /// The checker name of the violation that is reported if a run breaks its budget.
 pub const BUDGET: &str = "budget";

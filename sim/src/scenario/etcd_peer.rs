@@ -18,7 +18,7 @@ use quorate_proto::raftpb::{Entry, EntryType, Message, MessageType};
 use quorate_raft::transport::codec::{Decoder, Frame, Limits, StreamKind};
 use quorate_types::MemberId;
 
-use crate::world::cluster::Cluster;
+use crate::cluster::Cluster;
 
 /// A Txn of this depth is beyond prost's limit for nested messages.
 const TXN_DEPTH: usize = 60;

@@ -1,15 +1,16 @@
 //! The words of everything that a line of a timeline can do, in the notation of `phrase`. `values` has the smaller parts.
 
+use quorate_sim_world::net::NetKnobs;
+
 use super::phrase::{Phrase, phrases, read_part, read_rows, write_part};
 use super::read::{LineWords, ScenarioError};
 use super::values::*;
 use crate::actions::{Action, DiskErrorRates};
+use crate::cluster::tools::Chore;
 use crate::timeline::{
     Comparison, Condition, Deed, MachineSelector, MemberFiles, Patience, PermissionKind, PutExtra, Quantity,
     TimelineCall, UserChange, WantedResult, WatchedEvents,
 };
-use crate::world::net::NetKnobs;
-use crate::world::tools::Chore;
 
 phrases! { Deed, "something that happens";
     Wait => ["wait"],

@@ -18,20 +18,20 @@ use quorate_proto::etcdserverpb::compare::CompareResult;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
 use quorate_runtime::Rt;
+use quorate_sim_oracle::history::access::ROOT;
+use quorate_sim_oracle::history::queue;
+use quorate_sim_world::clock::{self, SimTime, by};
+use quorate_sim_world::lock;
+use quorate_sim_world::net::MachineId;
 use tonic::Status;
 
 use super::Scenario;
 use super::budget::{Harm, Impact};
 use super::processes::Processes;
 use super::session::{Question, Session};
-use crate::history::access::ROOT;
-use crate::history::queue;
+use crate::cluster::{Cluster, MemberMachine};
 use crate::question;
 use crate::workloads::calling::users::UserLogin;
-use crate::world::clock::{self, SimTime, by};
-use crate::world::cluster::{Cluster, MemberMachine};
-use crate::world::lock;
-use crate::world::net::MachineId;
 
 /// If no member acknowledges a write for longer than this, the cluster is without service.
 pub const OUTAGE_MIN: Duration = Duration::from_millis(500);

@@ -31,10 +31,10 @@ mod values;
 
 use std::time::Duration;
 
+use crate::cluster::Depth;
+use crate::cluster::settings::Setting;
 use crate::thresholds::ThresholdOverride;
 use crate::timeline::{Condition, Deed, Quantity, TimelineCall, TimelineLine};
-use crate::world::cluster::Depth;
-use crate::world::settings::Setting;
 
 pub use calls::TimelineCaller;
 pub use parse::parse;

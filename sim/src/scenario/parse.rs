@@ -3,17 +3,19 @@
 use std::mem::discriminant;
 use std::time::Duration;
 
+use quorate_sim_oracle::checkers;
+use quorate_sim_oracle::checkers::{AUDIT, NO_PANIC};
+
 use super::budget::Harm;
 use super::phrase::{Phrase as _, read_part, read_rows};
 use super::read::{LineWords, ScenarioError};
 use super::values::{TIME, TIMES};
 use super::{Load, NEEDS, NOBODY, Scenario, SeededBug};
-use crate::checkers::{AUDIT, NO_PANIC};
+use crate::cluster::Depth;
+use crate::cluster::settings::Setting;
 use crate::thresholds::{self, ThresholdOverride};
 use crate::timeline::{Deed, TimelineLine, When};
-use crate::world::cluster::Depth;
-use crate::world::settings::Setting;
-use crate::{bugs, checkers, workloads};
+use crate::{bugs, workloads};
 
 /// Reads the text of a scenario file.
 ///

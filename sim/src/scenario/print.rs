@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::values::count;
 use super::values::{TIMES, quoted_if_needed, written_time as span};
 use super::{Load, NOBODY, Scenario};
+use crate::cluster::Depth;
 use crate::timeline::{Deed, TimelineLine, When};
-use crate::world::cluster::Depth;
 
 /// The column in which the deed of a line begins, if the time before it leaves room.
 const DEED_COLUMN: usize = 25;

@@ -4,15 +4,15 @@
 use std::time::Duration;
 
 use quorate_runtime::{BoxFuture, Rt};
+use quorate_sim_world::disk::Death;
+use quorate_sim_world::loss::DeclaredLoss;
+use quorate_sim_world::net::MachineId;
+use quorate_sim_world::rng::Rng;
 
 use crate::actions::Action;
+use crate::cluster::backup::KeptBackup;
+use crate::cluster::settings::Setting;
 use crate::timeline::{ProgramDeed, Quantity};
-use crate::world::backup::KeptBackup;
-use crate::world::disk::Death;
-use crate::world::loss::DeclaredLoss;
-use crate::world::net::MachineId;
-use crate::world::rng::Rng;
-use crate::world::settings::Setting;
 
 /// What a running member knows about leadership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

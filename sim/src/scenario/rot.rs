@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use quorate_runtime::disk::{Disk, OpenMode};
+use quorate_sim_world::clock;
+use quorate_sim_world::disk::Death;
+use quorate_sim_world::rng::Rng;
 
-use crate::world::clock;
-use crate::world::cluster::MemberMachine;
-use crate::world::disk::Death;
-use crate::world::rng::Rng;
+use crate::cluster::MemberMachine;
 
 /// This many bytes at the end are left alone. They may be the last record, and a crash could have torn that.
 const END_BYTES: usize = 1024;

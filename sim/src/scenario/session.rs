@@ -6,11 +6,11 @@ use std::sync::Mutex;
 use quorate_client::Connection;
 use quorate_runtime::net::Address;
 use quorate_runtime::{BoxFuture, Rt};
+use quorate_sim_oracle::history::access::ROOT;
+use quorate_sim_world::lock;
 use tonic::Status;
 
 use super::meter::needs_login;
-use crate::history::access::ROOT;
-use crate::world::lock;
 
 /// A call on one connection.
 pub type Question<'a, T> = &'a (dyn Fn(Connection) -> BoxFuture<'static, Result<T, Status>> + Sync);

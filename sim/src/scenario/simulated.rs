@@ -11,20 +11,20 @@ use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::sync::oneshot;
 use quorate_runtime::{BoxFuture, Rt};
+use quorate_sim_world::disk::Death;
+use quorate_sim_world::loss::DeclaredLoss;
+use quorate_sim_world::net::MachineId;
+use quorate_sim_world::rng::Rng;
 
 use super::processes::{Processes, RaftView};
 use crate::actions::Action;
+use crate::cluster::backup::KeptBackup;
+use crate::cluster::settings::Setting;
+use crate::cluster::{FORCE_NEW_CLUSTER, MemberMachine, client_runtime};
 use crate::faults::Stage;
 use crate::faults::crash_in_call::{FuseOutcome, burn_down};
 use crate::log::LogCollector;
 use crate::timeline::Quantity;
-use crate::world::backup::KeptBackup;
-use crate::world::cluster::{FORCE_NEW_CLUSTER, MemberMachine, client_runtime};
-use crate::world::disk::Death;
-use crate::world::loss::DeclaredLoss;
-use crate::world::net::MachineId;
-use crate::world::rng::Rng;
-use crate::world::settings::Setting;
 
 /// The error of a line that the simulated world cannot play.
 const ONLY_REAL: &str = "only real processes can play this line: use --real";

@@ -5,11 +5,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use quorate_runtime::disk::{Disk, OpenMode, parent_dir, read_file, remove_all};
+use quorate_sim_world::clock;
+use quorate_sim_world::disk::Death;
 
+use crate::cluster::MemberMachine;
 use crate::timeline::MemberFiles;
-use crate::world::clock;
-use crate::world::cluster::MemberMachine;
-use crate::world::disk::Death;
 
 /// Copies the files. An earlier copy is replaced.
 pub fn copy(machine: &MemberMachine, files: MemberFiles) -> Result<(), String> {

@@ -3,17 +3,18 @@
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
+use quorate_sim_world::disk::Layout;
+use quorate_sim_world::mishap::Mishap;
+use quorate_sim_world::net::{NetKnobs, machine_name, machine_number};
+use quorate_sim_world::units::{Share, Signed, Span};
+
 use super::phrase::{Phrase, Value, read_part, read_rows};
 use super::read::{LineWords, ScenarioError};
 use crate::actions::DiskErrorRates;
+use crate::cluster::settings;
+use crate::cluster::settings::Setting;
+use crate::cluster::tools::Vintage;
 use crate::timeline::{MachineSelector, NumberExpression, ProgramDeed};
-use crate::world::cluster::{machine_name, machine_number};
-use crate::world::mishap::Mishap;
-use crate::world::net::NetKnobs;
-use crate::world::settings;
-use crate::world::settings::Setting;
-use crate::world::tools::{Layout, Vintage};
-use crate::world::units::{Share, Signed, Span};
 
 pub const TEXT: Value<String> = Value { read: |words| words.text("a text"), write: |text| quoted_if_needed(text) };
 pub const QUOTED: Value<String> = Value { write: |text| quoted(text), ..TEXT };

@@ -10,15 +10,15 @@ use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, Value};
 use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
+use quorate_sim_oracle::history::lease::LeaseRequest;
+use quorate_sim_world::rng::Rng;
 use serde_json::json;
 use tonic::Code;
 
 use super::bench::Bench;
 use super::verdict::{Refusal, Verdict, patiently, wait, within};
 use super::wire::{decoded, described, encoded};
-use crate::history::lease::LeaseRequest;
 use crate::preset::CLIENT;
-use crate::world::rng::Rng;
 
 const REQUESTS: usize = 300;
 const LEVELS: u32 = 5;
@@ -111,7 +111,7 @@ mod tests {
 
     use super::*;
     use crate::workloads::calling::fields;
-    use crate::world::in_world;
+    use quorate_sim_world::in_world;
 
     #[test]
     fn the_requests_of_ten_scripted_tests_set_every_field() {

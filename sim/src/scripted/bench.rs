@@ -9,22 +9,22 @@ use quorate_lifecycle::ServerConfig;
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;
+use quorate_sim_oracle::history::Recorder;
+use quorate_sim_world::World;
 use quorate_types::Url;
 use serde_json::json;
 
 use super::verdict::{Verdict, demand, patiently, same, wait};
 use super::wire::Tester;
 use crate::faults::Stage;
-use crate::history::Recorder;
 use crate::preset::{self, Setup};
-use crate::world::World;
-pub(super) use crate::world::cluster::PEER_PORT;
-use crate::world::cluster::{
-    CLIENT_PORT, Cluster, Depth, Limits, MemberMachine, StopOutcome, client_runtime, member_ip,
-};
-use crate::world::disk::{Death, SimDisk, VolumeImage};
-use crate::world::mishap::Mishap;
-use crate::world::rng::Rng;
+
+pub(super) use crate::cluster::PEER_PORT;
+use crate::cluster::{Cluster, Depth, Limits, MemberMachine, StopOutcome, client_runtime};
+use quorate_sim_world::disk::{Death, SimDisk, VolumeImage};
+use quorate_sim_world::mishap::Mishap;
+use quorate_sim_world::net::{CLIENT_PORT, member_ip};
+use quorate_sim_world::rng::Rng;
 
 /// The port of the listener for metrics and probes.
 pub const METRICS_PORT: u16 = 2381;
@@ -60,7 +60,7 @@ fn listen_at(host: usize, port: u16) -> Vec<Url> {
 /// The surroundings and settings with which the members of a test begin.
 fn limits() -> Limits {
     let usual = MemberConfig::single("m1", Path::new("/"), &url(0, PEER_PORT), &url(0, CLIENT_PORT));
-    let peer_secret = crate::world::settings::peer_secret();
+    let peer_secret = crate::cluster::settings::peer_secret();
     let settings = MemberConfig { wal_segment_bytes: 256 << 10, bcrypt_cost: 4, peer_secret, ..usual };
     Limits { depth: Depth::Full, reactors: 1, busy_percent: 0, has_tls: false, settings }
 }

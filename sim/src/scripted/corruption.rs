@@ -11,6 +11,9 @@ use quorate_member::AutoRepair;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::disk::{Disk, OpenMode};
 use quorate_runtime::{Rt, witness};
+use quorate_sim_world::disk::Death;
+use quorate_sim_world::mishap::Mishap;
+use quorate_sim_world::process::runtime::SimRuntime;
 use quorate_store::{Store, StoreOptions, import_snapshot, write_lineage};
 use quorate_types::Error;
 use quorate_types::lineage::Lineage;
@@ -19,9 +22,6 @@ use serde_json::json;
 use super::bench::{Bench, PEER_PORT, until};
 use super::verdict::{Verdict, demand, same, wait};
 use super::wire::{Ask, base64};
-use crate::world::disk::Death;
-use crate::world::mishap::Mishap;
-use crate::world::process::runtime::SimRuntime;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -164,7 +164,7 @@ async fn give_odd_data(bench: &Bench) -> Verdict {
 
 fn with_shell(bench: &Bench, work: impl FnOnce(&Rt) -> Result<(), Box<dyn std::error::Error>>) -> Verdict {
     let result = work(&(Arc::new(SimRuntime::new(&bench.world, ODD as u64 + 1, "shell", bench.disk(ODD))) as Rt));
-    bench.disk(ODD).end_process(Death::Exit, crate::world::clock::now());
+    bench.disk(ODD).end_process(Death::Exit, quorate_sim_world::clock::now());
     result.map_err(|error| format!("the test cannot use the disk: {error}"))
 }
 
@@ -205,7 +205,7 @@ async fn scrub_stops_the_odd_one(bench: &mut Bench) -> Verdict {
 fn on_names(bench: &Bench, work: impl Fn(&dyn Disk, &str) -> std::io::Result<()>) -> Verdict {
     let files = bench.disk(ODD).begin_process();
     let result = ["member/snap/quorate.redb", "member/snap/db"].iter().try_for_each(|name| work(&files, name));
-    bench.disk(ODD).end_process(Death::Exit, crate::world::clock::now());
+    bench.disk(ODD).end_process(Death::Exit, quorate_sim_world::clock::now());
     result.map_err(|error| format!("the test cannot use the disk: {error}"))
 }
 

@@ -8,6 +8,9 @@ use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
 use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
+use quorate_sim_world::clock;
+use quorate_sim_world::clock::by;
+use quorate_sim_world::rng::Latency;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -15,9 +18,6 @@ use super::bench::Bench;
 use super::verdict::{Verdict, demand, same, took, wait};
 use super::wire::{Ask, Call, Door, Tester, base64, decoded, encoded};
 use crate::thresholds::{self, ThresholdOverride};
-use crate::world::clock;
-use crate::world::clock::by;
-use crate::world::rng::Latency;
 
 pub async fn run(mut bench: Bench) -> Verdict {
     // A response of 256 KiB takes turns as one of 32 MiB does in production.

@@ -9,14 +9,14 @@ use quorate_http_server::Method;
 use quorate_member::offline::{NO_DATABASE, UNFINISHED};
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::disk::{Disk, OpenMode, read_file};
+use quorate_sim_world::clock;
+use quorate_sim_world::disk::Death;
 use serde_json::json;
 
 use super::Log;
 use super::bench::Bench;
 use super::verdict::{Verdict, demand, has, same, wait};
 use super::wire::base64;
-use crate::world::clock;
-use crate::world::disk::Death;
 
 const KEYS: i64 = 30;
 const VALUE: [u8; 1000] = [b'v'; 1000];

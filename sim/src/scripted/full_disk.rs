@@ -5,14 +5,14 @@
 use futures_util::future::join_all;
 use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
+use quorate_sim_world::clock;
+use quorate_sim_world::disk::Death;
 use quorate_types::Error;
 use serde_json::{Value, json};
 
 use super::bench::Bench;
 use super::verdict::{Refusal, Verdict, demand, patiently, same, wait};
 use super::wire::{Tester, base64, encoded};
-use crate::world::clock;
-use crate::world::disk::Death;
 
 /// Members look at their disks, and act on what they see, within this time.
 const A_WHILE_MS: u64 = 4000;
@@ -39,7 +39,7 @@ fn sized(name: &str, bytes: usize) -> Value {
 
 pub async fn run(mut bench: Bench) -> Verdict {
     let part = bench.part(8);
-    let default_bytes = crate::world::settings::defaults().wal_segment_bytes;
+    let default_bytes = crate::cluster::settings::defaults().wal_segment_bytes;
     bench.configure(|host| match part {
         0 => host.member.wal_segment_bytes = default_bytes,
         _ => (host.member.wal_segment_bytes, host.member.pending_bytes_max) = (64 << 10, 64 << 10),

@@ -3,16 +3,16 @@
 use quorate_http_server::Method;
 use quorate_member::PeerSecret;
 use quorate_proto::etcdserverpb as pb;
+use quorate_sim_world::disk::Death;
+use quorate_sim_world::mishap::Mishap;
 use serde_json::json;
 
 use super::Log;
 use super::bench::{Bench, METRICS_PORT, PEER_PORT, until};
 use super::verdict::{Verdict, demand, has, has_some, same, wait};
 use super::wire::{Ask, base64};
+use crate::cluster::REMOVED;
 use crate::thresholds::{self, ThresholdOverride};
-use crate::world::cluster::REMOVED;
-use crate::world::disk::Death;
-use crate::world::mishap::Mishap;
 
 /// The host that is no initial member.
 const SPARE: usize = 3;

@@ -4,6 +4,8 @@
 use bytes::Bytes;
 use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
+use quorate_sim_world::clock;
+use quorate_sim_world::disk::Death;
 use quorate_types::Error;
 use serde_json::json;
 use tonic::Code;
@@ -11,8 +13,6 @@ use tonic::Code;
 use super::bench::{Bench, METRICS_PORT, PEER_PORT};
 use super::verdict::{Refusal, Verdict, demand, same, took, wait};
 use super::wire::{Ask, Call, Door, Tester, base64, encoded};
-use crate::world::clock;
-use crate::world::disk::Death;
 
 /// The memory for large requests, and also for large responses.
 const BUDGET_BYTES: usize = 100 << 10;

@@ -25,14 +25,14 @@ mod wire;
 use std::sync::Arc;
 
 use futures_util::future::LocalBoxFuture;
+use quorate_sim_oracle::checkers::{SCRIPTED, Violation};
+use quorate_sim_world::World;
 
 use self::bench::Bench;
 use self::verdict::{Log, Verdict};
-use crate::checkers::{SCRIPTED, Violation};
 use crate::faults::Stage;
 use crate::log::LogCollector;
 use crate::preset::{Script, Setup};
-use crate::world::World;
 
 /// The script of a scripted test. It leaves a cluster that can heal. The error says which response was wrong.
 type OnBench = for<'a> fn(Bench, Log<'a>) -> LocalBoxFuture<'a, Verdict>;

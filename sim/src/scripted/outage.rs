@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
+use quorate_sim_world::clock;
+use quorate_sim_world::disk::Death;
 use quorate_types::Error;
 use serde_json::{Value, json};
 
@@ -13,8 +15,6 @@ use super::bench::{Bench, until};
 use super::proofs;
 use super::verdict::{Verdict, demand, patiently, same, took, wait, within};
 use super::wire::{Ask, Door, Tester, base64};
-use crate::world::clock;
-use crate::world::disk::Death;
 
 pub async fn run(mut bench: Bench) -> Verdict {
     bench.bootstrap().await?;

@@ -5,14 +5,14 @@ use std::time::Duration;
 use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::v3lockpb::LockResponse;
+use quorate_sim_world::clock;
+use quorate_sim_world::net::CLIENT_PORT;
 use serde_json::{Value, json};
 
 use super::bench::Bench;
 use super::verdict::{Verdict, demand, same, took, wait, within};
 use super::wire::{Ask, Call, Door, Tester, base64};
 use crate::actions::Action;
-use crate::world::clock;
-use crate::world::cluster::CLIENT_PORT;
 
 pub async fn run(bench: &mut Bench) -> Verdict {
     Box::pin(keep_streams_without_a_proof(bench)).await?;

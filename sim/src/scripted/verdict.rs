@@ -4,9 +4,8 @@ use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use quorate_sim_world::clock::{self, SimTime};
 use tonic::Code;
-
-use crate::world::clock::{self, SimTime};
 
 /// Returns the lines that members have logged so far.
 pub type Log<'a> = &'a dyn Fn() -> Vec<String>;

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use quorate_client::Connection;
 use quorate_proto::etcdserverpb as pb;
+use quorate_sim_world::clock::{self, SimTime, by};
+use quorate_sim_world::net::MachineId;
 use tonic::Status;
 
 use super::calls::RecordedRenewals;
 use super::scene::{Scene, wait};
 use super::{BYSTANDER, LEASE_TIMES};
-use crate::world::clock::{self, SimTime, by};
-use crate::world::net::MachineId;
 
 const STEPS: u32 = 8;
 const WORK: Duration = Duration::from_millis(50);

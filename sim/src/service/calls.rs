@@ -7,10 +7,10 @@ use quorate_client::{Connection, KeepAliveStream};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_proto::etcdserverpb::lease_client::LeaseClient;
+use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
+use quorate_sim_oracle::history::{KvRequest, KvResponse, Outcome, Recorder, Ticket};
 use tonic::{IntoRequest, Response, Status};
 
-use crate::history::lease::{LeaseRequest, LeaseResponse};
-use crate::history::{KvRequest, KvResponse, Outcome, Recorder, Ticket};
 use crate::preset;
 
 #[derive(Clone)]

@@ -9,19 +9,19 @@ use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{self as pb};
+use quorate_sim_oracle::history::operator::{AddressedRequest, OperatorRequest, OperatorResponse};
+use quorate_sim_oracle::history::{KvRequest, KvResponse, Outcome};
+use quorate_sim_world::clock::{self, by};
+use quorate_sim_world::net::MachineId;
+use quorate_sim_world::rng::Rng;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
 use super::plan::Heavy;
 use super::scene::{PODS, SMALL_KEYS, Scene, op, pod, prefix, small_key, wait};
 use super::streams::WatchEnd;
-use crate::history::operator::{AddressedRequest, OperatorRequest, OperatorResponse};
-use crate::history::{KvRequest, KvResponse, Outcome};
 use crate::preset::CLIENT;
 use crate::workloads::calling::link::join_pieces;
-use crate::world::clock::{self, by};
-use crate::world::net::MachineId;
-use crate::world::rng::Rng;
 
 /// Never returns.
 pub async fn ask(scene: &Scene, kind: Heavy, number: u64) {

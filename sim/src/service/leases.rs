@@ -6,6 +6,8 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use quorate_client::Connection;
 use quorate_proto::etcdserverpb as pb;
+use quorate_sim_world::clock::{self, by};
+use quorate_sim_world::net::MachineId;
 use quorate_types::LeaseId;
 
 use super::calls::RecordedRenewals;
@@ -13,8 +15,6 @@ use super::overload::slow_txn;
 use super::scene::{SMALL_KEYS, Scene, steady, wait};
 use super::{BYSTANDER, LEASE_TIMES, bystander};
 use crate::actions::Action;
-use crate::world::clock::{self, by};
-use crate::world::net::MachineId;
 
 /// Many times the connections that a follower has to its leader.
 const FLEET: i64 = 600;

@@ -25,14 +25,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_sim_oracle::checkers::Violation;
+use quorate_sim_world::rng::Rng;
+use quorate_sim_world::{World, clock};
 
 use self::plan::{Heavy, Load, ServicePlan, Trial, Trouble};
 use self::scene::Scene;
-use crate::checkers::Violation;
 use crate::faults::Stage;
 use crate::preset::{Script, Setup};
-use crate::world::rng::Rng;
-use crate::world::{World, clock};
 
 /// A small call at a healthy member is served in bounded time.
 pub(crate) const BYSTANDER: &str = "bystander";

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_proto::etcdserverpb as pb;
+use quorate_sim_world::clock::{self, SimTime, by};
+use quorate_sim_world::net::MachineId;
+use quorate_sim_world::rng::Rng;
 
 use super::calls::RecordedClient;
 use super::plan::Load;
 use super::scene::{SMALL_KEYS, Scene, small_key, steady, wait};
 use super::{OVERLOAD, TRANSFERS, bystander, watchman};
 use crate::actions::Action;
-use crate::world::clock::{self, SimTime, by};
-use crate::world::net::MachineId;
-use crate::world::rng::Rng;
 
 /// A list measures its rows, and then takes them from the cache. With more keys a flood would empty the scaled cache in between,
 /// and each call would cost twice as much as when the capacity was measured.

@@ -3,12 +3,11 @@
 use std::time::Duration;
 
 use quorate_member::MemberConfig;
+use quorate_sim_world::rng::Rng;
 
+use crate::cluster::{Depth, Limits, settings};
 use crate::preset::Setup;
 use crate::thresholds::ThresholdOverride;
-use crate::world::cluster::{Depth, Limits};
-use crate::world::rng::Rng;
-use crate::world::settings;
 
 /// Sizes of production are divided by this number.
 pub const SCALE: u64 = 64;

@@ -10,20 +10,20 @@ use quorate_client::Connection;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
 use quorate_proto::etcdserverpb::{self as pb, request_op};
 use quorate_runtime::Rt;
+use quorate_sim_oracle::checkers::Violation;
+use quorate_sim_oracle::history::Recorder;
+use quorate_sim_oracle::history::access::ROOT;
+use quorate_sim_world::World;
+use quorate_sim_world::clock::{self, SimTime};
+use quorate_sim_world::net::MachineId;
+use quorate_sim_world::rng::{Latency, Rng};
 
 use super::calls::RecordedClient;
 use super::plan::ServicePlan;
-use crate::checkers::Violation;
+use crate::cluster::{Cluster, client_runtime};
 use crate::faults::Stage;
-use crate::history::Recorder;
-use crate::history::access::ROOT;
 use crate::preset;
 use crate::workloads::calling::values;
-use crate::world::World;
-use crate::world::clock::{self, SimTime};
-use crate::world::cluster::{Cluster, client_runtime};
-use crate::world::net::MachineId;
-use crate::world::rng::{Latency, Rng};
 
 /// The time of a sync on a healthy disk.
 pub const SYNC: Duration = Duration::from_millis(1);

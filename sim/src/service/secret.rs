@@ -5,11 +5,11 @@ use std::time::Duration;
 use quorate_client::reclaim::{erase_request, has_erased};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
+use quorate_sim_world::clock::{self, by};
 use tonic::{Code, Status};
 
 use super::ERASED;
 use super::scene::{Scene, wait};
-use crate::world::clock::{self, by};
 
 const KEY: &str = "secret";
 const VALUE: &str = "what nobody may read any more";

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request;
+use quorate_sim_world::clock::{self, by};
 use tonic::Status;
 
 use super::SPACE;
 use super::plan::SCALE;
 use super::scene::{SMALL_KEYS, Scene, op, small_key, wait};
 use crate::actions::Action;
-use crate::world::clock::{self, by};
 
 /// 1.3 times `dbSize` and this much. The manual allows more, for data that these runs do not have.
 const BESIDE_BYTES: u64 = 128_000_000 / SCALE;

@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb as pb;
+use quorate_sim_oracle::history::{Recorder, WatchTicket};
+use quorate_sim_world::clock::{self, by};
+use quorate_sim_world::net::MachineId;
 
 use super::STREAMS;
 use super::plan::Trouble;
 use super::scene::{PODS, Scene, pod, prefix, wait};
 use crate::actions::Action;
-use crate::history::{Recorder, WatchTicket};
 use crate::preset;
-use crate::world::clock::{self, by};
-use crate::world::net::MachineId;
 
 /// The request timeout, and a few ticks.
 const SILENCE_MAX: Duration = Duration::from_millis(7500);

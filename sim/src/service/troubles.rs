@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_sim_world::clock;
+use quorate_sim_world::net::MachineId;
+use quorate_sim_world::rng::Rng;
 
 use super::BYSTANDER;
 use super::plan::Trouble;
 use super::scene::{LARGE_VOLUME_BYTES, SYNC, Scene, steady, wait};
 use crate::actions::Action;
-use crate::world::clock;
-use crate::world::net::MachineId;
-use crate::world::rng::Rng;
 
 const LASTS: Duration = Duration::from_secs(9);
 /// The time in which a member must have caught up after its trouble, besides some round trips.

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_proto::etcdserverpb as pb;
+use quorate_sim_world::clock::{self, by};
+use quorate_sim_world::net::MachineId;
 use quorate_types::LeaseId;
 
 use super::plan::APPLY_QUEUE_BYTES;
 use super::scene::{Scene, wait};
 use super::{LEASE_TIMES, MEMORY, TRANSFERS, bystander};
-use crate::world::clock::{self, by};
-use crate::world::net::MachineId;
 
 /// Within any minute, at most this many healthy leaders may transfer leadership.
 const TRANSFERS_MAX: usize = 5;

@@ -13,12 +13,12 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::Outcome;
+use quorate_sim_world::clock::{self, SimTime};
+use quorate_sim_world::rng::Rng;
 use quorate_types::Error;
 
 use super::{SimClient, Workload};
-use crate::history::Outcome;
-use crate::world::clock::{self, SimTime};
-use crate::world::rng::Rng;
 
 /// The member ids in the alarms of this workload. No member has them.
 pub const ACCUSED: [u64; 2] = [0xa1a1, 0xa1a2];

@@ -17,27 +17,23 @@ use quorate_proto::authpb::permission::Type as PermissionType;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::{authpb, etcdserverpb as pb};
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::access::{KeyRange, ROOT};
+use quorate_sim_oracle::history::accounts::PASSWORD;
+use quorate_sim_oracle::history::auth::AuthRequest;
+use quorate_sim_oracle::history::lease::LeaseRequest;
+use quorate_sim_oracle::history::operator::OperatorRequest;
+use quorate_sim_oracle::history::{KvRequest, Outcome, accounts, queue};
+use quorate_sim_world::clock;
+use quorate_sim_world::rng::Rng;
 use quorate_types::Error;
 
 use super::calling::requests::draw_bounds;
-use super::calling::users::{self, UserLogin};
+use super::calling::users::UserLogin;
 use super::watch::{self, Watch};
 use super::{SimClient, Workload};
-use crate::history::access::{KeyRange, ROOT};
-use crate::history::auth::AuthRequest;
-use crate::history::lease::LeaseRequest;
-use crate::history::operator::OperatorRequest;
-use crate::history::queue;
-use crate::history::{KvRequest, Outcome};
-use crate::world::clock;
-use crate::world::rng::Rng;
 
 /// The name of the workload in [`super::ALL`].
 pub(crate) const NAME: &str = "auth";
-
-/// The passwords of all users that the workload makes begin with this text, which occurs nowhere else. So `run` can
-/// search the members' disks for it.
-pub(crate) const PASSWORD: &str = "password";
 
 /// The pause before a failed request of `found` is sent again.
 const AGAIN: Duration = Duration::from_millis(200);
@@ -57,7 +53,7 @@ const STREAM_ENDS: u64 = 5;
 /// Makes the shared users and enables authentication. Retries each request until it succeeds or the faults have ended.
 pub async fn set_up(client: &mut SimClient) {
     let exists = [Error::UserAlreadyExist, Error::RoleAlreadyExist];
-    let (requests, mut done, mut losses) = (users::auth_setup(), 0, client.recorder.losses().len());
+    let (requests, mut done, mut losses) = (accounts::auth_setup(), 0, client.recorder.losses().len());
     while done < requests.len() && client.goes_on() {
         match client.auth(requests[done].clone()).await {
             Outcome::Served(_) => done += 1,
@@ -227,7 +223,7 @@ impl Auth {
                 }
             }
             16 => {
-                client.auth(users::add_role(&mark)).await;
+                client.auth(accounts::add_role(&mark)).await;
             }
             18 if lease != 0 => {
                 client.lease(LeaseRequest::TimeToLive(pb::LeaseTimeToLiveRequest { id: lease, keys: true })).await;
@@ -330,13 +326,13 @@ impl UsersAndRoles {
         if matches!(client.auth(AuthRequest::UserAdd(request)).await, Outcome::Served(_)) {
             self.users.push(UserLogin::new(&name, &password));
             let role = client.rng.pick(&self.roles).clone();
-            client.auth(users::grant_role(&name, &role)).await;
+            client.auth(accounts::grant_role(&name, &role)).await;
         }
     }
 
     async fn delete_user(&mut self, client: &mut SimClient) {
         let login = self.take_user(client);
-        client.auth(users::delete_user(&login.user)).await;
+        client.auth(accounts::delete_user(&login.user)).await;
         self.part_with(login);
     }
 
@@ -367,7 +363,7 @@ impl UsersAndRoles {
     /// Adds a role with a permission.
     async fn add_role(&mut self, client: &mut SimClient) {
         let name = self.new_name(client, "role");
-        if matches!(client.auth(users::add_role(&name)).await, Outcome::Served(_)) {
+        if matches!(client.auth(accounts::add_role(&name)).await, Outcome::Served(_)) {
             self.roles.push(name);
             self.grant_permission(client).await;
         }
@@ -377,19 +373,19 @@ impl UsersAndRoles {
         let index = client.rng.below(self.roles.len() as u64) as usize;
         let role = self.roles.swap_remove(index);
         self.permissions.retain(|(other, _)| *other != role);
-        client.auth(users::delete_role(&role)).await;
+        client.auth(accounts::delete_role(&role)).await;
     }
 
     async fn grant_role(&mut self, client: &mut SimClient) {
         let (user, role) = self.draw_pair(client);
-        if client.auth(users::grant_role(&user, &role)).await == Outcome::Unknown {
+        if client.auth(accounts::grant_role(&user, &role)).await == Outcome::Unknown {
             self.users.retain(|login| *login.user != *user);
         }
     }
 
     async fn revoke_role(&mut self, client: &mut SimClient) {
         let (user, role) = self.draw_pair(client);
-        if client.auth(users::revoke_role(&user, &role)).await == Outcome::Unknown {
+        if client.auth(accounts::revoke_role(&user, &role)).await == Outcome::Unknown {
             self.users.retain(|login| *login.user != *user);
         }
     }
@@ -404,7 +400,7 @@ impl UsersAndRoles {
         let (key, range_end) = draw_bounds(client);
         let keys = KeyRange { key, range_end };
         let kind = *client.rng.pick(&[PermissionType::Read, PermissionType::Write, PermissionType::Readwrite]);
-        match client.auth(users::grant_permission(&role, kind, keys.clone())).await {
+        match client.auth(accounts::grant_permission(&role, kind, keys.clone())).await {
             Outcome::Served(_) => self.permissions.push((role, keys)),
             // The range may be invalid.
             Outcome::Refused { .. } => {}
@@ -418,7 +414,7 @@ impl UsersAndRoles {
         }
         let index = client.rng.below(self.permissions.len() as u64) as usize;
         let (role, keys) = self.permissions.swap_remove(index);
-        if client.auth(users::revoke_permission(&role, keys)).await == Outcome::Unknown {
+        if client.auth(accounts::revoke_permission(&role, keys)).await == Outcome::Unknown {
             self.leave(&role);
         }
     }
@@ -443,7 +439,7 @@ impl UsersAndRoles {
 
     /// Draws a question about users and roles.
     fn question(&self, client: &mut SimClient) -> AuthRequest {
-        let user = || self.users.first().map_or_else(|| users::EVERYONE.to_owned(), |login| login.user.to_string());
+        let user = || self.users.first().map_or_else(|| accounts::EVERYONE.to_owned(), |login| login.user.to_string());
         let role = || self.roles.last().cloned().unwrap_or_else(|| ROOT.to_owned());
         match client.rng.below(6) {
             0 => AuthRequest::UserList,

@@ -5,11 +5,11 @@
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::KvRequest;
+use quorate_sim_world::rng::Rng;
 
 use super::client::key_name;
 use super::{SimClient, Workload};
-use crate::history::KvRequest;
-use crate::world::rng::Rng;
 
 /// Chooses at random between transactions that write several keys and reads of all keys.
 pub struct Batches {

@@ -16,13 +16,13 @@ use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::{KvRequest, KvResponse};
+use quorate_sim_world::rng::Rng;
 
 use super::calling::connection::Connection;
 use super::client::within;
 use super::{SimClient, Workload, watch};
-use crate::history::{KvRequest, KvResponse};
-use crate::world::cluster::Depth;
-use crate::world::rng::Rng;
+use crate::cluster::Depth;
 
 /// The percentage of steps that are bursts; the others are puts. Core depth has fewer bursts, because a burst always
 /// uses gRPC, which the other calls skip in that depth.

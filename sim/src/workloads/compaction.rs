@@ -10,10 +10,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::BoxFuture;
+use quorate_sim_world::lock;
+use quorate_sim_world::rng::Rng;
 
 use super::{SimClient, Workload, tap, watch};
-use crate::world::lock;
-use crate::world::rng::Rng;
 
 /// Compacts again and again, and keeps some of the newest revisions.
 pub struct Compaction {

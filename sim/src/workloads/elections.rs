@@ -9,13 +9,13 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::v3electionpb::election_client::ElectionClient;
 use quorate_proto::v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest};
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::Outcome;
+use quorate_sim_oracle::history::election::{ElectionRequest, ElectionResponse};
+use quorate_sim_oracle::history::lease::LeaseRequest;
+use quorate_sim_world::rng::Rng;
 
 use super::client::within;
 use super::{SimClient, Workload};
-use crate::history::Outcome;
-use crate::history::election::{ElectionRequest, ElectionResponse};
-use crate::history::lease::LeaseRequest;
-use crate::world::rng::Rng;
 
 /// Campaigns in elections, asks for their leaders and observes them.
 pub struct Elections {

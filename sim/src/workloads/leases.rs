@@ -11,12 +11,12 @@ use quorate_client::KeepAliveStream;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
+use quorate_sim_oracle::history::{KvRequest, Outcome};
+use quorate_sim_world::clock;
+use quorate_sim_world::rng::Rng;
 
 use super::{SimClient, Workload};
-use crate::history::lease::{LeaseRequest, LeaseResponse};
-use crate::history::{KvRequest, Outcome};
-use crate::world::clock;
-use crate::world::rng::Rng;
 
 /// The highest lease id that a client chooses itself. It is small, so that several clients choose the same id.
 const CHOSEN_IDS: u64 = 40;

@@ -16,11 +16,11 @@ use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::{KvRequest, KvResponse, Outcome};
+use quorate_sim_oracle::lists::{self, decode, encode};
+use quorate_sim_world::rng::Rng;
 
 use super::{SimClient, Workload};
-use crate::history::{KvRequest, KvResponse, Outcome};
-use crate::lists::{self, decode, encode};
-use crate::world::rng::Rng;
 
 /// Reads lists and appends to them.
 pub struct Lists {

@@ -13,13 +13,13 @@ use quorate_proto::etcdserverpb::compare::CompareResult;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::v3lockpb::{LockRequest as Lock, UnlockRequest as Unlock};
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
+use quorate_sim_oracle::history::lock::{LockCallResponse, LockRequest};
+use quorate_sim_oracle::history::{KvRequest, Outcome, queue};
+use quorate_sim_world::clock;
+use quorate_sim_world::rng::Rng;
 
 use super::{SimClient, Workload};
-use crate::history::lease::{LeaseRequest, LeaseResponse};
-use crate::history::lock::{LockCallResponse, LockRequest};
-use crate::history::{KvRequest, Outcome, queue};
-use crate::world::clock;
-use crate::world::rng::Rng;
 
 /// Takes locks, writes under them and gives them back.
 pub struct Locks {

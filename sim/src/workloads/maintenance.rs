@@ -17,16 +17,16 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::{KvRequest, KvResponse};
+use quorate_sim_world::clock;
+use quorate_sim_world::rng::Rng;
 use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
 use super::calling::connection::Connection;
 use super::client::within;
 use super::{SimClient, Workload};
-use crate::history::{KvRequest, KvResponse};
-use crate::world::clock;
-use crate::world::cluster::Depth;
-use crate::world::rng::Rng;
+use crate::cluster::Depth;
 
 /// The length of a row's key in the snapshot file. The key of a tombstone is one byte longer.
 const ROW_KEY_BYTES: usize = 17;

@@ -29,8 +29,7 @@ pub(crate) mod v2;
 mod watch;
 
 use quorate_runtime::BoxFuture;
-
-use crate::world::rng::Rng;
+use quorate_sim_world::rng::Rng;
 
 pub use client::{ClientOptions, Knowledge, SimClient};
 

@@ -5,12 +5,12 @@
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::operator::OperatorRequest;
+use quorate_sim_world::rng::Rng;
 
 use super::calling::operate::downgrade;
 use super::{SimClient, Workload};
-use crate::history::operator::OperatorRequest;
-use crate::world::cluster::Depth;
-use crate::world::rng::Rng;
+use crate::cluster::Depth;
 
 /// In core depth hashes are this many times rarer, because a hash reads a whole database.
 const CORE_TIMES: u64 = 20;

@@ -14,13 +14,13 @@ use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::{KvRequest, Outcome};
+use quorate_sim_world::clock;
+use quorate_sim_world::rng::Rng;
 
 use super::alarms::ACCUSED;
 use super::client::within;
 use super::{SimClient, Workload, tap, v2};
-use crate::history::{KvRequest, Outcome};
-use crate::world::clock;
-use crate::world::rng::Rng;
 
 /// The name of the workload in [`super::ALL`].
 pub const NAME: &str = "quota";

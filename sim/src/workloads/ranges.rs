@@ -3,11 +3,11 @@
 //! `linearizable` judges the responses. `workloads::ALL` lists the workload for plans and scenarios.
 
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::KvRequest;
+use quorate_sim_world::rng::Rng;
 
 use super::calling::requests::{Draws as _, Parts};
 use super::{SimClient, Workload};
-use crate::history::KvRequest;
-use crate::world::rng::Rng;
 
 /// Reads random ranges.
 pub struct Ranges {

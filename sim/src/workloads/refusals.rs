@@ -6,10 +6,10 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::KvRequest;
+use quorate_sim_oracle::model::MAX_TXN_OPS;
 
 use super::{SimClient, Workload};
-use crate::history::KvRequest;
-use crate::model::MAX_TXN_OPS;
 
 /// Makes requests that must be refused.
 pub struct Refusals;

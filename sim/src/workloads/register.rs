@@ -9,10 +9,10 @@ use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetU
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::{KvRequest, KvResponse, Outcome};
+use quorate_sim_world::rng::Rng;
 
 use super::{SimClient, Workload};
-use crate::history::{KvRequest, KvResponse, Outcome};
-use crate::world::rng::Rng;
 
 /// Chooses at random between the calls on one key. The fields are percentages of the calls; the rest are linearizable
 /// reads.

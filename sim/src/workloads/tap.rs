@@ -13,11 +13,11 @@ use bytes::Bytes;
 use prost::Message;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::KeyValue;
+use quorate_sim_oracle::history::{KvRequest, KvResponse, Outcome, RevisionDiff};
+use quorate_sim_world::clock;
 use quorate_types::Error;
 
 use super::SimClient;
-use crate::history::{KvRequest, KvResponse, Outcome, RevisionDiff};
-use crate::world::clock;
 
 /// On busy machines, hundreds of reads would use up the time in which the cluster must recover.
 const READING_LIMIT: Duration = Duration::from_secs(15);

@@ -11,24 +11,15 @@ use quorate_member::{PrefixRules, PrefixRulesSource};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::checkers::prefix_limits::{LIMIT_BYTES, PACED, PUTS_PER_SECOND, TENANTS};
+use quorate_sim_oracle::history::{KvRequest, Outcome};
+use quorate_sim_world::clock;
+use quorate_sim_world::rng::Rng;
 
 use super::{SimClient, Workload, tap};
-use crate::history::{KvRequest, Outcome};
-use crate::world::clock;
-use crate::world::rng::Rng;
 
 /// The name of the workload in [`super::ALL`].
 pub const NAME: &str = "tenants";
-
-/// The prefixes that may each store [`LIMIT_BYTES`]. The last one is rarely written.
-pub const TENANTS: [&str; 3] = ["tenants/a/", "tenants/b/", "tenants/quiet/"];
-/// The limit of each tenant.
-pub const LIMIT_BYTES: u64 = 10_000;
-
-/// The prefix for which each member admits [`PUTS_PER_SECOND`].
-pub const PACED: &str = "paced/";
-/// The rate of [`PACED`].
-pub const PUTS_PER_SECOND: u64 = 2;
 
 /// A file that an operator edits every few seconds, at times with a mistake. The limits above must hold throughout.
 #[derive(Debug)]

@@ -6,12 +6,12 @@
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_runtime::BoxFuture;
+use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
+use quorate_sim_oracle::history::{KvRequest, Outcome};
+use quorate_sim_world::rng::Rng;
 
 use super::calling::requests::{Draws as _, Parts};
 use super::{SimClient, Workload};
-use crate::history::lease::{LeaseRequest, LeaseResponse};
-use crate::history::{KvRequest, Outcome};
-use crate::world::rng::Rng;
 
 /// Makes random transactions.
 pub struct Txns {

@@ -12,17 +12,17 @@ use quorate_member::{Member, V2Error};
 use quorate_proto::etcdserverpb::Request;
 use quorate_runtime::sync::oneshot;
 use quorate_runtime::{BoxFuture, Rt, clock::timeout};
+use quorate_sim_oracle::history::Outcome;
+use quorate_sim_oracle::history::v2::{V2Request, V2Response, V2Told};
+use quorate_sim_world::clock::{self, SimTime};
+use quorate_sim_world::lock;
+use quorate_sim_world::net::{MachineId, SimNet};
+use quorate_sim_world::rng::Rng;
 use quorate_store::v2::Event;
 use tonic::Status;
 
 use super::{SimClient, Workload};
-use crate::history::Outcome;
-use crate::history::v2::{V2Request, V2Response, V2Told};
-use crate::world::clock::{self, SimTime};
-use crate::world::cluster::MemberMachine;
-use crate::world::lock;
-use crate::world::net::{MachineId, SimNet};
-use crate::world::rng::Rng;
+use crate::cluster::MemberMachine;
 
 /// The name of the workload.
 pub const NAME: &str = "v2";

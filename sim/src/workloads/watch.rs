@@ -16,14 +16,13 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::{BoxFuture, select};
+use quorate_sim_oracle::history::WatchTicket;
+use quorate_sim_oracle::history::watch::is_progress;
+use quorate_sim_world::rng::Rng;
+use quorate_sim_world::{clock, lock};
 
 use super::calling::fields;
 use super::{SimClient, Workload};
-use crate::history::WatchTicket;
-use crate::history::watch::is_progress;
-use crate::world::clock;
-use crate::world::lock;
-use crate::world::rng::Rng;
 
 /// Opens watch streams, one after another, with random watches on them.
 pub struct Watch {

@@ -26,7 +26,7 @@ import (
 	"quorate/interop/harness/cluster"
 )
 
-// history records requests and responses in the format of `quorate-sim check-history` (sim/src/recorded.rs).
+// history records requests and responses in the format of `quorate-sim check-history` (sim/oracle/src/recorded.rs).
 type history struct {
 	path  string
 	began time.Time

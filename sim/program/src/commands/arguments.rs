@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use quorate_sim::cluster::Depth;
 use quorate_sim::run::Options;
-use quorate_sim::world::cluster::Depth;
 use quorate_sim::{bugs, faults};
 
 /// An option that takes a number.

@@ -1,14 +1,16 @@
 //! The command `check-history`: judges the recorded history of real processes.
 
 use clap::{Arg, ArgMatches, Command};
-use quorate_sim::history::Outcome;
-use quorate_sim::{checkers, recorded};
+use quorate_sim_oracle::history::Outcome;
+use quorate_sim_oracle::{checkers, recorded};
 
 use super::{Ending, exit_code};
 
 pub fn command() -> Command {
     Command::new("check-history")
-        .about("Checks a history recorded from real clients, as for linearizability (format: sim/src/recorded.rs)")
+        .about(
+            "Checks a history recorded from real clients, as for linearizability (format: sim/oracle/src/recorded.rs)",
+        )
         .arg(Arg::new("file").value_name("FILE").required(true).help("The history, with one JSON object per line"))
 }
 

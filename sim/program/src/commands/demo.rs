@@ -4,9 +4,9 @@ use clap::{ArgMatches, Command};
 use indicatif::ProgressBar;
 use quorate_report::Page;
 use quorate_sim::bugs::{self, Bug};
+use quorate_sim::cluster::Depth;
 use quorate_sim::faults;
 use quorate_sim::run::{Options, RunReport, page, run, run_observed};
-use quorate_sim::world::cluster::Depth;
 
 use super::output::{self, path, path_of};
 use super::reduce::{options_of, shrink_with_progress, title};

@@ -10,7 +10,7 @@ use clap::{ArgMatches, Command};
 use indicatif::ProgressBar;
 use quorate_sim::run::{Options, OtherWorld, run};
 use quorate_sim::scenario::{Scenario, parse};
-use quorate_sim::world::lock;
+use quorate_sim_world::lock;
 
 use super::arguments::{amount, first_seed, jobs, number_of, seeds_from, switch};
 use super::{Ending, exit_code};

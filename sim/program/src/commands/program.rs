@@ -10,10 +10,10 @@ use std::time::Duration;
 use clap::{Arg, ArgMatches, value_parser};
 use quorate_explain::count;
 use quorate_report::{Body, Event, Kind, Lane, Page, Section, Timeline, Verdict};
-use quorate_sim::history::shown::cut;
 use quorate_sim::run::{Options, RunReport};
 use quorate_sim::scenario::Scenario;
-use quorate_sim::world::units::Span;
+use quorate_sim_oracle::history::shown::cut;
+use quorate_sim_world::units::Span;
 
 use super::arguments::number_of;
 use super::output::{self, path_of};

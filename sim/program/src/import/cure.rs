@@ -4,13 +4,14 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex};
 
 use quorate_explain::count;
+use quorate_sim::cluster::settings;
+use quorate_sim::cluster::settings::Setting;
 use quorate_sim::run::soak::soak;
 use quorate_sim::run::what_if::with_settings;
 use quorate_sim::run::{Options, OtherWorld, RunReport};
 use quorate_sim::scenario::Scenario;
 use quorate_sim::scenario::budget::{BUDGET, Harm, Impact};
-use quorate_sim::world::settings::Setting;
-use quorate_sim::world::{lock, settings};
+use quorate_sim_world::lock;
 
 /// The election timeouts that are tried, in milliseconds. A member takes no longer one than the last.
 const TIMEOUTS_MS: [u64; 12] = [500, 1000, 1500, 2000, 3000, 4000, 5000, 7500, 10_000, 15_000, 25_000, TIMEOUT_MS_MAX];

@@ -65,7 +65,7 @@ impl fmt::Display for Logged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_sim::world::clock::SimTime;
+    use quorate_sim_world::clock::SimTime;
 
     #[test]
     fn a_replay_needs_both_the_elections_and_the_outage_of_the_logs() {

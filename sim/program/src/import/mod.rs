@@ -13,10 +13,10 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use quorate_explain::{ClusterLogs, Micros, SECOND, Trouble, count};
-use quorate_sim::checkers::EXPECT;
 use quorate_sim::run::RunReport;
 use quorate_sim::scenario::budget::{Harm, Impact};
 use quorate_sim::scenario::{Scenario, parse};
+use quorate_sim_oracle::checkers::EXPECT;
 
 use self::acts::Step;
 use self::cast::Cast;

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use quorate_sim::world::rng::Rng;
+use quorate_sim_world::rng::Rng;
 
 /// Which members a cause must name.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use quorate_explain::{ClusterLogs, Micros, Reader, SECOND};
 use quorate_sim::scenario::budget::Impact;
-use quorate_sim::world::rng::Rng;
+use quorate_sim_world::rng::Rng;
 use serde_json::Value;
 
 use super::draw::{FAULTS, Fault, SKEW, Whose};

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use quorate_explain::Micros;
 use quorate_sim::run::RunReport;
-use quorate_sim::world::clock::SimTime;
+use quorate_sim_world::clock::SimTime;
 use serde::{Deserialize, Serialize};
 
 use super::draw::Drawn;

@@ -9,7 +9,7 @@ use quorate_sim::scenario::Scenario;
 use quorate_sim::timeline::{
     Condition, Deed, MachineSelector, ProgramDeed, Quantity, TimelineCall, TimelineLine, UserChange,
 };
-use quorate_sim::world::cluster::machine_name;
+use quorate_sim_world::net::machine_name;
 
 use super::program::{Program, Programs};
 use super::wall_clock;

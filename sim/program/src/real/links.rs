@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use quorate_sim::world::net::{MachineId, NetKnobs, PACKET_BYTES};
-use quorate_sim::world::rng::Rng;
+use quorate_sim_world::net::{MachineId, NetKnobs, PACKET_BYTES};
+use quorate_sim_world::rng::Rng;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};

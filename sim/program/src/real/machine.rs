@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use quorate_runtime::Rt;
+use quorate_sim::cluster::backup::KeptBackup;
 use quorate_sim::scenario::processes::RaftView;
-use quorate_sim::world::backup::KeptBackup;
-use quorate_sim::world::loss::DeclaredLoss;
+use quorate_sim_world::loss::DeclaredLoss;
 use tokio::time::{sleep, timeout};
 
 use super::disk::DiskFaults;

@@ -22,9 +22,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
+use quorate_sim::cluster::settings::Setting;
 use quorate_sim::run::{Options, OtherWorld, RunReport};
 use quorate_sim::scenario::Scenario;
-use quorate_sim::world::settings::Setting;
 
 use guest::visit::{Invitation, Visit};
 use program::Programs;

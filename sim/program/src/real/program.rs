@@ -6,10 +6,10 @@ use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
 
-use quorate_sim::world::cluster::{machine_name, machine_number};
-use quorate_sim::world::net::MachineId;
-use quorate_sim::world::settings::Setting;
-use quorate_sim::world::units::Span;
+use quorate_sim::cluster::settings::Setting;
+use quorate_sim_world::net::MachineId;
+use quorate_sim_world::net::{machine_name, machine_number};
+use quorate_sim_world::units::Span;
 
 /// The variable that switches a seeded bug on.
 pub const SEEDED_BUG: &str = "QUORATE_SEEDED_BUG";

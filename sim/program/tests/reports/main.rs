@@ -8,10 +8,10 @@ use std::process::Command;
 use std::sync::Arc;
 
 use quorate_report::{Kind, Lane, Page, Role, Verdict};
-use quorate_sim::checkers;
+use quorate_sim::cluster::Depth;
 use quorate_sim::run::{Options, page, run, run_observed};
 use quorate_sim::scenario::parse;
-use quorate_sim::world::cluster::Depth;
+use quorate_sim_oracle::checkers;
 
 const SECOND: i64 = 1_000_000;
 

@@ -12,17 +12,17 @@ use quorate_archive::{Catalog, Flaw, Owner, Point, Series};
 use quorate_member::Member;
 use quorate_proto::etcdserverpb::RangeRequest;
 use quorate_runtime::Rt;
+use quorate_sim_oracle::checkers::{ArchiveClaims, ArchiveEvidence, ArchivedState, LagClaim, Pruning, Restore, judges};
+use quorate_sim_world::bucket::{ProcessId, SimBucket, StoreCopy};
+use quorate_sim_world::clock::{self, SimTime, by};
+use quorate_sim_world::{World, lock};
 use quorate_store::View;
 use quorate_utl::ArchiveHistory;
 use serde_json::Value;
 
-use crate::checkers::{ArchiveClaims, ArchiveEvidence, ArchivedState, LagClaim, Pruning, Restore, judges};
+use crate::cluster::Cluster;
 use crate::recovery::tools::{self, ARCHIVE};
 use crate::run::evidence::retention::Retention;
-use crate::world::bucket::{ProcessId, SimBucket, StoreCopy};
-use crate::world::clock::{self, SimTime, by};
-use crate::world::cluster::Cluster;
-use crate::world::{World, lock};
 
 /// The longest time between two noted states.
 const NOTE_EVERY_MS: u64 = 3000;

@@ -10,17 +10,17 @@ use quorate_jwt::TokenKind;
 use quorate_member::Credentials;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;
+use quorate_sim_oracle::checkers::{AUDIT, Violation};
+use quorate_sim_oracle::history::access::ROOT;
+use quorate_sim_world::clock::by;
+use quorate_sim_world::disk::Death;
+use quorate_sim_world::process::runtime::SimRuntime;
+use quorate_sim_world::{World, clock};
 use quorate_types::{Error, LogIndex};
 
-use crate::checkers::{AUDIT, Violation};
-use crate::history::access::ROOT;
+use crate::cluster::{Cluster, MemberMachine};
 use crate::run::evidence::{inspection, tellings};
 use crate::run::{Plan, RECOVERY_LIMIT};
-use crate::world::clock::by;
-use crate::world::cluster::{Cluster, MemberMachine};
-use crate::world::disk::Death;
-use crate::world::process::runtime::SimRuntime;
-use crate::world::{World, clock};
 
 /// What the manual allows a database beside 1.7 times its `dbSize`. Where members give back space in small steps, the audit
 /// allows a sixty-fourth of it, and some of the largest values.

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use quorate_runtime::select;
 use quorate_runtime::sync::oneshot;
+use quorate_sim_oracle::checkers::Departure;
+use quorate_sim_world::net::MachineId;
+use quorate_sim_world::{World, clock};
 
-use crate::checkers::Departure;
-use crate::world::cluster::{Cluster, MemberMachine};
-use crate::world::net::MachineId;
-use crate::world::{World, clock};
+use crate::cluster::{Cluster, MemberMachine};
 
 /// A member judges its health once a heartbeat, which is longer.
 const LOOK_EVERY: Duration = Duration::from_millis(40);

@@ -13,13 +13,13 @@ use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::raftpb::{Entry, EntryType};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::OpenMode;
+use quorate_sim_world::rng::Rng;
 use quorate_store::View;
 use quorate_types::Revision;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
 use crate::scripted::verdict::{Verdict, demand, same};
-use crate::world::rng::Rng;
 
 const SNAPSHOT: &str = "/inspected.db";
 

@@ -5,12 +5,12 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use quorate_archive::names::Stamp;
+use quorate_sim_oracle::checkers::{Pruning, judges};
+use quorate_sim_world::bucket::SimBucket;
+use quorate_sim_world::clock::{self, SimTime};
 
-use crate::checkers::{Pruning, judges};
+use crate::cluster::Cluster;
 use crate::recovery::tools;
-use crate::world::bucket::SimBucket;
-use crate::world::clock::{self, SimTime};
-use crate::world::cluster::Cluster;
 
 /// Revisions and clocks are seen only at each look.
 const SLACK: Duration = Duration::from_secs(1);

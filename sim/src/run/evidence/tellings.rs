@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use quorate_member::Credentials;
 use quorate_proto::etcdserverpb as pb;
+use quorate_sim_oracle::checkers::Telling;
+use quorate_sim_oracle::history::access::ROOT;
+use quorate_sim_world::clock;
 use quorate_types::LogIndex;
 use tonic::Status;
 
-use crate::checkers::Telling;
-use crate::history::access::ROOT;
-use crate::world::clock;
-use crate::world::cluster::{Cluster, MemberMachine};
+use crate::cluster::{Cluster, MemberMachine};
 
 /// The time between two attempts.
 const LOOK_INTERVAL: Duration = Duration::from_millis(100);

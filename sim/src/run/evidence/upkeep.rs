@@ -9,13 +9,13 @@ use prost::Message as _;
 use quorate_member::Member;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::KeyValue;
+use quorate_sim_oracle::checkers::auto_compaction::kept_from_prefixes;
+use quorate_sim_oracle::checkers::judges;
+use quorate_sim_oracle::checkers::prefix_limits::{LIMIT_BYTES, TENANTS};
+use quorate_sim_world::clock;
 use quorate_store::RowLengths;
 
-use crate::checkers::auto_compaction::kept_from_prefixes;
-use crate::checkers::judges;
-use crate::workloads::tenants::{LIMIT_BYTES, TENANTS};
-use crate::world::clock;
-use crate::world::cluster::Cluster;
+use crate::cluster::Cluster;
 
 /// The longest pause after many changes of leader is 64 election timeouts, and there may be one for each priority.
 const LIMIT: Duration = Duration::from_secs(200);

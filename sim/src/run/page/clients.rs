@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::shown::ShownCall;
+use quorate_sim_oracle::history::shown::ShownCall;
+
 use crate::run::Observed;
 
 /// What the clients of each workload are called.

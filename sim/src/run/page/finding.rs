@@ -1,14 +1,14 @@
 //! Turns the text of a violation into words for a reader who does not know the checkers, and finds its time.
 
 use quorate_report::Moment;
+use quorate_sim_oracle::checkers::{EXPECT, NO_PANIC, PROGRESS, Violation};
+use quorate_sim_oracle::history::shown::cut;
+use quorate_sim_world::clock::SimTime;
+use quorate_sim_world::net::MachineId;
 
 use super::clients::ClientNames;
 use super::times::{healed_at, micros};
-use crate::checkers::{EXPECT, NO_PANIC, PROGRESS, Violation};
-use crate::history::shown::cut;
 use crate::run::{Observed, RunReport};
-use crate::world::clock::SimTime;
-use crate::world::net::MachineId;
 
 /// The words are cut after this many characters. The whole text is at the end of the page.
 const WORDS_SHOWN: usize = 500;

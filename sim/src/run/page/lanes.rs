@@ -3,18 +3,17 @@
 use std::collections::BTreeMap;
 
 use quorate_report::{Band, Event, Kind, Lane, Role};
+use quorate_sim_oracle::history::Outcome;
+use quorate_sim_oracle::history::shown::cut;
+use quorate_sim_world::clock::SimTime;
+use quorate_sim_world::net::{MachineId, machine_name, machine_number};
 
 use super::clients::ClientNames;
 use super::finding::Finding;
 use super::times::micros;
 use super::{story, troubles};
-use crate::history::Outcome;
-use crate::history::shown::cut;
 use crate::run::observer::MemberCourse;
 use crate::run::{Observed, RunReport};
-use crate::world::clock::SimTime;
-use crate::world::cluster::{machine_name, machine_number};
-use crate::world::net::MachineId;
 
 /// Log lines and sentences are cut after this many characters.
 const LINE_SHOWN: usize = 400;

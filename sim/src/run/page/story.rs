@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use quorate_sim_world::clock::SimTime;
+use quorate_sim_world::mishap::Mishap;
+use quorate_sim_world::net::{MachineId, NetKnobs, client_machine, machine_name};
+use quorate_sim_world::units::{Share, Signed, Span};
+
 use super::clients::ClientNames;
 use crate::actions::{Action, DiskErrorRates};
 use crate::run::RunReport;
 use crate::scenario::read_deed;
 use crate::timeline::{Deed, MachineSelector};
-use crate::world::clock::SimTime;
-use crate::world::cluster::{client_machine, machine_name};
-use crate::world::mishap::Mishap;
-use crate::world::net::{MachineId, NetKnobs};
-use crate::world::units::{Share, Signed, Span};
 
 /// The story's words for the end of a process, and plainer ones.
 const DEATHS: [(&str, &str); 3] =

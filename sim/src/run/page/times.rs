@@ -1,9 +1,9 @@
 //! Times of a run, for its page.
 
 use quorate_report::Micros;
+use quorate_sim_world::clock::SimTime;
 
 use crate::run::RunReport;
-use crate::world::clock::SimTime;
 
 pub fn micros(time: SimTime) -> Micros {
     (time.as_nanos() / 1000) as Micros

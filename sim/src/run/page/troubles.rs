@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_report::Span;
+use quorate_sim_world::clock::SimTime;
+use quorate_sim_world::net::{MachineId, NetKnobs, machine_name};
 
 use super::clients::ClientNames;
 use super::story::name_of;
@@ -10,9 +12,6 @@ use super::times::{healed_at, micros};
 use crate::actions::{Action, DiskErrorRates};
 use crate::run::{Observed, RunReport};
 use crate::timeline::{Deed, MachineSelector};
-use crate::world::clock::SimTime;
-use crate::world::cluster::machine_name;
-use crate::world::net::{MachineId, NetKnobs};
 
 /// What a fault affects. A new fault of the same kind on the same machine replaces the old one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

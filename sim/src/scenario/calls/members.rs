@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
+use quorate_sim_world::net::MachineId;
 
 use super::{TimelineCaller, checked};
+use crate::cluster::MemberMachine;
 use crate::workloads::calling::connection::Connection;
-use crate::world::cluster::MemberMachine;
-use crate::world::net::MachineId;
 
 impl TimelineCaller {
     pub(super) async fn add(

@@ -21,22 +21,22 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::Rt;
+use quorate_sim_oracle::history::access::KeyRange;
+use quorate_sim_oracle::history::auth::AuthRequest;
+use quorate_sim_oracle::history::{KvRequest, KvResponse, Outcome, accounts};
+use quorate_sim_world::clock;
+use quorate_sim_world::net::MachineId;
 use quorate_types::Error;
 
 use super::processes::Processes;
 use super::simulated::Simulated;
+use crate::cluster::backup::KeptBackup;
 use crate::faults::Stage;
-use crate::history::access::KeyRange;
-use crate::history::auth::AuthRequest;
-use crate::history::{KvRequest, KvResponse, Outcome};
 use crate::log::LogCollector;
 use crate::timeline::{PermissionKind, TimelineCall, UserChange};
 use crate::workloads::calling::connection::Connection;
-use crate::workloads::calling::users::{self, UserLogin};
+use crate::workloads::calling::users::UserLogin;
 use crate::workloads::{SimClient, tap};
-use crate::world::backup::KeptBackup;
-use crate::world::clock;
-use crate::world::net::MachineId;
 
 /// A call that must succeed is tried again for this long.
 const TRIED_FOR: Duration = Duration::from_secs(30);
@@ -290,19 +290,19 @@ impl TimelineCaller {
     async fn change_users(&mut self, change: &UserChange, at: Option<MachineId>) -> Result<(), String> {
         let mark = self.client.mark();
         let requests = match change {
-            UserChange::Enable => users::auth_setup(),
+            UserChange::Enable => accounts::auth_setup(),
             UserChange::Disable => vec![AuthRequest::Disable],
-            UserChange::AddUser(user) => vec![users::add_user(user, user)],
-            UserChange::DeleteUser(user) => vec![users::delete_user(user)],
-            UserChange::ChangePassword(user) => vec![users::change_password(user, &mark)],
-            UserChange::AddRole(role) => vec![users::add_role(role)],
-            UserChange::DeleteRole(role) => vec![users::delete_role(role)],
-            UserChange::GrantRole { role, user } => vec![users::grant_role(user, role)],
-            UserChange::RevokeRole { role, user } => vec![users::revoke_role(user, role)],
+            UserChange::AddUser(user) => vec![accounts::add_user(user, user)],
+            UserChange::DeleteUser(user) => vec![accounts::delete_user(user)],
+            UserChange::ChangePassword(user) => vec![accounts::change_password(user, &mark)],
+            UserChange::AddRole(role) => vec![accounts::add_role(role)],
+            UserChange::DeleteRole(role) => vec![accounts::delete_role(role)],
+            UserChange::GrantRole { role, user } => vec![accounts::grant_role(user, role)],
+            UserChange::RevokeRole { role, user } => vec![accounts::revoke_role(user, role)],
             UserChange::Allow { role, kind, keys } => {
-                vec![users::grant_permission(role, permission(*kind), range(keys))]
+                vec![accounts::grant_permission(role, permission(*kind), range(keys))]
             }
-            UserChange::Forbid { role, keys } => vec![users::revoke_permission(role, range(keys))],
+            UserChange::Forbid { role, keys } => vec![accounts::revoke_permission(role, range(keys))],
         };
         for request in requests {
             let client = self.client_for(at);

@@ -6,11 +6,11 @@ use std::time::Duration;
 use quorate_client::reclaim::{self, AlarmOutcome, ClusterCalls};
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::clock::timeout;
+use quorate_sim_oracle::history::Outcome;
+use quorate_sim_world::net::MachineId;
 
 use super::{TimelineCaller, checked};
-use crate::history::Outcome;
 use crate::workloads::tap;
-use crate::world::net::MachineId;
 
 /// The time for a whole attempt.
 pub(super) const LIMIT: Duration = Duration::from_secs(120);

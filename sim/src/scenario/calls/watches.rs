@@ -7,13 +7,13 @@ use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::KeyValue;
 use quorate_proto::mvccpb::event::EventType;
+use quorate_sim_oracle::history::access::KeyRange;
+use quorate_sim_oracle::history::{Recorder, WatchTicket};
+use quorate_sim_world::clock;
+use quorate_sim_world::net::MachineId;
 
 use super::{RETRY_AFTER, TimelineCaller, bare, range};
-use crate::history::access::KeyRange;
-use crate::history::{Recorder, WatchTicket};
 use crate::workloads::calling::connection::Connection;
-use crate::world::clock;
-use crate::world::net::MachineId;
 
 /// The events of a watch: each revision with the value, or with `None` for a deletion. Values come without their unique
 /// suffix.

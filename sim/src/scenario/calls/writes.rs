@@ -5,13 +5,13 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::CompareResult;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::v3lockpb;
+use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
+use quorate_sim_oracle::history::lock::{LockCallResponse, LockRequest};
+use quorate_sim_oracle::history::{KvRequest, KvResponse, Outcome, queue};
+use quorate_sim_world::net::MachineId;
 
 use super::{TimelineCaller, UNIQUE};
-use crate::history::lease::{LeaseRequest, LeaseResponse};
-use crate::history::lock::{LockCallResponse, LockRequest};
-use crate::history::{KvRequest, KvResponse, Outcome, queue};
 use crate::timeline::PutExtra;
-use crate::world::net::MachineId;
 
 impl TimelineCaller {
     pub(super) async fn put(

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use quorate_sim_world::clock;
+use quorate_sim_world::net::machine_name;
+
 use super::{LineResult, Player};
 use crate::scenario::calls::ToldEvents;
 use crate::timeline::{Comparison, Condition, NumberExpression, Patience, TimelineCall, WatchedEvents};
-use crate::world::clock;
-use crate::world::cluster::machine_name;
 
 impl Player {
     pub(super) async fn expect(&mut self, condition: &Condition, patience: Patience) -> LineResult {

@@ -10,6 +10,10 @@ use std::time::Duration;
 
 use quorate_member::ids::initial_member_id;
 use quorate_runtime::{BoxFuture, witness};
+use quorate_sim_world::clock::{self, SimTime};
+use quorate_sim_world::disk::Death;
+use quorate_sim_world::net::{MachineId, machine_name};
+use quorate_sim_world::rng::Rng;
 
 use super::budget::Impact;
 use super::calls::{OpenWatch, TimelineCaller};
@@ -19,15 +23,11 @@ use super::processes::Processes;
 use super::simulated::Simulated;
 use super::{Scenario, swap};
 use crate::actions::Action;
+use crate::cluster::MemberMachine;
+use crate::cluster::backup::SnapshotRestore;
 use crate::faults::Stage;
 use crate::log::LogCollector;
 use crate::timeline::{Condition, Deed, MachineSelector, Patience, TimelineCall, TimelineLine, WantedResult, When};
-use crate::world::backup::SnapshotRestore;
-use crate::world::clock::{self, SimTime};
-use crate::world::cluster::{MemberMachine, machine_name};
-use crate::world::disk::Death;
-use crate::world::net::MachineId;
-use crate::world::rng::Rng;
 
 /// How long `declare lost` waits until the survivor serves.
 const FORCED_WITHIN: Duration = Duration::from_secs(60);

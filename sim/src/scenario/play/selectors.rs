@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use quorate_sim_world::net::MachineId;
 
 use super::Player;
+use crate::cluster::MemberMachine;
 use crate::scenario::processes::RaftView;
 use crate::timeline::MachineSelector;
-use crate::world::cluster::MemberMachine;
-use crate::world::net::MachineId;
 
 /// How long a line waits for a leader if it needs one.
 const LEADER_WAIT: Duration = Duration::from_secs(20);

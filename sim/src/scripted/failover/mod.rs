@@ -16,19 +16,19 @@ use quorate_http_server::Method;
 use quorate_member::MemberConfig;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::mvccpb::KeyValue;
+use quorate_sim_oracle::checkers::{SCRIPTED, Violation};
+use quorate_sim_world::rng::Rng;
+use quorate_sim_world::{World, clock};
 use serde_json::json;
 
 use self::troubles::{Scene, Trouble};
 use super::Log;
 use super::verdict::{Verdict, demand, same, wait};
 use super::wire::{base64, decoded, message};
-use crate::checkers::{SCRIPTED, Violation};
+use crate::cluster::{Depth, Limits, client_runtime, settings};
 use crate::faults::Stage;
 use crate::log::LogCollector;
 use crate::preset::{self, Script, Setup};
-use crate::world::cluster::{Depth, Limits, client_runtime};
-use crate::world::rng::Rng;
-use crate::world::{World, clock, settings};
 
 /// The name of the check of the time without service.
 pub const OUTAGE: &str = "outage";

@@ -10,17 +10,17 @@ use futures_util::future::LocalBoxFuture;
 use quorate_http_server::Method;
 use quorate_member::MemberConfig;
 use quorate_runtime::Rt;
+use quorate_sim_world::World;
+use quorate_sim_world::clock::{self, SimTime};
+use quorate_sim_world::net::{MachineId, member_ip};
+use quorate_sim_world::rng::{Latency, Rng};
 use serde_json::json;
 use tonic::Code;
 
 use crate::actions::Action;
+use crate::cluster::Cluster;
 use crate::scripted::verdict::{Refusal, Verdict, wait};
 use crate::scripted::wire::{Tester, base64};
-use crate::world::World;
-use crate::world::clock::{self, SimTime};
-use crate::world::cluster::{Cluster, member_ip};
-use crate::world::net::MachineId;
-use crate::world::rng::{Latency, Rng};
 
 /// A steady cluster, with the two members that a trouble may strike.
 pub struct Scene {

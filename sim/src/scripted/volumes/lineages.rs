@@ -4,12 +4,12 @@
 use prost::Message as _;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::witness;
+use quorate_sim_oracle::checkers::{self, Violation, judges};
+use quorate_sim_oracle::history::Recorder;
+use quorate_sim_world::clock::SimTime;
+use quorate_sim_world::loss::DeclaredLoss;
 
 use super::ledger;
-use crate::checkers::{self, Violation, judges};
-use crate::history::Recorder;
-use crate::world::clock::SimTime;
-use crate::world::loss::DeclaredLoss;
 
 #[derive(Default)]
 pub struct Lineages {

@@ -15,14 +15,14 @@ use std::time::Duration;
 
 use quorate_member::ids::initial_member_id;
 use quorate_runtime::disk::OpenMode;
+use quorate_sim_oracle::checkers::Violation;
+use quorate_sim_world::mishap;
 
 use self::site::{HEALS_SECS, HOSTS, NEARBY, Site};
 use super::bench::{self, Bench, PEER_PORT, until, url};
 use super::verdict::{Verdict, demand, wait};
-use crate::checkers::Violation;
 use crate::faults::Stage;
 use crate::preset::{Script, Setup};
-use crate::world::mishap;
 
 /// The name under which a volumes run reports a violation.
 pub const LAST_COPY: &str = "last_copy";

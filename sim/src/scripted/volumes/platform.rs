@@ -8,15 +8,15 @@ use quorate_http_server::Method;
 use quorate_member::{DesiredSource, DesiredState, MemberConfig, Restore};
 use quorate_runtime::disk::OpenMode;
 use quorate_runtime::{BoxFuture, Rt};
+use quorate_sim_oracle::history::access::ROOT;
+use quorate_sim_world::clock::{self, SimTime};
+use quorate_sim_world::disk::Death;
+use quorate_sim_world::lock;
 use serde_json::{Value, json};
 
 use super::site::{HEALS_SECS, HOSTS, PASSWORD, Site, USER};
-use crate::history::access::ROOT;
 use crate::scripted::bench::until;
 use crate::scripted::verdict::{Verdict, demand};
-use crate::world::clock::{self, SimTime};
-use crate::world::disk::Death;
-use crate::world::lock;
 
 /// The user whose password changes.
 const ROTATED: &str = "ann";

@@ -9,20 +9,20 @@ use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::Disk as _;
+use quorate_sim_oracle::history::access::ROOT;
+use quorate_sim_world::bucket::SimBucket;
+use quorate_sim_world::clock;
+use quorate_sim_world::disk::{Death, VolumeImage};
+use quorate_sim_world::process::runtime::SimRuntime;
 use serde_json::json;
 
 use super::ledger::{self, Ledger, Writes};
 use super::lineages::Lineages;
-use crate::history::access::ROOT;
+use crate::cluster::{REMOVED, settings};
 use crate::recovery::tools;
 use crate::scripted::bench::Bench;
 use crate::scripted::verdict::{Verdict, demand, wait, within};
 use crate::scripted::wire::{Tester, base64};
-use crate::world::bucket::SimBucket;
-use crate::world::cluster::REMOVED;
-use crate::world::disk::{Death, VolumeImage};
-use crate::world::process::runtime::SimRuntime;
-use crate::world::{clock, settings};
 
 /// The hosts of the cluster, and the one of the cluster nearby.
 pub const HOSTS: [usize; 3] = [0, 1, 2];

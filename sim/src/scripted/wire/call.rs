@@ -10,12 +10,12 @@ use h2::client::ResponseFuture;
 use h2::{RecvStream, SendStream};
 use prost::Message;
 use quorate_http_server::Method;
+use quorate_sim_world::rng::Rng;
 use serde_json::Value;
 use tonic::{Code, Status};
 
 use super::{Ask, CallResult, Http, Tester, decoded, json};
 use crate::scripted::verdict::{Refusal, Verdict, demand, patiently, same};
-use crate::world::rng::Rng;
 
 /// The way that a call takes. A method that the gateway lacks goes by gRPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

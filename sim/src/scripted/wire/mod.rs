@@ -23,8 +23,8 @@ pub use self::json::{described, message};
 pub use self::metrics::Metrics;
 use super::verdict::{Refusal, Verdict, patiently, same};
 use crate::preset;
-use crate::world::World;
-use crate::world::cluster::{CLIENT_PORT, client_machine};
+use quorate_sim_world::World;
+use quorate_sim_world::net::{CLIENT_PORT, client_machine};
 
 /// The encoded response to a call, or its status.
 pub type CallResult = Result<Bytes, Refusal>;

@@ -7,11 +7,11 @@ use std::task::{Context, Poll};
 use http_body_util::BodyExt as _;
 use quorate_client::ResponseBody;
 use quorate_runtime::BoxFuture;
+use quorate_sim_world::lock;
 use tonic::Status;
 use tower_service::Service;
 
 use crate::workloads::calling::fields;
-use crate::world::lock;
 
 /// The token that a client sends with its calls. Clones share it, so open connections use the newest one.
 #[derive(Clone, Debug, Default)]

@@ -20,20 +20,20 @@ use quorate_proto::v3lockpb::lock_client::LockClient;
 use quorate_runtime::net::Address;
 use quorate_runtime::sync::oneshot;
 use quorate_runtime::{BoxFuture, Rt};
+use quorate_sim_oracle::history::auth::{AuthRequest, AuthResponse};
+use quorate_sim_oracle::history::election::{ElectionRequest, ElectionResponse};
+use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
+use quorate_sim_oracle::history::lock::{LockCallResponse, LockRequest};
+use quorate_sim_oracle::history::operator::{OperatorRequest, OperatorResponse};
+use quorate_sim_oracle::history::{KvRequest, KvResponse};
+use quorate_sim_world::clock;
+use quorate_sim_world::net::{MachineId, SimNet};
 use tonic::Status;
 
-use crate::history::auth::{AuthRequest, AuthResponse};
-use crate::history::election::{ElectionRequest, ElectionResponse};
-use crate::history::lease::{LeaseRequest, LeaseResponse};
-use crate::history::lock::{LockCallResponse, LockRequest};
-use crate::history::operator::{OperatorRequest, OperatorResponse};
-use crate::history::{KvRequest, KvResponse};
+use crate::cluster::line::PendingCall;
+use crate::cluster::{Depth, MemberMachine, MemberServices};
 use crate::workloads::calling::connection::{Connection, SharedToken};
 use crate::workloads::calling::{operate, users};
-use crate::world::clock;
-use crate::world::cluster::{Depth, MemberMachine, MemberServices};
-use crate::world::net::{MachineId, SimNet};
-use crate::world::process::line::PendingCall;
 
 /// The error of a range stream that was refused as compacted after its first piece.
 pub(in crate::workloads) const OVERTAKEN: &str = "overtaken by a compaction";

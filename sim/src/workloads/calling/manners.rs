@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::world::rng::Rng;
+use quorate_sim_world::rng::Rng;
 
 /// The habits of one client, as odds in percent.
 pub(in crate::workloads) struct Manners {

@@ -9,11 +9,11 @@ use quorate_proto::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcdserverpb::{DowngradeRequest, StatusRequest};
 use quorate_runtime::witness;
+use quorate_sim_oracle::history::operator::{OperatorRequest, OperatorResponse};
 use tonic::Status;
 
-use crate::history::operator::{OperatorRequest, OperatorResponse};
+use crate::cluster::MemberMachine;
 use crate::workloads::calling::connection::Connection;
-use crate::world::cluster::MemberMachine;
 
 /// Calls the member of `machine` over `connection`, which must lead to it.
 pub async fn operate(

@@ -9,10 +9,10 @@ use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
 use http_body_util::{BodyExt as _, Full};
 use prost::Message;
+use quorate_sim_oracle::history::{KvRequest, KvResponse};
 use tonic::{Code, Status};
 use tower_service::Service as _;
 
-use crate::history::{KvRequest, KvResponse};
 use crate::workloads::calling::connection::Connection;
 
 /// The length of the prefix of a gRPC message. It contains a flag, which tells whether the message is compressed, and

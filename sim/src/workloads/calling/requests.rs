@@ -5,11 +5,11 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::TargetUnion;
 use quorate_proto::mvccpb::KeyValue;
+use quorate_sim_world::lock;
+use quorate_sim_world::rng::Rng;
 
 use crate::workloads::SimClient;
 use crate::workloads::client::key_name;
-use crate::world::lock;
-use crate::world::rng::Rng;
 
 /// A client that draws requests. It supplies what it knows of the store.
 pub(crate) trait Draws {

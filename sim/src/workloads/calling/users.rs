@@ -6,23 +6,15 @@
 use std::sync::Arc;
 
 use quorate_api::Api;
-use quorate_proto::authpb;
-use quorate_proto::authpb::permission::Type as PermissionType;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::auth_client::AuthClient;
+use quorate_sim_oracle::history::access::Caller;
+use quorate_sim_oracle::history::auth::{AuthRequest, AuthResponse};
+use quorate_sim_world::clock::{self, SimTime};
 use quorate_types::Error;
 use tonic::Status;
 
-use crate::history::access::{Caller, KeyRange, ROOT};
-use crate::history::auth::{AuthRequest, AuthResponse};
 use crate::workloads::calling::connection::Connection;
-use crate::world::clock::{self, SimTime};
-
-/// The user who may read and write all keys, and nothing else.
-pub const EVERYONE: &str = "everyone";
-
-/// The role of [`EVERYONE`].
-const ALL_KEYS: &str = "all-keys";
 
 /// Errors after which a client needs a new token.
 const NEEDS_A_TOKEN: [Error; 3] = [Error::InvalidAuthToken, Error::AuthOldRevision, Error::UserEmpty];
@@ -93,69 +85,6 @@ impl UserLogin {
         self.needs_token = false;
         true
     }
-}
-
-/// The changes that make the shared users and then enable authentication. Each may be repeated.
-pub(crate) fn auth_setup() -> Vec<AuthRequest> {
-    let everything = KeyRange { key: "\0".into(), range_end: "\0".into() };
-    vec![
-        add_user(ROOT, ROOT),
-        grant_role(ROOT, ROOT),
-        add_role(ALL_KEYS),
-        grant_permission(ALL_KEYS, PermissionType::Readwrite, everything),
-        add_user(EVERYONE, EVERYONE),
-        grant_role(EVERYONE, ALL_KEYS),
-        AuthRequest::Enable,
-    ]
-}
-
-/// Adds a user.
-pub(crate) fn add_user(name: &str, password: &str) -> AuthRequest {
-    let (name, password) = (name.to_owned(), password.to_owned());
-    AuthRequest::UserAdd(pb::AuthUserAddRequest { name, password, ..Default::default() })
-}
-
-/// Deletes a user.
-pub(crate) fn delete_user(name: &str) -> AuthRequest {
-    AuthRequest::UserDelete(pb::AuthUserDeleteRequest { name: name.to_owned() })
-}
-
-/// Changes the password of a user.
-pub(crate) fn change_password(name: &str, password: &str) -> AuthRequest {
-    let (name, password) = (name.to_owned(), password.to_owned());
-    AuthRequest::ChangePassword(pb::AuthUserChangePasswordRequest { name, password, ..Default::default() })
-}
-
-/// Grants a role to a user.
-pub(crate) fn grant_role(user: &str, role: &str) -> AuthRequest {
-    AuthRequest::GrantRole(pb::AuthUserGrantRoleRequest { user: user.to_owned(), role: role.to_owned() })
-}
-
-/// Revokes a role from a user.
-pub(crate) fn revoke_role(user: &str, role: &str) -> AuthRequest {
-    AuthRequest::RevokeRole(pb::AuthUserRevokeRoleRequest { name: user.to_owned(), role: role.to_owned() })
-}
-
-/// Adds a role.
-pub(crate) fn add_role(name: &str) -> AuthRequest {
-    AuthRequest::RoleAdd(pb::AuthRoleAddRequest { name: name.to_owned() })
-}
-
-/// Deletes a role.
-pub(crate) fn delete_role(name: &str) -> AuthRequest {
-    AuthRequest::RoleDelete(pb::AuthRoleDeleteRequest { role: name.to_owned() })
-}
-
-/// Grants a permission to a role.
-pub(crate) fn grant_permission(role: &str, kind: PermissionType, keys: KeyRange) -> AuthRequest {
-    let perm = authpb::Permission { perm_type: kind.into(), key: keys.key, range_end: keys.range_end };
-    AuthRequest::GrantPermission(pb::AuthRoleGrantPermissionRequest { name: role.to_owned(), perm: Some(perm) })
-}
-
-/// Revokes the permission of a role for exactly this range.
-pub(crate) fn revoke_permission(role: &str, keys: KeyRange) -> AuthRequest {
-    let KeyRange { key, range_end } = keys;
-    AuthRequest::RevokePermission(pb::AuthRoleRevokePermissionRequest { role: role.to_owned(), key, range_end })
 }
 
 /// Calls the Auth service of the member to which `connection` leads.

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use crate::world::rng::Rng;
+use quorate_sim_world::rng::Rng;
 
 /// Text that all pods share, as real ones share their field names. By itself it can hardly be compressed.
 static COMMON: LazyLock<Vec<u8>> = LazyLock::new(|| {

@@ -1,11 +1,11 @@
 //! Tells from a call's response or error whether the call has had an effect, and records that.
 
+use quorate_sim_oracle::history::election::{NO_LEADER, NOT_LEADER};
+use quorate_sim_oracle::history::{KvResponse, Outcome, Service, Ticket};
 use quorate_types::Error;
 use tonic::Code;
 
 use super::SimClient;
-use crate::history::election::{NO_LEADER, NOT_LEADER};
-use crate::history::{KvResponse, Outcome, Service, Ticket};
 
 /// A part of the error that a connection reports if the server has ended it with `ENHANCE_YOUR_CALM`.
 const TOO_MUCH: &str = "excessive load";

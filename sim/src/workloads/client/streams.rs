@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use quorate_client::{KeepAliveStream, WatchStream};
 use quorate_proto::etcdserverpb as pb;
+use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
+use quorate_sim_oracle::history::{Outcome, Ticket};
 
 use super::{SimClient, Watched, within};
-use crate::history::lease::{LeaseRequest, LeaseResponse};
-use crate::history::{Outcome, Ticket};
 use crate::workloads::calling::fields;
 use crate::workloads::watch::OpenStream;
 

@@ -2,6 +2,7 @@
 //!
 //! A type belongs here only if at least two crates name it. Limits are defined beside the code that enforces them.
 
+mod auto_compaction;
 mod duration;
 mod error;
 mod escaped_key;
@@ -18,6 +19,7 @@ mod time_limits;
 mod url;
 pub mod usage;
 
+pub use auto_compaction::AutoCompaction;
 pub use duration::GoDuration;
 pub use error::{Error, GrpcCode};
 pub use escaped_key::escaped_key;

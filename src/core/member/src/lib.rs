@@ -69,7 +69,7 @@ pub use calls::readers::ReadLength;
 pub use calls::trace;
 pub use config::desired::{Access, DesiredSource, DesiredState, Restore};
 pub use config::version::{CLUSTER_VERSION, SERVER_VERSION};
-pub use config::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, PeerSecret, REVISION_INTERVAL};
+pub use config::{AutoRepair, ClusterState, MemberConfig, PeerSecret, REVISION_INTERVAL};
 pub use data::files::data_dir::DataDirError;
 pub use data::files::start_error::StartError;
 pub use handle::lobby::Lobby;

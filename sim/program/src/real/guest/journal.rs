@@ -11,9 +11,9 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::{v3electionpb, v3lockpb};
-use quorate_sim::history::revision_of;
-use quorate_sim::history::shown::cut;
-use quorate_sim::world::net::MachineId;
+use quorate_sim_oracle::history::revision_of;
+use quorate_sim_oracle::history::shown::cut;
+use quorate_sim_world::net::MachineId;
 
 use super::wire::Step;
 

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_sim::history::shown::cut;
-use quorate_sim::world::cluster::machine_name;
+use quorate_sim_oracle::history::shown::cut;
+use quorate_sim_world::net::machine_name;
 
 use super::journal::{COMPACTED, Call, End, Journal, Keys};
 

@@ -5,13 +5,13 @@ use std::process::Command;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use quorate_sim::history::revision_of;
+use quorate_sim::cluster::FORCE_NEW_CLUSTER;
+use quorate_sim::cluster::settings::Setting;
 use quorate_sim::scenario::processes::{Processes as _, RaftView};
-use quorate_sim::world::clock;
-use quorate_sim::world::cluster::FORCE_NEW_CLUSTER;
-use quorate_sim::world::loss::DeclaredLoss;
-use quorate_sim::world::net::MachineId;
-use quorate_sim::world::settings::Setting;
+use quorate_sim_oracle::history::revision_of;
+use quorate_sim_world::clock;
+use quorate_sim_world::loss::DeclaredLoss;
+use quorate_sim_world::net::MachineId;
 use tokio::time::sleep;
 
 use super::{MOMENT, Members};

@@ -3,10 +3,10 @@
 
 use quorate_member::MemberConfig;
 use quorate_runtime_tokio::TokioRuntime;
-use quorate_sim::world::clock;
-use quorate_sim::world::loss::DeclaredLoss;
-use quorate_sim::world::net::MachineId;
-use quorate_sim::world::settings::Setting;
+use quorate_sim::cluster::settings::Setting;
+use quorate_sim_world::clock;
+use quorate_sim_world::loss::DeclaredLoss;
+use quorate_sim_world::net::MachineId;
 use tokio::task::spawn_blocking;
 
 use super::Members;

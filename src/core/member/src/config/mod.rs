@@ -17,6 +17,7 @@ use quorate_raft::transport::PeerLimits;
 use quorate_runtime::{bug, tunable};
 use quorate_store::StoreOptions;
 use quorate_store::watch::WatchLimits;
+use quorate_types::AutoCompaction;
 
 use crate::admission::shares;
 use crate::config::version::SERVER_VERSION;
@@ -72,20 +73,6 @@ impl AutoRepair {
             Self::Diverged => "diverged",
         }
     }
-}
-
-/// The history that the leader keeps when it compacts automatically (`auto_compaction`).
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AutoCompaction {
-    /// Keep all revisions that are younger than this period, which is not zero.
-    Periodic(Duration),
-    /// Keep a number of the newest revisions.
-    Revision {
-        /// The number of revisions. At least 1.
-        kept: i64,
-        /// Time between two compactions; [`REVISION_INTERVAL`] in etcd.
-        interval: Duration,
-    },
 }
 
 /// Time between two compactions by number of revisions.

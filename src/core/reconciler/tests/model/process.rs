@@ -110,7 +110,7 @@ fn step_of_etcd(world: &mut World, host: usize) -> Result<(), String> {
         None if this.is_added => Action::JoinAsAdded,
         None => Action::BootstrapAsListed,
     };
-    act(world, host, &Decision { action, way_out: WayOut::Restore, yields_to: None, initial_members: Vec::new() })
+    act(world, host, &Decision { action, way_out: WayOut::Restore, yields_to: None, first_volumes: Vec::new() })
 }
 
 /// What a start does to the record before its first decision.
@@ -130,7 +130,7 @@ fn prepare(world: &mut World, host: usize, product: &Product) {
         // The lowest number that no bootstrap has used, so that equal states stay equal.
         let volumes = || world.hosts.iter().map(|host| &host.volume).chain(world.late.iter().flatten());
         let number =
-            (host as u64 + 1..).step_by(HOSTS).find(|it| volumes().all(|of| !of.record.initial_members.contains(it)));
+            (host as u64 + 1..).step_by(HOSTS).find(|it| volumes().all(|of| !of.record.first_volumes.contains(it)));
         world.hosts[host].volume.note(|record| record.volume = number);
     }
 }
@@ -141,7 +141,7 @@ fn act(world: &mut World, host: usize, decision: &Decision) -> Result<(), String
     let peers = set_of(|peer| world.calls(peer, host).is_some() && world.hosts[peer].flags == flags);
     let its = |peer: usize| *world.running(peer).expect("it runs");
     let begin = |record: &mut Record| {
-        record.initial_members.clone_from(&decision.initial_members);
+        record.first_volumes.clone_from(&decision.first_volumes);
         record.continued = Continued { tokens: Vec::from_iter(token.clone()), forced: Vec::new() };
     };
     let next = match &decision.action {
@@ -159,7 +159,7 @@ fn act(world: &mut World, host: usize, decision: &Decision) -> Result<(), String
         Action::BootstrapAsListed if each(peers).any(|peer| its(peer).log != Log::default()) => Err(Process::Starting),
         Action::BootstrapAsListed | Action::Bootstrap => {
             let has_invited = |peer: &usize| {
-                volume.record.volume.is_some_and(|it| world.hosts[*peer].volume.record.initial_members.contains(&it))
+                volume.record.volume.is_some_and(|it| world.hosts[*peer].volume.record.first_volumes.contains(&it))
             };
             // Otherwise empty volumes look like a first start, which is a known limit.
             let is_noticeable = world.archive.is_some() || (volume.record.has_vanished && world.mode != Mode::Plain);
@@ -217,7 +217,7 @@ fn act(world: &mut World, host: usize, decision: &Decision) -> Result<(), String
             via.iter().copied().find(accepts).ok_or(Process::Waiting(Reason::NoCluster)).map(|peer| {
                 let accepted = world.add_member(peer, host, true);
                 let continued = world.hosts[peer].volume.record.continued.clone();
-                volume.note(|record| (record.initial_members, record.continued) = (Vec::new(), continued));
+                volume.note(|record| (record.first_volumes, record.continued) = (Vec::new(), continued));
                 accepted
             })
         }

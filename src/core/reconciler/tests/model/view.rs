@@ -52,7 +52,7 @@ pub struct Decision {
     pub action: Action,
     pub way_out: WayOut,
     pub yields_to: Option<(String, String)>,
-    pub initial_members: Vec<u64>,
+    pub first_volumes: Vec<u64>,
 }
 
 /// A [`Local`] in the product's terms.
@@ -123,7 +123,7 @@ impl Product {
         let mut facts =
             Facts { asked: own.asked(), disk: disk(Resident::Unknown), peers: None, archive: Archive::Unknown, phase };
         let mut decision =
-            Decision { action: Action::Serve, way_out: way_out(&facts), yields_to: None, initial_members: Vec::new() };
+            Decision { action: Action::Serve, way_out: way_out(&facts), yields_to: None, first_volumes: Vec::new() };
         let settle = |facts: &mut Facts<'_>| loop {
             match (self.decider)(facts) {
                 Action::AskArchive => facts.archive = view.archive,
@@ -168,7 +168,7 @@ impl Product {
         match &mut decision.action {
             Action::Join(via) => via.iter_mut().for_each(|index| *index = addresses[*index].0),
             Action::Bootstrap => {
-                decision.initial_members = around().initial_members(own.record.volume.expect("it was drawn"))
+                decision.first_volumes = around().first_volumes(own.record.volume.expect("it was drawn"))
             }
             Action::Wait(reason @ Reason::InTheWay(_)) | Action::Stop(reason @ Reason::InTheWay(_)) => {
                 decision.yields_to = around().in_the_way(*reason);
@@ -191,7 +191,7 @@ impl Loaded {
             Process::Running { is_ready, .. } => {
                 let leader = local.leader.map(|id| MemberId(id.into()));
                 Ok(Standing::Running(Box::new(Running {
-                    initial_members: own.record.initial_members.clone(),
+                    first_volumes: own.record.first_volumes.clone(),
                     intent: Intent { continued: own.record.continued.clone(), ..Intent::default() },
                     ..Running::of(own.config, own.id, own.lineage, own.members).with_leader(
                         leader,

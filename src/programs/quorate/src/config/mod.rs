@@ -23,11 +23,11 @@ use quorate_http_server::server::ServerOptions;
 use quorate_jwt::{TokenKind, token_kind};
 use quorate_lifecycle::tls::TlsConfig;
 use quorate_lifecycle::{STOP_GRACE, ServerConfig};
-use quorate_member::{AutoCompaction, AutoRepair, ClusterState, MemberConfig, REQUEST_BYTES_MAX, REVISION_INTERVAL};
+use quorate_member::{AutoRepair, ClusterState, MemberConfig, REQUEST_BYTES_MAX, REVISION_INTERVAL};
 use quorate_raft::transport::{PEER_LIMIT_MIN, PeerLimits};
 use quorate_runtime::net::ListenOptions;
 use quorate_traces::{RATE_MAX, TraceOptions};
-use quorate_types::Url;
+use quorate_types::{AutoCompaction, Url};
 use quorate_types::{GoDuration, Quoted, io_error_text};
 
 use self::proxy::ProxyConfig;

@@ -15,7 +15,6 @@ use quorate_proto::etcdserverpb::{
 use quorate_runtime::bug;
 use quorate_store::Member;
 use quorate_types::{Error, MemberId, Url};
-use tonic::Status;
 
 use crate::services::Handled;
 use crate::state::Api;

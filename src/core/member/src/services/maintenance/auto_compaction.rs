@@ -22,10 +22,9 @@ use quorate_proto::etcdserverpb::{CompactionRequest, InternalRaftRequest};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::{Rt, bug, mark, select};
 use quorate_store::StoreReader;
-use quorate_types::{Error, GoDuration};
+use quorate_types::{AutoCompaction, Error, GoDuration};
 
 use crate::calls::proposer::Proposer;
-use crate::config::AutoCompaction;
 use crate::status::PublishedStatus;
 use crate::stopping::StopSignal;
 

@@ -19,12 +19,12 @@ use std::time::Duration;
 use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::{mark, select, spawn};
 use quorate_store::{PrefixHistory, StoreError};
-use quorate_types::{Revision, escaped_key};
+use quorate_types::{AutoCompaction, Revision, escaped_key};
 
 use super::auto_compaction::compact;
 use super::quota;
 use crate::calls::proposer::Proposer;
-use crate::config::{AutoCompaction, MemberConfig};
+use crate::config::MemberConfig;
 use crate::shared::Core;
 
 /// The prefix that stands for the quota of the whole store.

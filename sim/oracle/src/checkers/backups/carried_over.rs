@@ -1,0 +1,62 @@
+//! The checker `carried_over`: a conversion, a backup and a restore keep the keys, leases, users and alarms. If the member
+//! stays the same one, they also keep the members, its vote and its log. An interrupted command leaves nothing on which a
+//! member would start with less.
+
+use std::collections::BTreeMap;
+
+use crate::checkers::{Case, Checker};
+
+/// The state of a member: each part by its name, as text. Empty if there is no member.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Holdings(pub BTreeMap<&'static str, String>);
+
+/// The parts of a member's state that a chore must keep, before and after it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Comparison {
+    /// The chore and its machine, in words.
+    pub chore: String,
+    /// The original.
+    pub before: Holdings,
+    /// What the tools have written.
+    pub after: Holdings,
+}
+
+/// Checks that the tools lose and change nothing.
+pub struct CarriedOverChecker;
+
+impl Checker for CarriedOverChecker {
+    fn name(&self) -> &'static str {
+        "carried_over"
+    }
+
+    fn check(&self, case: &Case) -> Result<(), String> {
+        for Comparison { chore, before, after } in &case.evidence.comparisons {
+            for (part, was) in &before.0 {
+                match after.0.get(part) {
+                    None => return Err(format!("{chore}: a member would start on a directory without data")),
+                    Some(is) if is != was => return Err(format!("{chore}: the {part} were {was}, and are {is}")),
+                    Some(_) => {}
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::checkers::Evidence;
+
+    #[test]
+    fn a_changed_part_and_an_empty_directory_are_reported() {
+        let holdings = |leases: &str| Holdings([("keys", "3".to_owned()), ("leases", leases.to_owned())].into());
+        let verdict = |after| {
+            let comparisons = vec![Comparison { chore: "a chore".to_owned(), before: holdings("[7]"), after }];
+            CarriedOverChecker.check(&Case::of(&Evidence { comparisons, ..Evidence::default() }))
+        };
+        assert_eq!(verdict(holdings("[7]")), Ok(()));
+        assert_eq!(verdict(holdings("[]")).unwrap_err(), "a chore: the leases were [7], and are []");
+        assert!(verdict(Holdings::default()).unwrap_err().contains("without data"));
+    }
+}

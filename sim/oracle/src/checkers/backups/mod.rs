@@ -1,0 +1,5 @@
+//! The checkers of what an archive, a backup or a conversion keeps.
+
+pub(super) mod archive;
+pub(super) mod archive_claims;
+pub mod carried_over;
