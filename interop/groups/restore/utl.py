@@ -241,6 +241,13 @@ def check_scripts(report: Report, tools: Tools, work: Path, snapshot: Path, expe
             compare_restored(report, f"a script restores with {tool}, and starts {'with' if flags else 'without'} --wal-dir", tools.state(server), expected)
             server.kill()
         shutil.rmtree(data_dir / "member")
+    tools.ours("snapshot", "restore", snapshot, *tools.restore_flags(data_dir))
+    (mounted := work / "scripts-mounted").mkdir()
+    server = tools.server("quorate", data_dir, ["--wal-dir", mounted])
+    mount = 'mount --bind "$0" "$1" && shift && exec "$@"'
+    server.prefix = ["unshare", "--map-root-user", "--mount", "sh", "-c", mount, data_dir / "member/wal", mounted]
+    with server.start():
+        compare_restored(report, "a restored member keeps its log if --wal-dir is a bind mount of it", tools.state(server), expected)
 
 
 def check_bad_snapshots(report, tools, work):

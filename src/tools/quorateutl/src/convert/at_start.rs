@@ -73,7 +73,8 @@ pub fn prepare_start<'a>(
 fn move_restored_log(rt: &Rt, data_dir: &Path, wal_dir: &Path) -> Outcome {
     let usual = data_dir.join("member/wal");
     let is_elsewhere =
-        rt.real_path(&usual).is_ok_and(|usual| !rt.real_path(wal_dir).is_ok_and(|dir| dir.starts_with(usual)));
+        rt.real_path(&usual).is_ok_and(|usual| !rt.real_path(wal_dir).is_ok_and(|dir| dir.starts_with(usual)))
+            && !rt.is_same_dir(wal_dir, &usual).unwrap_or(false);
     let is_finished =
         [data_dir, &data_dir.join("member")].iter().all(|dir| !files::exists(rt, &dir.join(offline::UNFINISHED)));
     if !is_elsewhere || !is_finished || offline::is_locked(rt, data_dir) || !is_just_restored(rt, data_dir, None) {

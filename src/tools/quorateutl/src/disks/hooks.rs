@@ -101,6 +101,10 @@ impl Disk for HookedDisk {
         self.below.leads_elsewhere(path)
     }
 
+    fn is_same_dir(&self, one: &Path, other: &Path) -> io::Result<bool> {
+        self.below.is_same_dir(one, other)
+    }
+
     fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
         self.below.real_path(path)
     }

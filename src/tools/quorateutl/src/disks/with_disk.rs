@@ -61,6 +61,10 @@ impl<D: Disk> Disk for WithDisk<D> {
         self.disk.leads_elsewhere(path)
     }
 
+    fn is_same_dir(&self, one: &Path, other: &Path) -> io::Result<bool> {
+        self.disk.is_same_dir(one, other)
+    }
+
     fn real_path(&self, path: &Path) -> io::Result<PathBuf> {
         self.disk.real_path(path)
     }
