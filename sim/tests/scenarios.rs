@@ -78,7 +78,7 @@ fn scenarios_and_the_table_of_bugs_name_the_same_checker() {
         seeded.filter(|seeded| seeded.name == bug).map(|seeded| seeded.caught_by.clone()).collect::<Vec<_>>()
     };
     let checkers: Vec<_> =
-        quorate_sim_oracle::checkers::all().iter().map(|checker| checker.name()).chain([AUDIT, NO_PANIC]).collect();
+        quorate_sim_oracle::checkers::ALL.iter().map(|(name, _)| *name).chain([AUDIT, NO_PANIC]).collect();
     for bug in quorate_sim::bugs::ALL {
         match &named(bug.name)[..] {
             [] => assert_ne!(bug.checker, EXPECT, "{}: no scenario names it", bug.name),

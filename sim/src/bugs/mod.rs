@@ -305,7 +305,7 @@ mod tests {
 
     #[test]
     fn names_are_unique_and_every_named_checker_exists() {
-        let checkers: Vec<_> = checkers::all().iter().map(|checker| checker.name()).collect();
+        let checkers: Vec<_> = checkers::ALL.iter().map(|(name, _)| *name).collect();
         for bug in ALL {
             assert_eq!(ALL.iter().filter(|other| other.name == bug.name).count(), 1, "{} is there twice", bug.name);
             assert!(

@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn every_checker_counts_its_cases() {
-        for name in quorate_sim_oracle::checkers::all().iter().map(|checker| checker.name()) {
+        for name in quorate_sim_oracle::checkers::ALL.iter().map(|(name, _)| *name) {
             assert!(CONDITIONS.iter().any(|what| what.split(':').next() == Some(name)), "{name}");
         }
     }

@@ -205,7 +205,7 @@ fn load(load: &mut Load, words: &mut LineWords) -> Result<(), ScenarioError> {
 fn seeded_bug(scenario: &mut Scenario, mut words: LineWords) -> Result<Option<(String, ScenarioError)>, ScenarioError> {
     let name = words.one_of("a seeded bug", bugs::ALL.iter().map(|bug| bug.name))?;
     words.need("caught by")?;
-    let checkers: Vec<_> = checkers::all().iter().map(|checker| checker.name()).chain([AUDIT, NO_PANIC]).collect();
+    let checkers: Vec<_> = checkers::ALL.iter().map(|(name, _)| *name).chain([AUDIT, NO_PANIC]).collect();
     let error = words.expected("a checker, or what a line of the timeline does, in quotes", checkers.iter().copied());
     let caught_by = words.text("a checker, or what a line of the timeline does, in quotes")?;
     words.finish()?;

@@ -17,12 +17,9 @@ use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_sim_world::clock::SimTime;
 
-use super::{Case, Checker, Evidence, judges};
+use super::{Case, Evidence, judges};
 use crate::history::alarm::AlarmCall;
 use crate::history::{KvRequest, Operation, Outcome};
-
-/// Checks that all clients see an alarm while it is active, and no longer.
-pub struct AlarmsChecker;
 
 /// An alarm for a disk may still be on its way for this long after the disk has room again.
 const RAISED_WITHIN: Duration = Duration::from_secs(10);
@@ -30,46 +27,39 @@ const RAISED_WITHIN: Duration = Duration::from_secs(10);
 /// Identifies an alarm by its member id and its type.
 type AlarmKey = (u64, i32);
 
-impl Checker for AlarmsChecker {
-    fn name(&self) -> &'static str {
-        "alarms"
+/// Checks that all clients see an alarm while it is active, and no longer.
+pub fn check(case: &Case) -> Result<(), String> {
+    let quota_bytes = case.evidence.quota_bytes.filter(|_| case.evidence.has_small_quota).unwrap_or(u64::MAX);
+    if let Some(disarm) = case.evidence.disarms.iter().find(|it| it.in_use_bytes > quota_bytes - quota_bytes / 4) {
+        return Err(format!("a member takes an alarm back without room in its quota of {quota_bytes}: {disarm:?}"));
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let quota_bytes = case.evidence.quota_bytes.filter(|_| case.evidence.has_small_quota).unwrap_or(u64::MAX);
-        if let Some(disarm) = case.evidence.disarms.iter().find(|it| it.in_use_bytes > quota_bytes - quota_bytes / 4) {
-            return Err(format!("a member takes an alarm back without room in its quota of {quota_bytes}: {disarm:?}"));
+    let mut changes: BTreeMap<AlarmKey, AlarmCalls> = BTreeMap::new();
+    for call in &case.evidence.alarms {
+        let of_name = || (call.request.member_id, call.request.alarm);
+        match call.request.action() {
+            _ if matches!(call.outcome, Outcome::Refused { .. }) => {}
+            AlarmAction::Activate => changes.entry(of_name()).or_default().raised.push(call),
+            AlarmAction::Deactivate => changes.entry(of_name()).or_default().taken_back.push(call),
+            AlarmAction::Get => {}
         }
-        let mut changes: BTreeMap<AlarmKey, AlarmCalls> = BTreeMap::new();
-        for call in &case.evidence.alarms {
-            let of_name = || (call.request.member_id, call.request.alarm);
-            match call.request.action() {
-                _ if matches!(call.outcome, Outcome::Refused { .. }) => {}
-                AlarmAction::Activate => changes.entry(of_name()).or_default().raised.push(call),
-                AlarmAction::Deactivate => changes.entry(of_name()).or_default().taken_back.push(call),
-                AlarmAction::Get => {}
-            }
-        }
-        changes.retain(|_, changes| !changes.raised.is_empty());
-        add_members_own(case.evidence, &mut changes);
-        for call in &case.evidence.alarms {
-            let (Some(response), AlarmAction::Get) = (call.response(), call.request.action()) else { continue };
-            let is_asked_for = |name: &AlarmKey| [AlarmType::None as i32, name.1].contains(&call.request.alarm);
-            for (name, changes) in changes.iter().filter(|(name, _)| is_asked_for(name)) {
-                let stands = response.alarms.iter().any(|alarm| (alarm.member_id, alarm.alarm) == *name);
-                changes
-                    .judge(stands, call.start, call.end)
-                    .map_err(|what| format!("{what}; yet {}", call.describe()))?;
-            }
-        }
-        let of_space = || changes.iter().filter(|(name, _)| name.1 == AlarmType::Nospace as i32);
-        for put in case.evidence.operations.iter().filter(|operation| is_served_put(operation)) {
-            for (_, changes) in of_space() {
-                changes.judge(false, put.start, put.end).map_err(|what| format!("{what}; yet {}", put.describe()))?;
-            }
-        }
-        Ok(())
     }
+    changes.retain(|_, changes| !changes.raised.is_empty());
+    add_members_own(case.evidence, &mut changes);
+    for call in &case.evidence.alarms {
+        let (Some(response), AlarmAction::Get) = (call.response(), call.request.action()) else { continue };
+        let is_asked_for = |name: &AlarmKey| [AlarmType::None as i32, name.1].contains(&call.request.alarm);
+        for (name, changes) in changes.iter().filter(|(name, _)| is_asked_for(name)) {
+            let stands = response.alarms.iter().any(|alarm| (alarm.member_id, alarm.alarm) == *name);
+            changes.judge(stands, call.start, call.end).map_err(|what| format!("{what}; yet {}", call.describe()))?;
+        }
+    }
+    let of_space = || changes.iter().filter(|(name, _)| name.1 == AlarmType::Nospace as i32);
+    for put in case.evidence.operations.iter().filter(|operation| is_served_put(operation)) {
+        for (_, changes) in of_space() {
+            changes.judge(false, put.start, put.end).map_err(|what| format!("{what}; yet {}", put.describe()))?;
+        }
+    }
+    Ok(())
 }
 
 /// Adds the alarms that no client has raised. Such an alarm counts as raised by the first client that saw it.
@@ -178,7 +168,7 @@ mod tests {
     }
 
     fn judged(history: &DoctoredHistory) -> Result<(), String> {
-        AlarmsChecker.check(&Case::of(&history.evidence()))
+        check(&Case::of(&history.evidence()))
     }
 
     #[test]
@@ -224,7 +214,7 @@ mod tests {
                 (call.start, call.end) = (call.start.plus(pause), call.end.plus(pause));
                 call.request.set_alarm(AlarmType::None);
             }
-            assert_eq!(AlarmsChecker.check(&Case::of(&evidence)).is_ok(), is_good);
+            assert_eq!(check(&Case::of(&evidence)).is_ok(), is_good);
         }
     }
 
@@ -238,11 +228,11 @@ mod tests {
             [(OTHER, SimTime::NEVER, true), (ONE, put, true), (ONE, put.plus_nanos(1), false)]
         {
             let evidence = Evidence { disk_limits: [(keeper, until..SimTime::NEVER)].into(), ..history.evidence() };
-            assert_eq!(AlarmsChecker.check(&Case::of(&evidence)).is_ok(), is_good);
+            assert_eq!(check(&Case::of(&evidence)).is_ok(), is_good);
         }
         let judged = |history: &DoctoredHistory| {
             let evidence = Evidence { leaves_alarms_to_clients: true, ..history.evidence() };
-            AlarmsChecker.check(&Case::of(&evidence))
+            check(&Case::of(&evidence))
         };
         let said = judged(&history).unwrap_err();
         assert!(said.contains("no call has taken the alarm back since") && said.contains("Put"), "{said}");
@@ -262,7 +252,7 @@ mod tests {
             let disarm = crate::history::alarm::MemberDisarm { at: history.alarms[0].end, accused, in_use_bytes };
             let (disarms, disk_limits) = (vec![disarm], [(ONE, SimTime::NEVER..SimTime::NEVER)].into());
             let quota = Evidence { has_small_quota: true, quota_bytes: Some(100), ..history.evidence() };
-            AlarmsChecker.check(&Case::of(&Evidence { disarms, disk_limits, ..quota }))
+            check(&Case::of(&Evidence { disarms, disk_limits, ..quota }))
         };
         assert_eq!(judged(ONE, 75), Ok(()));
         assert!(judged(ONE, 76).unwrap_err().contains("without room"));

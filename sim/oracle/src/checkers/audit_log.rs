@@ -12,7 +12,7 @@ use quorate_types::escaped_key;
 use serde_json::Value;
 
 use super::replay::{FIRST_WRITE, RevisionMaker};
-use super::{Case, Checker, judges};
+use super::{Case, judges};
 use crate::history::accounts::PASSWORD;
 use crate::history::auth::AuthResponse;
 use crate::history::operator::OperatorResponse;
@@ -20,9 +20,6 @@ use crate::history::{KvOp, KvRequest, Operation};
 
 /// A shorter value could be in a line by chance.
 const VALUE_BYTES_MIN: usize = 6;
-
-/// Checks the audit log against the clients' calls.
-pub struct AuditLogChecker;
 
 /// The lines of all members, and the prefix whose reads they record.
 #[derive(Clone, Debug, Default)]
@@ -46,38 +43,32 @@ fn told(line: &Value) -> Told {
     (what, line["key"].as_str().unwrap_or_default().to_owned(), line["revision"].as_i64().unwrap_or(0))
 }
 
-impl Checker for AuditLogChecker {
-    fn name(&self) -> &'static str {
-        "audit_log"
+/// Checks the audit log against the clients' calls.
+pub fn check(case: &Case) -> Result<(), String> {
+    let Some(audit) = &case.evidence.audit else { return Ok(()) };
+    let parse = |line: &String| match serde_json::from_str::<Value>(line) {
+        Ok(json) if line.find('\n') == Some(line.len() - 1) && json["ts"].is_string() => Ok(json),
+        _ => Err(format!("this is not one line of JSON: {line:?}")),
+    };
+    let lines = audit.lines.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
+    let successes = BTreeSet::from_iter(lines.iter().filter(|line| line["result"] == "OK").map(told));
+    let text = audit.lines.concat();
+    // Each password is this word and a number.
+    if text.split(PASSWORD).skip(1).any(|rest| rest.starts_with(|letter: char| letter.is_ascii_digit())) {
+        return Err("the audit log has a password".to_owned());
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let Some(audit) = &case.evidence.audit else { return Ok(()) };
-        let parse = |line: &String| match serde_json::from_str::<Value>(line) {
-            Ok(json) if line.find('\n') == Some(line.len() - 1) && json["ts"].is_string() => Ok(json),
-            _ => Err(format!("this is not one line of JSON: {line:?}")),
-        };
-        let lines = audit.lines.iter().map(parse).collect::<Result<Vec<_>, _>>()?;
-        let successes = BTreeSet::from_iter(lines.iter().filter(|line| line["result"] == "OK").map(told));
-        let text = audit.lines.concat();
-        // Each password is this word and a number.
-        if text.split(PASSWORD).skip(1).any(|rest| rest.starts_with(|letter: char| letter.is_ascii_digit())) {
-            return Err("the audit log has a password".to_owned());
-        }
-        for call in &case.evidence.operations {
-            check_call(call, &text, &successes, &audit.read_prefix)
-                .map_err(|what| format!("{what}: {}", call.describe()))?;
-        }
-        let logins = case.evidence.auth.iter().filter(|call| matches!(call.response(), Some(AuthResponse::Token(_))));
-        let is_login =
-            |line: &&Value| line["operation"] == "Authenticate" && line["result"] == "OK" && line["user"] != "";
-        let (logins, recorded) = (logins.count(), lines.iter().filter(is_login).count());
-        if recorded < logins {
-            return Err(format!("clients have logged in {logins} times, and the audit log has {recorded} logins"));
-        }
-        check_members(case, &lines)?;
-        check_puts(case, &successes)
+    for call in &case.evidence.operations {
+        check_call(call, &text, &successes, &audit.read_prefix)
+            .map_err(|what| format!("{what}: {}", call.describe()))?;
     }
+    let logins = case.evidence.auth.iter().filter(|call| matches!(call.response(), Some(AuthResponse::Token(_))));
+    let is_login = |line: &&Value| line["operation"] == "Authenticate" && line["result"] == "OK" && line["user"] != "";
+    let (logins, recorded) = (logins.count(), lines.iter().filter(is_login).count());
+    if recorded < logins {
+        return Err(format!("clients have logged in {logins} times, and the audit log has {recorded} logins"));
+    }
+    check_members(case, &lines)?;
+    check_puts(case, &successes)
 }
 
 /// Compares the lists of members that clients have got.
@@ -167,7 +158,7 @@ mod tests {
         history.put("k", "a secret").read_all();
         let lines = lines.iter().map(|fields| format!("{{\"ts\":\"now\",\"result\":\"OK\",{fields}}}\n")).collect();
         let audit = Some(AuditEvidence { lines, read_prefix: "k".to_owned() });
-        AuditLogChecker.check(&Case::of(&Evidence { audit, ..history.evidence() }))
+        check(&Case::of(&Evidence { audit, ..history.evidence() }))
     }
 
     #[test]

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use super::replay::RevisionTimes;
-use super::{Case, Checker, judges};
+use super::{Case, judges};
 use crate::history::compaction::MemberCompaction;
 use quorate_types::AutoCompaction as Kept;
 
@@ -28,39 +28,30 @@ pub fn kept_from_prefixes(retention: Option<Kept>) -> Option<Duration> {
 }
 
 /// Checks that members keep as much history as they were told to.
-pub struct AutoCompactionsChecker;
-
-impl Checker for AutoCompactionsChecker {
-    fn name(&self) -> &'static str {
-        "auto_compaction"
-    }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        for compaction in &evidence.auto_compactions {
-            let period =
-                if compaction.is_for_a_prefix { kept_from_prefixes(evidence.kept) } else { Some(KEPT_WHEN_FULL) };
-            let when_full = period.filter(|_| evidence.compacts_when_full).map(Kept::Periodic);
-            let Some(kept) = (if compaction.is_for_a_quota { when_full } else { evidence.kept }) else {
-                return Err(format!("members were not told to compact by themselves, but one did: {compaction:?}"));
-            };
-            let Ok(truth) = case.truth() else { continue };
-            let existence = &truth.existence;
-            let is_lost = |revision| evidence.losses.iter().any(|loss| loss.may_have_lost(compaction.at, revision));
-            let needed = if let Kept::Revision { kept, .. } = kept { kept } else { 0 };
-            match kept {
-                _ if !judges!("auto_compaction: compactions", !is_lost(compaction.revision + needed)) => Ok(()),
-                Kept::Revision { kept, .. } => by_number(compaction, kept, existence),
-                Kept::Periodic(period) => {
-                    let begun = existence.begun(compaction.revision);
-                    let is_old = evidence.counted(begun, compaction.at) >= period;
-                    if is_old { Ok(()) } else { Err(format!("it was made no earlier than {begun}")) }
-                }
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    for compaction in &evidence.auto_compactions {
+        let period = if compaction.is_for_a_prefix { kept_from_prefixes(evidence.kept) } else { Some(KEPT_WHEN_FULL) };
+        let when_full = period.filter(|_| evidence.compacts_when_full).map(Kept::Periodic);
+        let Some(kept) = (if compaction.is_for_a_quota { when_full } else { evidence.kept }) else {
+            return Err(format!("members were not told to compact by themselves, but one did: {compaction:?}"));
+        };
+        let Ok(truth) = case.truth() else { continue };
+        let existence = &truth.existence;
+        let is_lost = |revision| evidence.losses.iter().any(|loss| loss.may_have_lost(compaction.at, revision));
+        let needed = if let Kept::Revision { kept, .. } = kept { kept } else { 0 };
+        match kept {
+            _ if !judges!("auto_compaction: compactions", !is_lost(compaction.revision + needed)) => Ok(()),
+            Kept::Revision { kept, .. } => by_number(compaction, kept, existence),
+            Kept::Periodic(period) => {
+                let begun = existence.begun(compaction.revision);
+                let is_old = evidence.counted(begun, compaction.at) >= period;
+                if is_old { Ok(()) } else { Err(format!("it was made no earlier than {begun}")) }
             }
-            .map_err(|what| format!("{what}: {compaction:?}, {kept:?} wanted"))?;
         }
-        Ok(())
+        .map_err(|what| format!("{what}: {compaction:?}, {kept:?} wanted"))?;
     }
+    Ok(())
 }
 
 fn by_number(compaction: &MemberCompaction, kept: i64, existence: &RevisionTimes) -> Result<(), String> {
@@ -95,7 +86,7 @@ mod tests {
     }
 
     fn verdict(kept: Option<Kept>, compacted: &[(u64, i64)]) -> Result<(), String> {
-        AutoCompactionsChecker.check(&Case::of(&evidence(kept, compacted)))
+        check(&Case::of(&evidence(kept, compacted)))
     }
 
     #[test]
@@ -109,7 +100,7 @@ mod tests {
         let judged = |compacts_when_full, ms| {
             let mut evidence = Evidence { compacts_when_full, ..evidence(None, &[(ms, 2)]) };
             evidence.auto_compactions[0].is_for_a_quota = true;
-            AutoCompactionsChecker.check(&Case::of(&evidence))
+            check(&Case::of(&evidence))
         };
         assert_eq!(judged(true, 3000), Ok(()));
         assert!(judged(true, 2999).unwrap_err().contains("made no earlier than"));
@@ -122,7 +113,7 @@ mod tests {
             let mut evidence = Evidence { compacts_when_full: true, ..evidence(kept, &[(ms, 2)]) };
             let compaction = &mut evidence.auto_compactions[0];
             (compaction.is_for_a_quota, compaction.is_for_a_prefix) = (true, true);
-            AutoCompactionsChecker.check(&Case::of(&evidence)).is_ok()
+            check(&Case::of(&evidence)).is_ok()
         };
         for (kept, ms) in [(None, 300_000), (Some(Kept::Periodic(Duration::from_secs(3600))), 3_600_000)] {
             assert!(is_accepted(kept, ms) && !is_accepted(kept, ms - 1), "{kept:?}");
@@ -148,11 +139,10 @@ mod tests {
         ];
         for (kept, compacted, hides, does_not, why) in cases {
             let mut lost = evidence(kept, &[compacted]);
-            let is_reported =
-                |lost: &Evidence| AutoCompactionsChecker.check(&Case::of(lost)).unwrap_err().contains(why);
+            let is_reported = |lost: &Evidence| check(&Case::of(lost)).unwrap_err().contains(why);
             assert!(is_reported(&lost), "{kept:?}");
             lost.losses = vec![DeclaredLoss::unraised(at(500), hides)];
-            assert_eq!(AutoCompactionsChecker.check(&Case::of(&lost)), Ok(()), "{kept:?}");
+            assert_eq!(check(&Case::of(&lost)), Ok(()), "{kept:?}");
             lost.losses = vec![DeclaredLoss::unraised(at(500), does_not)];
             assert!(is_reported(&lost), "the survivor held that: {kept:?}");
             lost.losses = vec![DeclaredLoss::unraised(at(1), hides)];
@@ -167,13 +157,13 @@ mod tests {
         assert!(verdict(kept, &[(29, 11)]).unwrap_err().contains("made no earlier than"));
         let mut fast = evidence(kept, &[(28, 11)]);
         fast.clock_gains = vec![ClockGain { to: SimTime::NEVER, rate_ppm: 200_000, ..Default::default() }];
-        assert_eq!(AutoCompactionsChecker.check(&Case::of(&fast)), Ok(()), "12 ms are shown after 10");
+        assert_eq!(check(&Case::of(&fast)), Ok(()), "12 ms are shown after 10");
         fast.auto_compactions[0].at = SimTime::from_nanos(27_000_000);
-        assert!(AutoCompactionsChecker.check(&Case::of(&fast)).unwrap_err().contains("made no earlier than"));
+        assert!(check(&Case::of(&fast)).unwrap_err().contains("made no earlier than"));
         fast.clock_gains = vec![ClockGain { leap: Duration::from_secs(1), ..Default::default() }];
-        assert!(AutoCompactionsChecker.check(&Case::of(&fast)).is_err(), "the leap came before the revision");
+        assert!(check(&Case::of(&fast)).is_err(), "the leap came before the revision");
         fast.clock_gains[0].to = SimTime::NEVER;
-        assert_eq!(AutoCompactionsChecker.check(&Case::of(&fast)), Ok(()));
+        assert_eq!(check(&Case::of(&fast)), Ok(()));
     }
 
     #[test]

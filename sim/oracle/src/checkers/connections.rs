@@ -16,7 +16,7 @@ use quorate_sim_world::clock::SimTime;
 use quorate_sim_world::net::conduct::HangUp;
 use quorate_sim_world::net::{CLIENT_PORT, MachineId};
 
-use super::{Case, Checker};
+use super::Case;
 
 /// A departure is noticed this long after its beginning at most.
 const NOTICED_WITHIN: Duration = Duration::from_millis(100);
@@ -61,26 +61,18 @@ impl Departure {
 }
 
 /// Checks that members do not end the connections and streams of clients without a cause.
-pub struct ConnectionsChecker;
-
-impl Checker for ConnectionsChecker {
-    fn name(&self) -> &'static str {
-        "connections"
-    }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let departures = &case.evidence.departures;
-        departures.iter().try_for_each(Departure::check)?;
-        let is_unexplained = |hang_up: &&HangUp| !departures.iter().any(|departure| departure.explains(hang_up));
-        // The peer port is not checked, because a member soon closes peer connections that send no request.
-        let is_clients = |hang_up: &&HangUp| hang_up.address.port() == CLIENT_PORT;
-        match case.evidence.conduct.hang_ups.iter().filter(is_clients).find(is_unexplained) {
-            None => Ok(()),
-            Some(HangUp { at, caller, address, .. }) => Err(format!(
-                "at {at} the member at {address} ended the connection of machine {caller}, though it went on serving others and \
-                 nothing had broken the connection"
-            )),
-        }
+pub fn check(case: &Case) -> Result<(), String> {
+    let departures = &case.evidence.departures;
+    departures.iter().try_for_each(Departure::check)?;
+    let is_unexplained = |hang_up: &&HangUp| !departures.iter().any(|departure| departure.explains(hang_up));
+    // The peer port is not checked, because a member soon closes peer connections that send no request.
+    let is_clients = |hang_up: &&HangUp| hang_up.address.port() == CLIENT_PORT;
+    match case.evidence.conduct.hang_ups.iter().filter(is_clients).find(is_unexplained) {
+        None => Ok(()),
+        Some(HangUp { at, caller, address, .. }) => Err(format!(
+            "at {at} the member at {address} ended the connection of machine {caller}, though it went on serving others and \
+             nothing had broken the connection"
+        )),
     }
 }
 
@@ -113,7 +105,7 @@ mod tests {
 
     fn verdict(hang_ups: Vec<HangUp>, departures: Vec<Departure>) -> Result<(), String> {
         let conduct = Conduct { hang_ups, ..Conduct::default() };
-        ConnectionsChecker.check(&Case::of(&Evidence { conduct, departures, ..Evidence::default() }))
+        super::check(&Case::of(&Evidence { conduct, departures, ..Evidence::default() }))
     }
 
     #[test]

@@ -1,57 +1,49 @@
 //! The checker `liveness`: when all faults are over, the cluster serves every client again within a limited time, every
 //! member catches up, and no learner is left.
 
-use super::{Case, Checker};
+use super::Case;
 use crate::history::KvRequest;
 
 /// Checks that a healed cluster serves all its clients in time.
-pub struct LivenessChecker;
-
-impl Checker for LivenessChecker {
-    fn name(&self) -> &'static str {
-        "liveness"
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    if evidence.unsettled {
+        return Err("the membership did not settle: a change was refused, or a learner was not promoted".to_owned());
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        if evidence.unsettled {
-            return Err("the membership did not settle: a change was refused, or a learner was not promoted".to_owned());
+    if evidence.straggling {
+        let standing = |(name, revision): &(String, Option<i64>)| match revision {
+            Some(revision) => format!("{name} was at revision {revision}"),
+            None => format!("{name} did not respond"),
+        };
+        return Err(format!(
+            "a member did not catch up with the others, or did not run, though all faults were over: {}. A member that \
+             is left behind on purpose needs a line with `lose`",
+            Vec::from_iter(evidence.revisions.iter().map(standing)).join(", ")
+        ));
+    }
+    let by = evidence.healed_at.plus_nanos(evidence.recovery_limit_ns);
+    for &client in &evidence.clients {
+        let mut after = evidence.operations.iter().filter(|operation| {
+            operation.client == client && operation.start >= evidence.healed_at && operation.response().is_some()
+        });
+        let (mut wrote, mut read) = (false, false);
+        for operation in after.by_ref().filter(|operation| operation.end <= by) {
+            wrote |= matches!(operation.request, KvRequest::Put(_));
+            read |= matches!(&operation.request, KvRequest::Range(range) if !range.serializable);
         }
-        if evidence.straggling {
-            let standing = |(name, revision): &(String, Option<i64>)| match revision {
-                Some(revision) => format!("{name} was at revision {revision}"),
-                None => format!("{name} did not respond"),
-            };
+        if !(wrote && read) {
+            let missing = if wrote { "linearizable read" } else { "put" };
             return Err(format!(
-                "a member did not catch up with the others, or did not run, though all faults were over: {}. A member that \
-                 is left behind on purpose needs a line with `lose`",
-                Vec::from_iter(evidence.revisions.iter().map(standing)).join(", ")
+                "client {client} had no {missing} served between {} (all faults over) and {by}",
+                evidence.healed_at
             ));
         }
-        let by = evidence.healed_at.plus_nanos(evidence.recovery_limit_ns);
-        for &client in &evidence.clients {
-            let mut after = evidence.operations.iter().filter(|operation| {
-                operation.client == client && operation.start >= evidence.healed_at && operation.response().is_some()
-            });
-            let (mut wrote, mut read) = (false, false);
-            for operation in after.by_ref().filter(|operation| operation.end <= by) {
-                wrote |= matches!(operation.request, KvRequest::Put(_));
-                read |= matches!(&operation.request, KvRequest::Range(range) if !range.serializable);
-            }
-            if !(wrote && read) {
-                let missing = if wrote { "linearizable read" } else { "put" };
-                return Err(format!(
-                    "client {client} had no {missing} served between {} (all faults over) and {by}",
-                    evidence.healed_at
-                ));
-            }
+    }
+    match evidence.unwatched.first() {
+        Some(client) => {
+            Err(format!("client {client} could not open a watch that requires a leader, although there is one"))
         }
-        match evidence.unwatched.first() {
-            Some(client) => {
-                Err(format!("client {client} could not open a watch that requires a leader, although there is one"))
-            }
-            None => Ok(()),
-        }
+        None => Ok(()),
     }
 }
 
@@ -66,18 +58,18 @@ mod tests {
         history.put("a", "1").read_all();
         let mut evidence = history.evidence();
         evidence.clients = vec![CLIENT];
-        assert_eq!(LivenessChecker.check(&Case::of(&evidence)), Ok(()));
+        assert_eq!(check(&Case::of(&evidence)), Ok(()));
         evidence.unwatched = vec![CLIENT];
-        assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("not open a watch"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("not open a watch"));
         evidence.recovery_limit_ns = 1;
-        assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("no put served"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("no put served"));
         evidence.recovery_limit_ns = u64::MAX;
         evidence.operations.pop();
-        assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("no linearizable read"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("no linearizable read"));
         (evidence.straggling, evidence.revisions) = (true, vec![("m2".to_owned(), None)]);
-        assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("m2 did not respond"));
-        assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("catch up"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("m2 did not respond"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("catch up"));
         evidence.unsettled = true;
-        assert!(LivenessChecker.check(&Case::of(&evidence)).unwrap_err().contains("membership"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("membership"));
     }
 }

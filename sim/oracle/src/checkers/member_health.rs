@@ -4,22 +4,14 @@
 //! So it is for a repair of files that no fault has harmed since the run last saw the member sound.
 //! A database file with a flipped bit counts as harmed until it is replaced.
 
-use super::{Case, Checker};
+use super::Case;
 
 /// Checks that no member failed without an injected fault.
-pub struct MemberHealthChecker;
-
-impl Checker for MemberHealthChecker {
-    fn name(&self) -> &'static str {
-        "member_health"
-    }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        match evidence.complaints.as_slice() {
-            [] => Ok(()),
-            complaints => Err(complaints.join("; ")),
-        }
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    match evidence.complaints.as_slice() {
+        [] => Ok(()),
+        complaints => Err(complaints.join("; ")),
     }
 }
 
@@ -31,8 +23,8 @@ mod tests {
     #[test]
     fn one_complaint_is_enough() {
         let mut evidence = Evidence::default();
-        assert_eq!(MemberHealthChecker.check(&Case::of(&evidence)), Ok(()));
+        assert_eq!(check(&Case::of(&evidence)), Ok(()));
         evidence.complaints.push("m1 stopped by itself: no idea".to_owned());
-        assert!(MemberHealthChecker.check(&Case::of(&evidence)).unwrap_err().contains("no idea"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("no idea"));
     }
 }

@@ -9,12 +9,9 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_sim_world::clock::SimTime;
 use quorate_sim_world::mishap::LogLoss;
 
-use super::{Case, Checker, judges};
+use super::{Case, judges};
 use crate::history::Outcome;
 use crate::history::operator::{OperatorCall, OperatorRequest, OperatorResponse};
-
-/// Checks that lists of members contain all earlier changes.
-pub struct MembersChecker;
 
 /// The calls that changed one member. Refused calls are left out.
 #[derive(Default)]
@@ -30,59 +27,50 @@ struct MemberCalls<'a> {
     updated: Vec<(&'a OperatorCall, &'a [String])>,
 }
 
-impl Checker for MembersChecker {
-    fn name(&self) -> &'static str {
-        "members"
-    }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let mut changes: BTreeMap<u64, MemberCalls> = BTreeMap::new();
-        let calls = &case.evidence.operators;
-        for call in calls.iter().filter(|call| !matches!(call.outcome, Outcome::Refused { .. })) {
-            match &call.request.request {
-                OperatorRequest::Remove(asked) => changes.entry(asked.id).or_default().removed.push(call),
-                OperatorRequest::Promote(asked) => changes.entry(asked.id).or_default().promoted.push(call),
-                OperatorRequest::Update(asked) => {
-                    changes.entry(asked.id).or_default().updated.push((call, &asked.peer_ur_ls));
-                }
-                _ => {}
+/// Checks that lists of members contain all earlier changes.
+pub fn check(case: &Case) -> Result<(), String> {
+    let mut changes: BTreeMap<u64, MemberCalls> = BTreeMap::new();
+    let calls = &case.evidence.operators;
+    for call in calls.iter().filter(|call| !matches!(call.outcome, Outcome::Refused { .. })) {
+        match &call.request.request {
+            OperatorRequest::Remove(asked) => changes.entry(asked.id).or_default().removed.push(call),
+            OperatorRequest::Promote(asked) => changes.entry(asked.id).or_default().promoted.push(call),
+            OperatorRequest::Update(asked) => {
+                changes.entry(asked.id).or_default().updated.push((call, &asked.peer_ur_ls));
             }
-            for member in listed(call) {
-                let MemberCalls { seen, learned, forgot_at, .. } = changes.entry(member.id).or_default();
-                let is_standby = member.peer_ur_ls.iter().any(|url| case.evidence.standbys.contains(url));
-                let stays = is_standby || !case.evidence.learners_promote_themselves;
-                *learned = learned.or((member.is_learner && stays).then_some(call));
-                let first = *seen.insert(seen.filter(|seen| seen.end <= call.end).unwrap_or(call));
-                let is_struck = |loss: &&LogLoss| {
-                    member.peer_ur_ls.contains(&loss.peer_url)
-                        && first.start <= loss.to
-                        && loss.sound_id != Some(member.id)
-                };
-                *forgot_at = case.evidence.log_losses.iter().find(is_struck).map(|loss| loss.from);
-            }
+            _ => {}
         }
-        for (peer_url, id, at) in &case.evidence.stops_as_removed {
-            let is_asked = changes.get(id).is_some_and(|calls| calls.removed.iter().any(|call| call.start <= *at));
-            let is_struck = |loss: &LogLoss| {
-                loss.peer_url == *peer_url && (loss.from..=loss.to).contains(at) && loss.sound_id != Some(*id)
+        for member in listed(call) {
+            let MemberCalls { seen, learned, forgot_at, .. } = changes.entry(member.id).or_default();
+            let is_standby = member.peer_ur_ls.iter().any(|url| case.evidence.standbys.contains(url));
+            let stays = is_standby || !case.evidence.learners_promote_themselves;
+            *learned = learned.or((member.is_learner && stays).then_some(call));
+            let first = *seen.insert(seen.filter(|seen| seen.end <= call.end).unwrap_or(call));
+            let is_struck = |loss: &&LogLoss| {
+                member.peer_ur_ls.contains(&loss.peer_url) && first.start <= loss.to && loss.sound_id != Some(member.id)
             };
-            if !is_asked && !case.evidence.log_losses.iter().any(is_struck) {
-                return Err(format!("at {at} member {id:x} stops as removed, and no call has removed it"));
-            }
+            *forgot_at = case.evidence.log_losses.iter().find(is_struck).map(|loss| loss.from);
         }
-        for call in calls {
-            if !matches!(call.response(), Some(OperatorResponse::Members(_))) {
-                continue;
-            }
-            for (id, changes) in &changes {
-                let member = listed(call).iter().find(|member| member.id == *id);
-                changes
-                    .judge(call, member)
-                    .map_err(|what| format!("of member {id:x} {what}; yet {}", call.describe()))?;
-            }
-        }
-        Ok(())
     }
+    for (peer_url, id, at) in &case.evidence.stops_as_removed {
+        let is_asked = changes.get(id).is_some_and(|calls| calls.removed.iter().any(|call| call.start <= *at));
+        let is_struck = |loss: &LogLoss| {
+            loss.peer_url == *peer_url && (loss.from..=loss.to).contains(at) && loss.sound_id != Some(*id)
+        };
+        if !is_asked && !case.evidence.log_losses.iter().any(is_struck) {
+            return Err(format!("at {at} member {id:x} stops as removed, and no call has removed it"));
+        }
+    }
+    for call in calls {
+        if !matches!(call.response(), Some(OperatorResponse::Members(_))) {
+            continue;
+        }
+        for (id, changes) in &changes {
+            let member = listed(call).iter().find(|member| member.id == *id);
+            changes.judge(call, member).map_err(|what| format!("of member {id:x} {what}; yet {}", call.describe()))?;
+        }
+    }
+    Ok(())
 }
 
 fn listed(call: &OperatorCall) -> &[pb::Member] {
@@ -154,7 +142,7 @@ mod tests {
             outcome: members.map_or(Outcome::Unknown, |members| Outcome::Served(OperatorResponse::Members(members))),
         };
         let operators = calls.into_iter().enumerate().map(call).collect();
-        MembersChecker.check(&Case::of(&Evidence { operators, ..Evidence::default() }))
+        check(&Case::of(&Evidence { operators, ..Evidence::default() }))
     }
 
     fn list() -> OperatorRequest {

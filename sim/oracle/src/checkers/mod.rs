@@ -1,4 +1,4 @@
-//! The checkers: each judges one property that must hold for every run. [`all`] lists them, and [`judge`] runs all of
+//! The checkers: each judges one property that must hold for every run. [`ALL`] lists them, and [`judge`] runs all of
 //! them.
 //!
 //! A checker gets a [`Case`]: the [`Evidence`] of the run (what clients asked and were told, and what the harness did
@@ -336,50 +336,42 @@ pub struct Violation {
     pub what: String,
 }
 
-/// One property that must hold for every run.
-pub trait Checker {
-    /// The name of the checker, as used in reports, scenarios and the list of bugs.
-    fn name(&self) -> &'static str;
+/// Checks one property that must hold for every run. The error says what is wrong.
+pub type Check = fn(&Case) -> Result<(), String>;
 
-    /// Checks the property. The error says what is wrong.
-    fn check(&self, case: &Case) -> Result<(), String>;
-}
-
-/// All checkers. Reports name the violations in this order.
-pub fn all() -> Vec<Box<dyn Checker>> {
-    vec![
-        Box::new(replicas::raft_safety::RaftSafetyChecker),
-        Box::new(member_health::MemberHealthChecker),
-        Box::new(backups::carried_over::CarriedOverChecker),
-        Box::new(clients::durable_acks::DurableAcksChecker),
-        Box::new(clients::whole_txns::WholeTxnsChecker),
-        Box::new(clients::revisions::RevisionsChecker),
-        Box::new(clients::linearizable::LinearizableChecker),
-        Box::new(clients::append_cycles::AppendCyclesChecker),
-        Box::new(clients::watch::WatchesChecker),
-        Box::new(clients::leases::LeasesChecker),
-        Box::new(clients::locks::LocksChecker),
-        Box::new(clients::elections::ElectionsChecker),
-        Box::new(alarms::AlarmsChecker),
-        Box::new(prefix_limits::PrefixLimitsChecker),
-        Box::new(operators::OperatorsChecker),
-        Box::new(members::MembersChecker),
-        Box::new(clients::rights::RightsChecker),
-        Box::new(secrets::SecretsChecker),
-        Box::new(audit_log::AuditLogChecker),
-        Box::new(clients::v2::V2Checker),
-        Box::new(versions::VersionsChecker),
-        Box::new(auto_compaction::AutoCompactionsChecker),
-        Box::new(connections::ConnectionsChecker),
-        Box::new(turns::TurnsChecker),
-        Box::new(liveness::LivenessChecker),
-        Box::new(replicas::equal_hashes::EqualHashesChecker),
-        Box::new(replicas::equal_states::EqualStatesChecker),
-        Box::new(replicas::equal_tellings::EqualTellingsChecker),
-        Box::new(backups::archive::ArchiveChecker),
-        Box::new(backups::archive_claims::ArchiveClaimsChecker),
-    ]
-}
+/// All checkers, by the names that reports, scenarios and the list of bugs use. Reports name the violations in this order.
+pub const ALL: &[(&str, Check)] = &[
+    ("raft_safety", replicas::raft_safety::check),
+    ("member_health", member_health::check),
+    ("carried_over", backups::carried_over::check),
+    ("durable_acks", clients::durable_acks::check),
+    ("whole_txns", clients::whole_txns::check),
+    ("revisions", clients::revisions::check),
+    ("linearizable", clients::linearizable::check),
+    ("append_cycles", clients::append_cycles::check),
+    ("watch", clients::watch::check),
+    ("leases", clients::leases::check),
+    ("locks", clients::locks::check),
+    ("elections", clients::elections::check),
+    ("alarms", alarms::check),
+    ("prefix_limits", prefix_limits::check),
+    ("operators", operators::check),
+    ("members", members::check),
+    ("rights", clients::rights::check),
+    ("secrets", secrets::check),
+    ("audit_log", audit_log::check),
+    ("v2", clients::v2::check),
+    ("versions", versions::check),
+    ("auto_compaction", auto_compaction::check),
+    ("connections", connections::check),
+    ("turns", turns::check),
+    ("liveness", liveness::check),
+    ("equal_hashes", replicas::equal_hashes::check),
+    ("equal_states", replicas::equal_states::check),
+    ("equal_tellings", replicas::equal_tellings::check),
+    ("archive", backups::archive::check),
+    ("archive_claims", backups::archive_claims::check),
+];
 
 /// The violations that all checkers find.
 pub fn judge(evidence: &Evidence) -> Vec<Violation> {
@@ -399,21 +391,21 @@ pub fn judge(evidence: &Evidence) -> Vec<Violation> {
     count!("carried_over: chores" evidence.comparisons.len(), "equal_states: states" evidence.states.len());
     count!("equal_tellings: members" evidence.tellings.len(), "liveness: clients" evidence.clients.len(), "turns: runs" 1);
     evidence.conduct.judged_ends.iter().for_each(|is_judged| _ = judges!("connections: ends", *is_judged));
-    judge_by(all(), evidence)
+    judge_by(ALL, evidence)
 }
 
 /// The violations in what members have reported to `quorate_runtime::witness`, which then forgets these reports.
 pub fn judge_reports() -> Vec<Violation> {
     let reported = Evidence { states: witness::held(), contradictions: witness::take(), ..Evidence::default() };
     judge_by(
-        vec![Box::new(replicas::raft_safety::RaftSafetyChecker), Box::new(replicas::equal_states::EqualStatesChecker)],
+        &[("raft_safety", replicas::raft_safety::check), ("equal_states", replicas::equal_states::check)],
         &reported,
     )
 }
 
-fn judge_by(checkers: Vec<Box<dyn Checker>>, evidence: &Evidence) -> Vec<Violation> {
+fn judge_by(checkers: &[(&'static str, Check)], evidence: &Evidence) -> Vec<Violation> {
     let case = Case::of(evidence);
-    let judged = checkers.into_iter().map(|checker| (checker.name(), checker.check(&case)));
+    let judged = checkers.iter().map(|(name, check)| (*name, check(&case)));
     judged.filter_map(|(checker, verdict)| verdict.err().map(|what| Violation { checker, what })).collect()
 }
 

@@ -19,12 +19,9 @@ use quorate_sim_world::release::{Installed, Minor};
 use quorate_types::Error;
 
 use super::monotonic::never_falls;
-use super::{Case, Checker, judges};
+use super::{Case, judges};
 use crate::history::operator::{OperatorCall, OperatorRequest, OperatorResponse};
 use crate::history::{KvResponse, Operation, revision_of};
-
-/// Checks that members tell operators the truth about themselves.
-pub struct OperatorsChecker;
 
 /// The response to a Status call.
 struct StatusCall<'a> {
@@ -45,97 +42,89 @@ const RISING: &[(&str, StatusNumber)] = &[
     ("applied index", |status| status.raft_applied_index),
 ];
 
-impl Checker for OperatorsChecker {
-    fn name(&self) -> &'static str {
-        "operators"
+/// Checks that members tell operators the truth about themselves.
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    let mut by_member: BTreeMap<(u64, SimTime), Vec<StatusCall>> = BTreeMap::new();
+    let mut hashes: BTreeMap<(i64, i64), Vec<(u32, &OperatorCall)>> = BTreeMap::new();
+    for call in &evidence.operators {
+        let wrong = |what: String| Err(format!("{what}: {}", call.describe()));
+        match call.response() {
+            Some(OperatorResponse::Status(status)) => {
+                // The witness forgets the leaders of lost terms. At a scenario's loss it forgets all but the last.
+                let is_known = evidence.losses.is_empty()
+                    || (evidence.kept_until.is_some() && evidence.losses.iter().all(|loss| loss.at < call.start));
+                if let Err(what) = plausible(status)
+                    .and_then(|()| leads(status, &evidence.leaders, is_known))
+                    .and_then(|()| is_release(status, &evidence.installed, call))
+                {
+                    return wrong(what);
+                }
+                if let (Ok(truth), Some(header)) = (case.truth(), &status.header)
+                    && let Err(what) = truth.check_made(header.revision, call.end)
+                {
+                    return wrong(what);
+                }
+                let member = status.header.as_ref().map_or(0, |header| header.member_id);
+                // A member whose volume has gone back begins anew.
+                let mut rollbacks = evidence.rollbacks.iter().filter(|(machine, _)| *machine == call.request.machine);
+                let since = rollbacks.rfind(|(_, at)| *at <= call.end).map_or(SimTime::default(), |(_, at)| *at);
+                if since <= call.start {
+                    let earlier = by_member.entry((member, since)).or_default();
+                    let start =
+                        evidence.installed.iter().rfind(|it| it.machine == call.request.machine && it.at <= call.end);
+                    let had_leader = |told: &StatusCall| {
+                        told.status.leader != 0 && start.is_none_or(|start| told.call.start >= start.at)
+                    };
+                    let is_starting = status.leader == 0 && !earlier.iter().any(had_leader);
+                    earlier.push(StatusCall { call, status, is_starting });
+                }
+            }
+            Some(OperatorResponse::HashKv(response)) => {
+                let known = hashes.entry((response.hash_revision, response.compact_revision)).or_default();
+                if known.iter().any(|(hash, _)| *hash == response.hash) {
+                    continue;
+                }
+                known.push((response.hash, call));
+                if known.len() > 1 && known.len() > hashes_max(case, response.hash_revision) {
+                    return wrong(format!("another hash than in {}", known[0].1.describe()));
+                }
+            }
+            Some(OperatorResponse::MoveLeader(led)) => {
+                if let OperatorRequest::MoveLeader(asked) = &call.request.request
+                    && !led.contains(&asked.target_id)
+                {
+                    return wrong(format!("{:x} has not led", asked.target_id));
+                }
+            }
+            Some(OperatorResponse::Downgrade(response)) => {
+                if let OperatorRequest::Downgrade(asked) = &call.request.request
+                    && asked.action() != DowngradeAction::Cancel
+                    && !is_a_step(&asked.version, &response.version)
+                {
+                    return wrong("this is not one version below the one that the cluster speaks".to_owned());
+                }
+            }
+            _ => {}
+        }
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        let mut by_member: BTreeMap<(u64, SimTime), Vec<StatusCall>> = BTreeMap::new();
-        let mut hashes: BTreeMap<(i64, i64), Vec<(u32, &OperatorCall)>> = BTreeMap::new();
-        for call in &evidence.operators {
-            let wrong = |what: String| Err(format!("{what}: {}", call.describe()));
-            match call.response() {
-                Some(OperatorResponse::Status(status)) => {
-                    // The witness forgets the leaders of lost terms. At a scenario's loss it forgets all but the last.
-                    let is_known = evidence.losses.is_empty()
-                        || (evidence.kept_until.is_some() && evidence.losses.iter().all(|loss| loss.at < call.start));
-                    if let Err(what) = plausible(status)
-                        .and_then(|()| leads(status, &evidence.leaders, is_known))
-                        .and_then(|()| is_release(status, &evidence.installed, call))
-                    {
-                        return wrong(what);
-                    }
-                    if let (Ok(truth), Some(header)) = (case.truth(), &status.header)
-                        && let Err(what) = truth.check_made(header.revision, call.end)
-                    {
-                        return wrong(what);
-                    }
-                    let member = status.header.as_ref().map_or(0, |header| header.member_id);
-                    // A member whose volume has gone back begins anew.
-                    let mut rollbacks =
-                        evidence.rollbacks.iter().filter(|(machine, _)| *machine == call.request.machine);
-                    let since = rollbacks.rfind(|(_, at)| *at <= call.end).map_or(SimTime::default(), |(_, at)| *at);
-                    if since <= call.start {
-                        let earlier = by_member.entry((member, since)).or_default();
-                        let start = evidence
-                            .installed
-                            .iter()
-                            .rfind(|it| it.machine == call.request.machine && it.at <= call.end);
-                        let had_leader = |told: &StatusCall| {
-                            told.status.leader != 0 && start.is_none_or(|start| told.call.start >= start.at)
-                        };
-                        let is_starting = status.leader == 0 && !earlier.iter().any(had_leader);
-                        earlier.push(StatusCall { call, status, is_starting });
-                    }
-                }
-                Some(OperatorResponse::HashKv(response)) => {
-                    let known = hashes.entry((response.hash_revision, response.compact_revision)).or_default();
-                    if known.iter().any(|(hash, _)| *hash == response.hash) {
-                        continue;
-                    }
-                    known.push((response.hash, call));
-                    if known.len() > 1 && known.len() > hashes_max(case, response.hash_revision) {
-                        return wrong(format!("another hash than in {}", known[0].1.describe()));
-                    }
-                }
-                Some(OperatorResponse::MoveLeader(led)) => {
-                    if let OperatorRequest::MoveLeader(asked) = &call.request.request
-                        && !led.contains(&asked.target_id)
-                    {
-                        return wrong(format!("{:x} has not led", asked.target_id));
-                    }
-                }
-                Some(OperatorResponse::Downgrade(response)) => {
-                    if let OperatorRequest::Downgrade(asked) = &call.request.request
-                        && asked.action() != DowngradeAction::Cancel
-                        && !is_a_step(&asked.version, &response.version)
-                    {
-                        return wrong("this is not one version below the one that the cluster speaks".to_owned());
-                    }
-                }
-                _ => {}
+    for ((member, since), statuses) in &by_member {
+        let told = ToldRevisions::of(evidence.operations.iter().filter(|operation| operation.start >= *since));
+        for status in statuses.iter().filter(|status| judges!("operators: statuses", !status.is_starting)) {
+            let newest = told.newest(*member, status.call.start);
+            if newest > revision(status.status) {
+                let call = status.call.describe();
+                return Err(format!("that member had told clients a higher revision, {newest}: {call}"));
             }
         }
-        for ((member, since), statuses) in &by_member {
-            let told = ToldRevisions::of(evidence.operations.iter().filter(|operation| operation.start >= *since));
-            for status in statuses.iter().filter(|status| judges!("operators: statuses", !status.is_starting)) {
-                let newest = told.newest(*member, status.call.start);
-                if newest > revision(status.status) {
-                    let call = status.call.describe();
-                    return Err(format!("that member had told clients a higher revision, {newest}: {call}"));
-                }
-            }
-        }
-        for statuses in by_member.values() {
-            for (name, figure) in RISING {
-                let bound = statuses.iter().filter(|told| *name == "term" || !told.is_starting);
-                never_falls(name, bound.map(|told| (told.call, figure(told.status))))?;
-            }
-        }
-        Ok(())
     }
+    for statuses in by_member.values() {
+        for (name, figure) in RISING {
+            let bound = statuses.iter().filter(|told| *name == "term" || !told.is_starting);
+            never_falls(name, bound.map(|told| (told.call, figure(told.status))))?;
+        }
+    }
+    Ok(())
 }
 
 /// How many different hashes there can be at `revision` with the same compaction. See the head of
@@ -268,7 +257,7 @@ mod tests {
         ];
         let evidence =
             Evidence { operators, installed, leaders: BTreeMap::from([(2, 7), (3, 8)]), ..Evidence::default() };
-        OperatorsChecker.check(&Case::of(&evidence))
+        check(&Case::of(&evidence))
     }
 
     #[test]
@@ -322,10 +311,8 @@ mod tests {
             });
             Evidence { operators: vec![behind], leaders: BTreeMap::from([(2, 7)]), ..history.evidence() }
         };
-        assert_eq!(OperatorsChecker.check(&Case::of(&evidence(2))), Ok(()));
-        assert!(
-            OperatorsChecker.check(&Case::of(&evidence(1))).unwrap_err().contains("told clients a higher revision")
-        );
+        assert_eq!(check(&Case::of(&evidence(2))), Ok(()));
+        assert!(check(&Case::of(&evidence(1))).unwrap_err().contains("told clients a higher revision"));
     }
 
     #[test]
@@ -350,9 +337,8 @@ mod tests {
         for count in 0..8 {
             history.put("a", &count.to_string());
         }
-        let judged_with = |history: &DoctoredHistory, operators| {
-            OperatorsChecker.check(&Case::of(&Evidence { operators, ..history.evidence() }))
-        };
+        let judged_with =
+            |history: &DoctoredHistory, operators| check(&Case::of(&Evidence { operators, ..history.evidence() }));
         assert_eq!(judged_with(&history, vec![hash(1, 2, 5), hash(3, 2, 5), hash(5, 3, 6)]), Ok(()));
         let differs = vec![hash(1, 2, 5), hash(3, 2, 6)];
         assert!(judged_with(&history, differs.clone()).unwrap_err().contains("another hash"));

@@ -19,7 +19,7 @@ use quorate_types::Error;
 
 use super::case::Truth;
 use super::replay::{FIRST_WRITE, RevisionMaker};
-use super::{Case, Checker, Evidence, judges};
+use super::{Case, Evidence, judges};
 use crate::history::{KvOp, Operation, Outcome};
 
 /// The prefixes that may each store [`LIMIT_BYTES`]. The last one is rarely written.
@@ -47,33 +47,24 @@ pub(super) fn is_about_limits(message: &str) -> bool {
 }
 
 /// Checks the limits by prefix.
-pub struct PrefixLimitsChecker;
-
-impl Checker for PrefixLimitsChecker {
-    fn name(&self) -> &'static str {
-        "prefix_limits"
-    }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let Ok(truth) = case.truth() else { return Ok(()) };
-        let books = TENANTS.map(|tenant| rows_of(truth, tenant));
-        TENANTS.iter().zip(&books).try_for_each(|(tenant, rows)| check_overshoot(truth, tenant, rows))?;
-        check_rate(case.evidence)?;
-        for call in &case.evidence.operations {
-            let has_cause = match &call.outcome {
-                Outcome::Refused { message, .. } if message == Error::NoSpace.message() => TENANTS
-                    .iter()
-                    .zip(&books)
-                    .any(|(tenant, rows)| may_be_full(case.evidence, truth, call, tenant, rows)),
-                Outcome::Refused { message, .. } if is_about_limits(message) => cost(call, PACED) > 0,
-                _ => true,
-            };
-            if !has_cause {
-                return Err(format!("no limit explains {}", call.describe()));
+pub fn check(case: &Case) -> Result<(), String> {
+    let Ok(truth) = case.truth() else { return Ok(()) };
+    let books = TENANTS.map(|tenant| rows_of(truth, tenant));
+    TENANTS.iter().zip(&books).try_for_each(|(tenant, rows)| check_overshoot(truth, tenant, rows))?;
+    check_rate(case.evidence)?;
+    for call in &case.evidence.operations {
+        let has_cause = match &call.outcome {
+            Outcome::Refused { message, .. } if message == Error::NoSpace.message() => {
+                TENANTS.iter().zip(&books).any(|(tenant, rows)| may_be_full(case.evidence, truth, call, tenant, rows))
             }
+            Outcome::Refused { message, .. } if is_about_limits(message) => cost(call, PACED) > 0,
+            _ => true,
+        };
+        if !has_cause {
+            return Err(format!("no limit explains {}", call.describe()));
         }
-        Ok(())
     }
+    Ok(())
 }
 
 struct Row<'a> {
@@ -188,7 +179,7 @@ mod tests {
     use crate::history::KvRequest;
 
     fn verdict(history: &DoctoredHistory) -> Result<(), String> {
-        PrefixLimitsChecker.check(&Case::of(&history.evidence()))
+        check(&Case::of(&history.evidence()))
     }
 
     /// The verdict if a put of `key` is refused next.

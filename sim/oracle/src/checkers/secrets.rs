@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Case, Checker, judges};
+use super::{Case, judges};
 use crate::history::auth::AuthResponse;
 
 /// The length of the random part of a token.
@@ -17,41 +17,33 @@ const TOKEN_LETTERS: usize = 16;
 const COMMON_LETTERS_MAX: usize = 9;
 
 /// Checks that secrets stay secret.
-pub struct SecretsChecker;
-
-impl Checker for SecretsChecker {
-    fn name(&self) -> &'static str {
-        "secrets"
+pub fn check(case: &Case) -> Result<(), String> {
+    if let Some(machine) = case.evidence.machines_with_passwords.first() {
+        return Err(format!("a file of m{machine} contains a password"));
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        if let Some(machine) = case.evidence.machines_with_passwords.first() {
-            return Err(format!("a file of m{machine} contains a password"));
+    let token = |response: &AuthResponse| match response {
+        // A JSON Web Token has three parts, and is signed.
+        AuthResponse::Token(token) if token.split('.').count() < 3 => {
+            token.split_once('.').map(|(random, _)| random.to_owned())
         }
-        let token = |response: &AuthResponse| match response {
-            // A JSON Web Token has three parts, and is signed.
-            AuthResponse::Token(token) if token.split('.').count() < 3 => {
-                token.split_once('.').map(|(random, _)| random.to_owned())
-            }
-            _ => None,
-        };
-        let tokens: Vec<String> = case.evidence.auth.iter().filter_map(|call| token(call.response()?)).collect();
-        let objects = case.evidence.archived_objects.iter().filter(|_| !tokens.is_empty());
-        // Other bytes of the entry may look like letters too, so a token can be a part of a word.
-        let words = objects.flat_map(|object| object.split(|byte| !byte.is_ascii_alphabetic()));
-        let known = BTreeSet::from_iter(tokens.iter().map(String::as_bytes));
-        if let Some(token) = words.flat_map(|word| word.windows(TOKEN_LETTERS)).find(|part| known.contains(part)) {
-            return Err(format!("the archive contains the token {}", String::from_utf8_lossy(token)));
-        }
-        for (place, token) in tokens.iter().enumerate() {
-            judges!("secrets: tokens", true);
-            let common = |other: &String| token.bytes().zip(other.bytes()).filter(|(one, other)| one == other).count();
-            if let Some(other) = tokens[..place].iter().find(|other| common(other) > COMMON_LETTERS_MAX) {
-                return Err(format!("the token {token} resembles the earlier one {other}"));
-            }
-        }
-        Ok(())
+        _ => None,
+    };
+    let tokens: Vec<String> = case.evidence.auth.iter().filter_map(|call| token(call.response()?)).collect();
+    let objects = case.evidence.archived_objects.iter().filter(|_| !tokens.is_empty());
+    // Other bytes of the entry may look like letters too, so a token can be a part of a word.
+    let words = objects.flat_map(|object| object.split(|byte| !byte.is_ascii_alphabetic()));
+    let known = BTreeSet::from_iter(tokens.iter().map(String::as_bytes));
+    if let Some(token) = words.flat_map(|word| word.windows(TOKEN_LETTERS)).find(|part| known.contains(part)) {
+        return Err(format!("the archive contains the token {}", String::from_utf8_lossy(token)));
     }
+    for (place, token) in tokens.iter().enumerate() {
+        judges!("secrets: tokens", true);
+        let common = |other: &String| token.bytes().zip(other.bytes()).filter(|(one, other)| one == other).count();
+        if let Some(other) = tokens[..place].iter().find(|other| common(other) > COMMON_LETTERS_MAX) {
+            return Err(format!("the token {token} resembles the earlier one {other}"));
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -71,12 +63,12 @@ mod tests {
             history.evidence()
         };
         let mut evidence = tokens(["abcdefghijklmnop.7", "bcdefghijklmnopq.8"]);
-        assert_eq!(SecretsChecker.check(&Case::of(&evidence)), Ok(()));
+        assert_eq!(check(&Case::of(&evidence)), Ok(()));
         evidence.archived_objects.push("\x1a\x10abcdefghijklmnopZ".into());
-        assert!(SecretsChecker.check(&Case::of(&evidence)).unwrap_err().contains("archive"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("archive"));
         evidence.machines_with_passwords.push(3);
-        assert!(SecretsChecker.check(&Case::of(&evidence)).unwrap_err().contains("m3"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("m3"));
         let evidence = tokens(["abcdefghijklmnop.7", "abcdefghijklmnoq.8"]);
-        assert!(SecretsChecker.check(&Case::of(&evidence)).unwrap_err().contains("resembles"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("resembles"));
     }
 }

@@ -4,24 +4,16 @@
 
 use quorate_sim_world::net::conduct::LongTurn;
 
-use super::{Case, Checker};
+use super::Case;
 
 /// Checks that no turn of reading is too long.
-pub struct TurnsChecker;
-
-impl Checker for TurnsChecker {
-    fn name(&self) -> &'static str {
-        "turns"
-    }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        match case.evidence.conduct.long_turns.first() {
-            None => case.evidence.conduct.starved.first().cloned().map_or(Ok(()), Err),
-            Some(LongTurn { at, caller, server, read_bytes, turn_bytes }) => Err(format!(
-                "at {at} m{server} had read {read_bytes} bytes of the connection from {caller}, and read on before others had \
-                 their turn; a turn has {turn_bytes} bytes"
-            )),
-        }
+pub fn check(case: &Case) -> Result<(), String> {
+    match case.evidence.conduct.long_turns.first() {
+        None => case.evidence.conduct.starved.first().cloned().map_or(Ok(()), Err),
+        Some(LongTurn { at, caller, server, read_bytes, turn_bytes }) => Err(format!(
+            "at {at} m{server} had read {read_bytes} bytes of the connection from {caller}, and read on before others had \
+             their turn; a turn has {turn_bytes} bytes"
+        )),
     }
 }
 
@@ -37,10 +29,10 @@ mod tests {
     #[test]
     fn one_turn_that_is_too_long_is_enough() {
         let mut evidence = Evidence::default();
-        assert_eq!(TurnsChecker.check(&Case::of(&evidence)), Ok(()));
+        assert_eq!(check(&Case::of(&evidence)), Ok(()));
         let (at, caller) = (SimTime::from_nanos(5), Address::Unix("caller".into()));
         let turn = LongTurn { at, caller, server: 1, read_bytes: 9000, turn_bytes: 500 };
         evidence.conduct = Conduct { long_turns: vec![turn], ..Conduct::default() };
-        assert!(TurnsChecker.check(&Case::of(&evidence)).unwrap_err().contains("9000 bytes"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("9000 bytes"));
     }
 }

@@ -11,30 +11,22 @@ use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_sim_world::clock::SimTime;
 use quorate_sim_world::release::{Decision, Installed, Minor};
 
-use super::{Case, Checker, Evidence, judges};
+use super::{Case, Evidence, judges};
 use crate::history::Outcome;
 use crate::history::operator::OperatorRequest;
 
 /// Checks the versions that the cluster decides to speak.
-pub struct VersionsChecker;
-
-impl Checker for VersionsChecker {
-    fn name(&self) -> &'static str {
-        "versions"
-    }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        for decision in &evidence.decisions {
-            if let Some(member) = members(evidence, decision).find(|member| speaks(member) < Some(decision.to)) {
-                return Err(format!("{decision:?}, although a member is older: {member:?}"));
-            }
-            if decision.from.is_some_and(|from| decision.to < from) && !was_asked_for(evidence, decision) {
-                return Err(format!("{decision:?}, which no operator requested"));
-            }
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    for decision in &evidence.decisions {
+        if let Some(member) = members(evidence, decision).find(|member| speaks(member) < Some(decision.to)) {
+            return Err(format!("{decision:?}, although a member is older: {member:?}"));
         }
-        evidence.version_unsettled.clone().map_or(Ok(()), Err)
+        if decision.from.is_some_and(|from| decision.to < from) && !was_asked_for(evidence, decision) {
+            return Err(format!("{decision:?}, which no operator requested"));
+        }
     }
+    evidence.version_unsettled.clone().map_or(Ok(()), Err)
 }
 
 fn speaks(member: &Installed) -> Option<Minor> {
@@ -119,7 +111,7 @@ mod tests {
             is(20, 2, None),
         ];
         let evidence = Evidence { installed, decisions: vec![decision], removals, operators, ..Evidence::default() };
-        VersionsChecker.check(&Case::of(&evidence))
+        check(&Case::of(&evidence))
     }
 
     #[test]
@@ -127,7 +119,7 @@ mod tests {
         let judge = |added_ms| {
             let installed = vec![Installed { at: at(0), machine: 1, release: Some("3.6.12") }];
             let (decisions, additions) = (vec![decided(10, "3.6", "3.7")], [(1, vec![at(added_ms)])].into());
-            VersionsChecker.check(&Case::of(&Evidence { installed, decisions, additions, ..Evidence::default() }))
+            check(&Case::of(&Evidence { installed, decisions, additions, ..Evidence::default() }))
         };
         assert!(judge(9).is_err() && judge(11).is_ok());
     }
@@ -167,6 +159,6 @@ mod tests {
     #[test]
     fn a_version_that_does_not_rise_in_the_end_is_reported() {
         let evidence = Evidence { version_unsettled: Some("it stays".to_owned()), ..Evidence::default() };
-        assert_eq!(VersionsChecker.check(&Case::of(&evidence)), Err("it stays".to_owned()));
+        assert_eq!(check(&Case::of(&evidence)), Err("it stays".to_owned()));
     }
 }

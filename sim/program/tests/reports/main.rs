@@ -46,8 +46,8 @@ fn an_observed_run_has_the_same_trace() {
 
 #[test]
 fn every_checker_has_a_headline_of_its_own() {
-    for checker in checkers::all() {
-        assert_ne!(page::headline(checker.name()), page::headline(""), "add {} to run/page/finding.rs", checker.name());
+    for (checker, _) in checkers::ALL {
+        assert_ne!(page::headline(checker), page::headline(""), "add {checker} to run/page/finding.rs");
     }
 }
 

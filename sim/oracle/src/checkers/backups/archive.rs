@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 
 use quorate_sim_world::clock::SimTime;
 
-use crate::checkers::{ArchiveClaims, Case, Checker};
+use crate::checkers::{ArchiveClaims, Case};
 
 /// What was found out about the archive of a run.
 #[derive(Clone, Debug, Default)]
@@ -68,51 +68,41 @@ pub struct ArchivedState {
 }
 
 /// Checks the archive.
-pub struct ArchiveChecker;
-
-impl Checker for ArchiveChecker {
-    fn name(&self) -> &'static str {
-        "archive"
+pub fn check(case: &Case) -> Result<(), String> {
+    let ArchiveEvidence { lacking, faults, restores, prunings, abandoned, .. } = &case.evidence.archive;
+    for Pruning { at, promised_after, gone, left } in prunings {
+        let is_lost = |revision: &i64| revision > promised_after && !left.iter().any(|range| range.contains(revision));
+        // A raise of the revision makes a range too long to walk. Its first lost revision is one of these.
+        let edges = gone.iter().map(|range| *range.start()).chain([promised_after + 1]);
+        let edges = edges.chain(left.iter().map(|range| range.end() + 1));
+        if let Some(lost) = edges.filter(|edge| gone.iter().any(|range| range.contains(edge))).filter(is_lost).min() {
+            return Err(format!(
+                "at {at} revision {lost} was removed, although all after {promised_after} are within the retention"
+            ));
+        }
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let ArchiveEvidence { lacking, faults, restores, prunings, abandoned, .. } = &case.evidence.archive;
-        for Pruning { at, promised_after, gone, left } in prunings {
-            let is_lost =
-                |revision: &i64| revision > promised_after && !left.iter().any(|range| range.contains(revision));
-            // A raise of the revision makes a range too long to walk. Its first lost revision is one of these.
-            let edges = gone.iter().map(|range| *range.start()).chain([promised_after + 1]);
-            let edges = edges.chain(left.iter().map(|range| range.end() + 1));
-            if let Some(lost) = edges.filter(|edge| gone.iter().any(|range| range.contains(edge))).filter(is_lost).min()
-            {
-                return Err(format!(
-                    "at {at} revision {lost} was removed, although all after {promised_after} are within the retention"
-                ));
+    for Restore { what, is_exact, expected, found } in restores {
+        let is_right = |found: &ArchivedState| {
+            let has_hash = found.compact_revision > expected.compact_revision || found.hash == expected.hash;
+            (found.revision, found.keys) == (expected.revision, expected.keys)
+                && has_hash
+                && (!is_exact || found == expected)
+        };
+        match found {
+            Ok(found) if !is_right(found) => {
+                return Err(format!("a restore {what} has {found:?}, but the cluster had {expected:?}"));
             }
+            Err(error) => return Err(format!("a restore {what} fails: {error}")),
+            Ok(_) => {}
         }
-        for Restore { what, is_exact, expected, found } in restores {
-            let is_right = |found: &ArchivedState| {
-                let has_hash = found.compact_revision > expected.compact_revision || found.hash == expected.hash;
-                (found.revision, found.keys) == (expected.revision, expected.keys)
-                    && has_hash
-                    && (!is_exact || found == expected)
-            };
-            match found {
-                Ok(found) if !is_right(found) => {
-                    return Err(format!("a restore {what} has {found:?}, but the cluster had {expected:?}"));
-                }
-                Err(error) => return Err(format!("a restore {what} fails: {error}")),
-                Ok(_) => {}
-            }
-        }
-        if let Some(fault) = faults.first() {
-            return Err(format!("archive verify is wrong {fault}"));
-        }
-        if let Some(name) = abandoned.first() {
-            return Err(format!("a member gave up {name} after a failed call, which may have stored it"));
-        }
-        lacking.map_or(Ok(()), |revision| Err(format!("the healed cluster has not archived revision {revision}")))
     }
+    if let Some(fault) = faults.first() {
+        return Err(format!("archive verify is wrong {fault}"));
+    }
+    if let Some(name) = abandoned.first() {
+        return Err(format!("a member gave up {name} after a failed call, which may have stored it"));
+    }
+    lacking.map_or(Ok(()), |revision| Err(format!("the healed cluster has not archived revision {revision}")))
 }
 
 #[cfg(test)]
@@ -126,7 +116,7 @@ mod tests {
         let passes = |is_exact, found| {
             let restores = vec![Restore { what: String::new(), is_exact, expected: expected.clone(), found }];
             let archive = ArchiveEvidence { restores, ..ArchiveEvidence::default() };
-            ArchiveChecker.check(&Case::of(&Evidence { archive, ..Evidence::default() })).is_ok()
+            check(&Case::of(&Evidence { archive, ..Evidence::default() })).is_ok()
         };
         let later = ArchivedState { compact_revision: 5, hash: Some(8), rest: "b".to_owned(), ..expected.clone() };
         assert!(passes(true, Ok(expected.clone())) && passes(false, Ok(later.clone())));
@@ -141,7 +131,7 @@ mod tests {
             let (gone, left) = (vec![2..=20], vec![first_left..=20]);
             let prunings = vec![Pruning { at: SimTime::default(), promised_after: 7, gone, left }];
             let archive = ArchiveEvidence { prunings, ..ArchiveEvidence::default() };
-            ArchiveChecker.check(&Case::of(&Evidence { archive, ..Evidence::default() })).is_ok()
+            check(&Case::of(&Evidence { archive, ..Evidence::default() })).is_ok()
         };
         assert!(passes(8) && !passes(9));
     }

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use quorate_sim_world::bucket::ProcessId;
 use quorate_sim_world::clock::SimTime;
 
-use crate::checkers::{Case, Checker};
+use crate::checkers::Case;
 
 /// What was said of the archive of a run, beside what the store really had.
 #[derive(Clone, Debug, Default)]
@@ -38,42 +38,32 @@ pub struct LagClaim {
 }
 
 /// Checks the claims.
-pub struct ArchiveClaimsChecker;
-
-impl Checker for ArchiveClaimsChecker {
-    fn name(&self) -> &'static str {
-        "archive_claims"
+pub fn check(case: &Case) -> Result<(), String> {
+    let ArchiveClaims { lags, restorable, named, listings, last } = &case.evidence.archive.claims;
+    if let Some(LagClaim { at, process, claimed, restorable }) = lags.iter().find(|lag| lag.claimed > lag.restorable) {
+        return Err(format!(
+            "at {at} the lag of machine {} says that entry {claimed} is archived, but the store can restore only \
+             entry {restorable}",
+            process.0
+        ));
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let ArchiveClaims { lags, restorable, named, listings, last } = &case.evidence.archive.claims;
-        if let Some(LagClaim { at, process, claimed, restorable }) =
-            lags.iter().find(|lag| lag.claimed > lag.restorable)
-        {
-            return Err(format!(
-                "at {at} the lag of machine {} says that entry {claimed} is archived, but the store can restore only \
-                 entry {restorable}",
-                process.0
-            ));
+    if let Some((paged, whole)) = listings {
+        return Err(format!("the tools find {paged} in the store, which has {whole}"));
+    }
+    // Each range of lost revisions begins after a stretch.
+    let end = restorable.iter().map(|range| *range.end()).max().unwrap_or(0);
+    let is_told = |revision: &i64| restorable.iter().chain(named).any(|range| range.contains(revision));
+    if let Some(lost) = restorable.iter().map(|range| range.end() + 1).find(|next| *next < end && !is_told(next)) {
+        return Err(format!("revision {lost} cannot be restored, and archive list names only the gaps {named:?}"));
+    }
+    match last {
+        Some((shown, Ok(found))) if found < shown => {
+            Err(format!("the lag says that revision {shown} is archived, but a restore gives revision {found}"))
         }
-        if let Some((paged, whole)) = listings {
-            return Err(format!("the tools find {paged} in the store, which has {whole}"));
+        Some((shown, Err(error))) => {
+            Err(format!("the lag says that revision {shown} is archived, but a restore fails: {error}"))
         }
-        // Each range of lost revisions begins after a stretch.
-        let end = restorable.iter().map(|range| *range.end()).max().unwrap_or(0);
-        let is_told = |revision: &i64| restorable.iter().chain(named).any(|range| range.contains(revision));
-        if let Some(lost) = restorable.iter().map(|range| range.end() + 1).find(|next| *next < end && !is_told(next)) {
-            return Err(format!("revision {lost} cannot be restored, and archive list names only the gaps {named:?}"));
-        }
-        match last {
-            Some((shown, Ok(found))) if found < shown => {
-                Err(format!("the lag says that revision {shown} is archived, but a restore gives revision {found}"))
-            }
-            Some((shown, Err(error))) => {
-                Err(format!("the lag says that revision {shown} is archived, but a restore fails: {error}"))
-            }
-            _ => Ok(()),
-        }
+        _ => Ok(()),
     }
 }
 
@@ -86,7 +76,7 @@ mod tests {
     fn a_lag_must_be_true_and_a_gap_must_be_named() {
         let passes = |claims| {
             let archive = ArchiveEvidence { claims, ..ArchiveEvidence::default() };
-            ArchiveClaimsChecker.check(&Case::of(&Evidence { archive, ..Evidence::default() })).is_ok()
+            check(&Case::of(&Evidence { archive, ..Evidence::default() })).is_ok()
         };
         let lag = |claimed| vec![LagClaim { at: SimTime::default(), process: (1, 1), claimed, restorable: 7 }];
         let good =

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::checkers::{Case, Checker};
+use crate::checkers::Case;
 
 /// The state of a member: each part by its name, as text. Empty if there is no member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,25 +22,17 @@ pub struct Comparison {
 }
 
 /// Checks that the tools lose and change nothing.
-pub struct CarriedOverChecker;
-
-impl Checker for CarriedOverChecker {
-    fn name(&self) -> &'static str {
-        "carried_over"
-    }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        for Comparison { chore, before, after } in &case.evidence.comparisons {
-            for (part, was) in &before.0 {
-                match after.0.get(part) {
-                    None => return Err(format!("{chore}: a member would start on a directory without data")),
-                    Some(is) if is != was => return Err(format!("{chore}: the {part} were {was}, and are {is}")),
-                    Some(_) => {}
-                }
+pub fn check(case: &Case) -> Result<(), String> {
+    for Comparison { chore, before, after } in &case.evidence.comparisons {
+        for (part, was) in &before.0 {
+            match after.0.get(part) {
+                None => return Err(format!("{chore}: a member would start on a directory without data")),
+                Some(is) if is != was => return Err(format!("{chore}: the {part} were {was}, and are {is}")),
+                Some(_) => {}
             }
         }
-        Ok(())
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -53,7 +45,7 @@ mod tests {
         let holdings = |leases: &str| Holdings([("keys", "3".to_owned()), ("leases", leases.to_owned())].into());
         let verdict = |after| {
             let comparisons = vec![Comparison { chore: "a chore".to_owned(), before: holdings("[7]"), after }];
-            CarriedOverChecker.check(&Case::of(&Evidence { comparisons, ..Evidence::default() }))
+            check(&Case::of(&Evidence { comparisons, ..Evidence::default() }))
         };
         assert_eq!(verdict(holdings("[7]")), Ok(()));
         assert_eq!(verdict(holdings("[]")).unwrap_err(), "a chore: the leases were [7], and are []");

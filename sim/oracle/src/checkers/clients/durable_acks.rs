@@ -10,57 +10,47 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 use quorate_sim_world::clock::SimTime;
 
-use crate::checkers::{Case, Checker, Evidence, decode_row, judges};
+use crate::checkers::{Case, Evidence, decode_row, judges};
 use crate::history::{KvOp, KvRequest, KvResponse, Operation, contains};
 use crate::model::shows_all;
 
 /// Checks that no acknowledged put is lost.
-pub struct DurableAcksChecker;
-
-impl Checker for DurableAcksChecker {
-    fn name(&self) -> &'static str {
-        "durable_acks"
-    }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        let operations = &evidence.operations;
-        let acked = acked_puts(operations);
-        let enders: Vec<&Operation> = operations.iter().filter(|operation| may_end_keys(&operation.request)).collect();
-        for read in operations {
-            let (KvRequest::Range(range), Some(KvResponse::Range(response))) = (&read.request, read.response()) else {
-                continue;
-            };
-            if range.revision != 0 || range.serializable || range.count_only || !shows_all(range) {
-                continue;
-            }
-            let mut shown = BTreeMap::new();
-            for row in &response.kvs {
-                let row = decode_row(row).map_err(|error| format!("{error}: {}", read.describe()))?;
-                shown.insert(row.key.clone(), row.mod_revision);
-            }
-            let covered = acked
-                .range::<&Bytes, _>(&range.key..)
-                .take_while(|(key, _)| contains(&range.key, &range.range_end, key));
-            for (key, puts) in covered {
-                let before = puts.partition_point(|acked| acked.by < read.start);
-                let Some(AckedPut { newest: put, .. }) = puts[..before].last() else { continue };
-                let found = shown.get(*key);
-                let is_judged = found.is_some() || !may_be_deleted(&enders, key, revision(put), read.end);
-                if judges!("durable_acks: keys", is_judged) && found.is_none_or(|found| *found < revision(put)) {
-                    let crashes: Vec<_> =
-                        crashes_between(evidence, put.end, read.start).map(ToString::to_string).collect();
-                    return Err(format!(
-                        "an acknowledged put is gone: {}. Crashes at [{}] came before this read: {}",
-                        put.describe(),
-                        crashes.join(", "),
-                        read.describe(),
-                    ));
-                }
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    let operations = &evidence.operations;
+    let acked = acked_puts(operations);
+    let enders: Vec<&Operation> = operations.iter().filter(|operation| may_end_keys(&operation.request)).collect();
+    for read in operations {
+        let (KvRequest::Range(range), Some(KvResponse::Range(response))) = (&read.request, read.response()) else {
+            continue;
+        };
+        if range.revision != 0 || range.serializable || range.count_only || !shows_all(range) {
+            continue;
+        }
+        let mut shown = BTreeMap::new();
+        for row in &response.kvs {
+            let row = decode_row(row).map_err(|error| format!("{error}: {}", read.describe()))?;
+            shown.insert(row.key.clone(), row.mod_revision);
+        }
+        let covered =
+            acked.range::<&Bytes, _>(&range.key..).take_while(|(key, _)| contains(&range.key, &range.range_end, key));
+        for (key, puts) in covered {
+            let before = puts.partition_point(|acked| acked.by < read.start);
+            let Some(AckedPut { newest: put, .. }) = puts[..before].last() else { continue };
+            let found = shown.get(*key);
+            let is_judged = found.is_some() || !may_be_deleted(&enders, key, revision(put), read.end);
+            if judges!("durable_acks: keys", is_judged) && found.is_none_or(|found| *found < revision(put)) {
+                let crashes: Vec<_> = crashes_between(evidence, put.end, read.start).map(ToString::to_string).collect();
+                return Err(format!(
+                    "an acknowledged put is gone: {}. Crashes at [{}] came before this read: {}",
+                    put.describe(),
+                    crashes.join(", "),
+                    read.describe(),
+                ));
             }
         }
-        Ok(())
     }
+    Ok(())
 }
 
 /// The newest acknowledged put of a key at some time.
@@ -135,14 +125,14 @@ mod tests {
         history.put("a", "1").put("b", "2");
         history.crash();
         history.read_all();
-        assert_eq!(DurableAcksChecker.check(&Case::of(&history.evidence())), Ok(()));
+        assert_eq!(check(&Case::of(&history.evidence())), Ok(()));
         history.doctor_last(|response| {
             if let KvResponse::Range(range) = response {
                 range.kvs.pop();
                 range.count -= 1;
             }
         });
-        assert!(DurableAcksChecker.check(&Case::of(&history.evidence())).unwrap_err().contains("is gone"));
+        assert!(check(&Case::of(&history.evidence())).unwrap_err().contains("is gone"));
     }
 
     #[test]
@@ -151,9 +141,9 @@ mod tests {
         history.put("a", "1").read_all();
         let before = history.last_response();
         history.put("a", "2").read_all();
-        assert_eq!(DurableAcksChecker.check(&Case::of(&history.evidence())), Ok(()));
+        assert_eq!(check(&Case::of(&history.evidence())), Ok(()));
         history.doctor_last(|response| *response = before);
-        let said = DurableAcksChecker.check(&Case::of(&history.evidence())).unwrap_err();
+        let said = check(&Case::of(&history.evidence())).unwrap_err();
         assert!(said.contains("an acknowledged put is gone"), "{said}");
     }
 
@@ -161,10 +151,10 @@ mod tests {
     fn a_key_whose_lease_may_have_ended_is_not_missed() {
         let mut history = DoctoredHistory::default();
         history.put("a", "1").put_with_lease("a", LEASES[0]).end_lease(LEASES[0]).read_all();
-        assert_eq!(DurableAcksChecker.check(&Case::of(&history.evidence())), Ok(()));
+        assert_eq!(check(&Case::of(&history.evidence())), Ok(()));
         let mut evidence = history.evidence();
         evidence.operations.remove(1);
-        let said = DurableAcksChecker.check(&Case::of(&evidence)).unwrap_err();
+        let said = check(&Case::of(&evidence)).unwrap_err();
         assert!(said.contains("an acknowledged put is gone"), "{said}");
     }
 
@@ -172,6 +162,6 @@ mod tests {
     fn a_deleted_key_is_not_missed() {
         let mut history = DoctoredHistory::default();
         history.put("a", "1").delete("a").read_all();
-        assert_eq!(DurableAcksChecker.check(&Case::of(&history.evidence())), Ok(()));
+        assert_eq!(check(&Case::of(&history.evidence())), Ok(()));
     }
 }

@@ -14,33 +14,25 @@ use quorate_proto::v3electionpb::{CampaignRequest, CampaignResponse, LeaderKey};
 use quorate_sim_world::clock::SimTime;
 
 use crate::checkers::case::Truth;
-use crate::checkers::{Case, Checker, Evidence, decode_row};
+use crate::checkers::{Case, Evidence, decode_row};
 use crate::history::election::{ElectionCall, ElectionRequest, ElectionResponse, NO_LEADER, NOT_LEADER, Observation};
 use crate::history::{Outcome, queue, revision_of};
 
 /// Checks that clients and observers are told the true leader of an election.
-pub struct ElectionsChecker;
-
-impl Checker for ElectionsChecker {
-    fn name(&self) -> &'static str {
-        "elections"
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    if evidence.elections.is_empty() && evidence.observations.is_empty() {
+        return Ok(());
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        if evidence.elections.is_empty() && evidence.observations.is_empty() {
-            return Ok(());
-        }
-        let Ok(truth) = case.truth() else { return Ok(()) };
-        let judge = ElectionJudge { evidence, truth };
-        for call in &evidence.elections {
-            judge.call(call).map_err(|what| format!("{what}: {}", call.describe()))?;
-        }
-        for observation in &evidence.observations {
-            judge.observation(observation).map_err(|what| format!("{what}: {observation:?}"))?;
-        }
-        Ok(())
+    let Ok(truth) = case.truth() else { return Ok(()) };
+    let judge = ElectionJudge { evidence, truth };
+    for call in &evidence.elections {
+        judge.call(call).map_err(|what| format!("{what}: {}", call.describe()))?;
     }
+    for observation in &evidence.observations {
+        judge.observation(observation).map_err(|what| format!("{what}: {observation:?}"))?;
+    }
+    Ok(())
 }
 
 struct ElectionJudge<'a> {
@@ -228,7 +220,7 @@ mod tests {
     fn must_say(what: &str, falsify: impl FnOnce(&mut DoctoredHistory)) {
         let mut history = history();
         falsify(&mut history);
-        let said = ElectionsChecker.check(&Case::of(&history.evidence())).expect_err(what);
+        let said = check(&Case::of(&history.evidence())).expect_err(what);
         assert!(said.contains(what), "{said}");
     }
 
@@ -265,7 +257,7 @@ mod tests {
     fn two_leaders_are_reported() {
         let mut history = DoctoredHistory::default();
         history.grant(ONE, 10).grant(OTHER, 10).campaign("post", ONE, "a").campaign("post", OTHER, "b");
-        let judged = |history: &DoctoredHistory| ElectionsChecker.check(&Case::of(&history.evidence()));
+        let judged = |history: &DoctoredHistory| check(&Case::of(&history.evidence()));
         assert!(judged(&history).unwrap_err().contains("its turn never came"));
         history.put("k", "1").resign(ONE);
         assert!(judged(&history).unwrap_err().contains("its turn came at revision 5, which was made later"));
@@ -351,10 +343,10 @@ mod tests {
         let mut history = DoctoredHistory::default();
         history.grant(ONE, 10).campaign("post", ONE, "a").observe("post").told("post");
         history.proclaim(ONE, "b").proclaim(ONE, "c").told("post");
-        let said = ElectionsChecker.check(&Case::of(&history.evidence())).unwrap_err();
+        let said = check(&Case::of(&history.evidence())).unwrap_err();
         assert!(said.contains("version 3 of a value follows version 1"), "{said}");
         history.compact(3);
-        assert_eq!(ElectionsChecker.check(&Case::of(&history.evidence())), Ok(()), "what it missed may be compacted");
+        assert_eq!(check(&Case::of(&history.evidence())), Ok(()), "what it missed may be compacted");
     }
 
     #[test]

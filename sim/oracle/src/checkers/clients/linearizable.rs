@@ -22,42 +22,34 @@ use quorate_sim_world::clock::SimTime;
 use quorate_sim_world::loss::DeclaredLoss;
 use quorate_types::Error;
 
+use crate::checkers::Case;
 use crate::checkers::case::Truth;
 use crate::checkers::replay::{FIRST_WRITE, bare, wrong_response};
-use crate::checkers::{Case, Checker};
 use crate::history::access::is_about_rights;
 use crate::history::lease::{attached_to, granted};
 use crate::history::{KvOp, KvRequest, KvResponse, Operation, Outcome, is_filled};
 
 /// Checks that the responses of the KV service are linearizable.
-pub struct LinearizableChecker;
-
-impl Checker for LinearizableChecker {
-    fn name(&self) -> &'static str {
-        "linearizable"
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    if evidence.lacks_revisions {
+        return Ok(());
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        if evidence.lacks_revisions {
-            return Ok(());
-        }
-        let judge = KvJudge { truth: case.truth()?, granted: granted(&evidence.leases), losses: &evidence.losses };
-        judge.writes_agree_with_time()?;
-        for operation in &evidence.operations {
-            match &operation.outcome {
-                Outcome::Served(response) => {
-                    check_header(operation, response)?;
-                    if operation.written_revision().is_none() {
-                        judge.check_read(operation, response)?;
-                    }
+    let judge = KvJudge { truth: case.truth()?, granted: granted(&evidence.leases), losses: &evidence.losses };
+    judge.writes_agree_with_time()?;
+    for operation in &evidence.operations {
+        match &operation.outcome {
+            Outcome::Served(response) => {
+                check_header(operation, response)?;
+                if operation.written_revision().is_none() {
+                    judge.check_read(operation, response)?;
                 }
-                Outcome::Refused { message, .. } => judge.check_refusal(operation, message)?,
-                Outcome::Unknown => {}
             }
+            Outcome::Refused { message, .. } => judge.check_refusal(operation, message)?,
+            Outcome::Unknown => {}
         }
-        Ok(())
     }
+    Ok(())
 }
 
 fn check_header(operation: &Operation, response: &KvResponse) -> Result<(), String> {
@@ -189,7 +181,7 @@ mod tests {
     use crate::checkers::doctored::*;
 
     fn verdict(history: &DoctoredHistory) -> Result<(), String> {
-        LinearizableChecker.check(&Case::of(&history.evidence()))
+        check(&Case::of(&history.evidence()))
     }
 
     fn long_history() -> DoctoredHistory {
@@ -263,7 +255,7 @@ mod tests {
         let (early, late) = (evidence.operations[1].clone(), evidence.operations[0].clone());
         (evidence.operations[0].start, evidence.operations[0].end) = (early.start, early.end);
         (evidence.operations[1].start, evidence.operations[1].end) = (late.start, late.end);
-        assert!(LinearizableChecker.check(&Case::of(&evidence)).unwrap_err().contains("told of the future"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("told of the future"));
     }
 
     #[test]
@@ -275,7 +267,7 @@ mod tests {
         history.put("b", "2");
         let mut evidence = history.evidence();
         evidence.operations.last_mut().unwrap().outcome = Outcome::Unknown;
-        assert_eq!(LinearizableChecker.check(&Case::of(&evidence)), Ok(()));
+        assert_eq!(check(&Case::of(&evidence)), Ok(()));
     }
 
     #[test]
@@ -285,9 +277,9 @@ mod tests {
         let mut evidence = history.evidence();
         let row = evidence.taps.get_mut(&3).unwrap().get_mut(&Bytes::from("b")).unwrap();
         *row = Some(KeyValue { key: "b".into(), value: "3".into(), ..Default::default() }.encode_to_vec().into());
-        assert!(LinearizableChecker.check(&Case::of(&evidence)).unwrap_err().contains("no requested write"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("no requested write"));
         evidence.taps.clear();
-        let said = LinearizableChecker.check(&Case::of(&evidence)).expect_err("a revision without a maker");
+        let said = check(&Case::of(&evidence)).expect_err("a revision without a maker");
         assert!(said.contains("told of revision 3, but the newest is 2"), "{said}");
     }
 
@@ -307,9 +299,9 @@ mod tests {
         evidence.operations[1].request = wide;
         evidence.operations[4].request = narrow;
         evidence.operations[4].start = early;
-        assert_eq!(LinearizableChecker.check(&Case::of(&evidence)), Ok(()));
+        assert_eq!(check(&Case::of(&evidence)), Ok(()));
         evidence.operations.pop();
-        assert!(LinearizableChecker.check(&Case::of(&evidence)).unwrap_err().contains("no requested write"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("no requested write"));
     }
 
     #[test]
@@ -320,7 +312,7 @@ mod tests {
         let [first, second] = &mut evidence.operations[..] else { panic!("two") };
         std::mem::swap(&mut first.start, &mut second.start);
         std::mem::swap(&mut first.end, &mut second.end);
-        assert!(LinearizableChecker.check(&Case::of(&evidence)).unwrap_err().contains("real time disagrees"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("real time disagrees"));
     }
 
     #[test]
@@ -345,7 +337,7 @@ mod tests {
         history.last().outcome = Outcome::Refused { code: 11, message };
         assert!(verdict(&history).unwrap_err().contains("no compaction explains"));
         let restored = Evidence { compacted_before: 1, ..history.evidence() };
-        assert_eq!(LinearizableChecker.check(&Case::of(&restored)), Ok(()));
+        assert_eq!(check(&Case::of(&restored)), Ok(()));
     }
 
     #[test]
@@ -357,7 +349,7 @@ mod tests {
         history.put("a", "3");
         let verdict_if_lost = |at, revision| {
             let losses = vec![DeclaredLoss::unraised(at, revision)];
-            LinearizableChecker.check(&Case::of(&Evidence { losses, ..history.evidence() }))
+            check(&Case::of(&Evidence { losses, ..history.evidence() }))
         };
         assert_eq!(verdict_if_lost(refused.end, 3), Ok(()), "by a compaction that was lost, too");
         let is_unexplained =
@@ -367,7 +359,7 @@ mod tests {
         history.call(KvRequest::Range(pb::RangeRequest { revision: 2, ..everything() }));
         history.last().outcome = Outcome::Refused { code: 3, message: Error::EmptyKey.message().to_owned() };
         let losses = vec![DeclaredLoss::unraised(history.last().end, 3)];
-        let verdict = LinearizableChecker.check(&Case::of(&Evidence { losses, ..history.evidence() }));
+        let verdict = check(&Case::of(&Evidence { losses, ..history.evidence() }));
         assert!(verdict.unwrap_err().contains("without a reason"), "any other refusal needs one as before");
     }
 

@@ -10,33 +10,25 @@
 //! decides if a lease could end at that time. A write that depends on the owner's create revision is a transaction like
 //! any other.
 
+use crate::checkers::Case;
 use crate::checkers::case::Truth;
-use crate::checkers::{Case, Checker};
 use crate::history::lock::{LockCall, LockCallResponse, LockRequest};
 use crate::history::queue;
 
 /// Checks that a lock has one owner at a time.
-pub struct LocksChecker;
-
-impl Checker for LocksChecker {
-    fn name(&self) -> &'static str {
-        "locks"
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    if evidence.locks.is_empty() {
+        return Ok(());
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        if evidence.locks.is_empty() {
-            return Ok(());
-        }
-        let Ok(truth) = case.truth() else { return Ok(()) };
-        for call in &evidence.locks {
-            check(call, truth).map_err(|what| format!("{what}: {}", call.describe()))?;
-        }
-        Ok(())
+    let Ok(truth) = case.truth() else { return Ok(()) };
+    for call in &evidence.locks {
+        check_call(call, truth).map_err(|what| format!("{what}: {}", call.describe()))?;
     }
+    Ok(())
 }
 
-fn check(call: &LockCall, truth: &Truth) -> Result<(), String> {
+fn check_call(call: &LockCall, truth: &Truth) -> Result<(), String> {
     let Some(response) = call.response() else { return Ok(()) };
     let revision = response.revision();
     truth.check_told(revision, call.start, call.end)?;
@@ -88,7 +80,7 @@ mod tests {
     }
 
     fn verdict(history: &DoctoredHistory) -> Result<(), String> {
-        LocksChecker.check(&Case::of(&history.evidence()))
+        super::check(&Case::of(&history.evidence()))
     }
 
     fn must_say(what: &str, falsify: impl FnOnce(&mut Vec<LockCall>)) {

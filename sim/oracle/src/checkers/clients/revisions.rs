@@ -7,46 +7,38 @@
 
 use std::collections::BTreeMap;
 
+use crate::checkers::Case;
 use crate::checkers::monotonic::never_falls;
-use crate::checkers::{Case, Checker};
 use crate::history::Operation;
 
 /// Checks that revisions and terms never go back.
-pub struct RevisionsChecker;
-
-impl Checker for RevisionsChecker {
-    fn name(&self) -> &'static str {
-        "revisions"
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    for (loss, &told) in evidence.losses.iter().zip(&evidence.told_before_losses) {
+        if told > loss.revision && loss.raised_to.is_none_or(|to| to <= told) {
+            return Err(format!("a client was told of revision {told}, which is used again after {loss:?}"));
+        }
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        for (loss, &told) in evidence.losses.iter().zip(&evidence.told_before_losses) {
-            if told > loss.revision && loss.raised_to.is_none_or(|to| to <= told) {
-                return Err(format!("a client was told of revision {told}, which is used again after {loss:?}"));
-            }
+    let mut writers: BTreeMap<i64, &Operation> = BTreeMap::new();
+    for operation in &evidence.operations {
+        let Some(revision) = operation.written_revision() else { continue };
+        if let Some(other) = writers.insert(revision, operation) {
+            return Err(format!(
+                "revision {revision} was given out twice: {} and {}",
+                other.describe(),
+                operation.describe()
+            ));
         }
-        let mut writers: BTreeMap<i64, &Operation> = BTreeMap::new();
-        for operation in &evidence.operations {
-            let Some(revision) = operation.written_revision() else { continue };
-            if let Some(other) = writers.insert(revision, operation) {
-                return Err(format!(
-                    "revision {revision} was given out twice: {} and {}",
-                    other.describe(),
-                    operation.describe()
-                ));
-            }
-        }
-        let served = || evidence.operations.iter().filter_map(|operation| Some((operation, operation.response()?)));
-        let mut terms: BTreeMap<u64, Vec<(&Operation, u64)>> = BTreeMap::new();
-        for (operation, response) in served() {
-            let (member, term) = response.header().map_or((0, 0), |header| (header.member_id, header.raft_term));
-            terms.entry(member).or_default().push((operation, term));
-        }
-        terms.into_values().try_for_each(|terms| never_falls("raft_term", terms.into_iter()))?;
-        let linearizable = served().filter(|(operation, _)| !operation.request.is_serializable());
-        never_falls("revision", linearizable.map(|(operation, response)| (operation, response.revision())))
     }
+    let served = || evidence.operations.iter().filter_map(|operation| Some((operation, operation.response()?)));
+    let mut terms: BTreeMap<u64, Vec<(&Operation, u64)>> = BTreeMap::new();
+    for (operation, response) in served() {
+        let (member, term) = response.header().map_or((0, 0), |header| (header.member_id, header.raft_term));
+        terms.entry(member).or_default().push((operation, term));
+    }
+    terms.into_values().try_for_each(|terms| never_falls("raft_term", terms.into_iter()))?;
+    let linearizable = served().filter(|(operation, _)| !operation.request.is_serializable());
+    never_falls("revision", linearizable.map(|(operation, response)| (operation, response.revision())))
 }
 
 #[cfg(test)]
@@ -58,9 +50,9 @@ mod tests {
     fn a_revision_that_goes_back_is_reported() {
         let mut history = DoctoredHistory::default();
         history.put("a", "1").put("a", "2").read_all();
-        assert_eq!(RevisionsChecker.check(&Case::of(&history.evidence())), Ok(()));
+        assert_eq!(check(&Case::of(&history.evidence())), Ok(()));
         history.doctor_last(|response| response.header_mut().as_mut().unwrap().revision -= 1);
-        assert!(RevisionsChecker.check(&Case::of(&history.evidence())).unwrap_err().contains("revision went back"));
+        assert!(check(&Case::of(&history.evidence())).unwrap_err().contains("revision went back"));
     }
 
     #[test]
@@ -69,7 +61,7 @@ mod tests {
         use quorate_sim_world::loss::DeclaredLoss;
         let verdict = |raised_to| {
             let losses = vec![DeclaredLoss { at: Default::default(), revision: 1, raised_to }];
-            RevisionsChecker.check(&Case::of(&Evidence { losses, told_before_losses: vec![9], ..Evidence::default() }))
+            check(&Case::of(&Evidence { losses, told_before_losses: vec![9], ..Evidence::default() }))
         };
         assert_eq!([None, Some(9), Some(10)].map(|to| verdict(to).is_ok()), [false, false, true]);
     }
@@ -79,7 +71,7 @@ mod tests {
         let mut history = DoctoredHistory::default();
         history.put("a", "1").put("a", "2");
         history.doctor_last(|response| response.header_mut().as_mut().unwrap().raft_term = 1);
-        assert!(RevisionsChecker.check(&Case::of(&history.evidence())).unwrap_err().contains("raft_term went back"));
+        assert!(check(&Case::of(&history.evidence())).unwrap_err().contains("raft_term went back"));
     }
 
     #[test]
@@ -87,6 +79,6 @@ mod tests {
         let mut history = DoctoredHistory::default();
         history.put("a", "1").put("b", "2");
         history.doctor_last(|response| response.header_mut().as_mut().unwrap().revision = 2);
-        assert!(RevisionsChecker.check(&Case::of(&history.evidence())).unwrap_err().contains("given out twice"));
+        assert!(check(&Case::of(&history.evidence())).unwrap_err().contains("given out twice"));
     }
 }

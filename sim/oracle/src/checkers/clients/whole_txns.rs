@@ -13,81 +13,73 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::mvccpb::KeyValue;
 
-use crate::checkers::{Case, Checker, OTHER_WRITER, decode_row, judges};
+use crate::checkers::{Case, OTHER_WRITER, decode_row, judges};
 use crate::history::{KvOp, KvRequest, KvResponse, Outcome, RevisionDiff, contains};
 use crate::model::shows_all;
-
-/// Checks that no transaction is seen in part.
-pub struct WholeTxnsChecker;
 
 /// For branches with several puts: maps each value that a branch puts to all keys that this branch puts.
 type KeysByValue = BTreeMap<Bytes, Rc<Vec<Bytes>>>;
 
-impl Checker for WholeTxnsChecker {
-    fn name(&self) -> &'static str {
-        "whole_txns"
+/// Checks that no transaction is seen in part.
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    let mut together = KeysByValue::new();
+    // A tool may write old values again.
+    for operation in evidence.operations.iter().filter(|operation| operation.client != OTHER_WRITER) {
+        if let KvRequest::Txn(txn) = &operation.request
+            && !operation.request.ops().any(|op| matches!(op, KvOp::Delete(_)))
+        {
+            note(txn, &mut together);
+        }
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        let mut together = KeysByValue::new();
-        // A tool may write old values again.
-        for operation in evidence.operations.iter().filter(|operation| operation.client != OTHER_WRITER) {
-            if let KvRequest::Txn(txn) = &operation.request
-                && !operation.request.ops().any(|op| matches!(op, KvOp::Delete(_)))
-            {
-                note(txn, &mut together);
-            }
+    if together.is_empty() {
+        return Ok(());
+    }
+    // A put with `ignore_value` writes an old value again: at its revision, or at any if its outcome is unknown.
+    let mut again = BTreeSet::new();
+    for operation in evidence.operations.iter().filter(|call| !matches!(call.outcome, Outcome::Refused { .. })) {
+        again.extend(operation.request.ops().filter_map(|op| match op {
+            KvOp::Put(put) if put.ignore_value => Some((&put.key, operation.response().map(KvResponse::revision))),
+            _ => None,
+        }));
+    }
+    let is_new = |key: &Bytes, revision| !again.contains(&(key, Some(revision))) && !again.contains(&(key, None));
+    for read in &evidence.operations {
+        let (KvRequest::Range(range), Some(KvResponse::Range(response))) = (&read.request, read.response()) else {
+            continue;
+        };
+        if range.count_only || range.keys_only || !shows_all(range) {
+            continue;
         }
-        if together.is_empty() {
-            return Ok(());
-        }
-        // A put with `ignore_value` writes an old value again: at its revision, or at any if its outcome is unknown.
-        let mut again = BTreeSet::new();
-        for operation in evidence.operations.iter().filter(|call| !matches!(call.outcome, Outcome::Refused { .. })) {
-            again.extend(operation.request.ops().filter_map(|op| match op {
-                KvOp::Put(put) if put.ignore_value => Some((&put.key, operation.response().map(KvResponse::revision))),
-                _ => None,
-            }));
-        }
-        let is_new = |key: &Bytes, revision| !again.contains(&(key, Some(revision))) && !again.contains(&(key, None));
-        for read in &evidence.operations {
-            let (KvRequest::Range(range), Some(KvResponse::Range(response))) = (&read.request, read.response()) else {
-                continue;
-            };
-            if range.count_only || range.keys_only || !shows_all(range) {
+        let rows: Vec<KeyValue> = response.kvs.iter().map(decode_row).collect::<Result<_, _>>()?;
+        // Built only if it is needed, because few reads show such a value.
+        let at: LazyCell<BTreeMap<&Bytes, &KeyValue>, _> =
+            LazyCell::new(|| rows.iter().map(|row| (&row.key, row)).collect());
+        for row in &rows {
+            let Some(branch) = together.get(&row.value) else { continue };
+            if !judges!("whole_txns: rows", is_new(&row.key, row.mod_revision)) {
                 continue;
             }
-            let rows: Vec<KeyValue> = response.kvs.iter().map(decode_row).collect::<Result<_, _>>()?;
-            // Built only if it is needed, because few reads show such a value.
-            let at: LazyCell<BTreeMap<&Bytes, &KeyValue>, _> =
-                LazyCell::new(|| rows.iter().map(|row| (&row.key, row)).collect());
-            for row in &rows {
-                let Some(branch) = together.get(&row.value) else { continue };
-                if !judges!("whole_txns: rows", is_new(&row.key, row.mod_revision)) {
-                    continue;
-                }
-                let covered = branch.iter().filter(|key| contains(&range.key, &range.range_end, key));
-                for key in covered {
-                    // A missing key may have been deleted later, so it is left to the checker `linearizable`.
-                    if at.get(key).is_some_and(|other| other.mod_revision < row.mod_revision) {
-                        return Err(format!(
-                            "half a transaction: {:?} is at revision {}, {key:?} of the same transaction is older: {}",
-                            row.key,
-                            row.mod_revision,
-                            read.describe(),
-                        ));
-                    }
+            let covered = branch.iter().filter(|key| contains(&range.key, &range.range_end, key));
+            for key in covered {
+                // A missing key may have been deleted later, so it is left to the checker `linearizable`.
+                if at.get(key).is_some_and(|other| other.mod_revision < row.mod_revision) {
+                    return Err(format!(
+                        "half a transaction: {:?} is at revision {}, {key:?} of the same transaction is older: {}",
+                        row.key,
+                        row.mod_revision,
+                        read.describe(),
+                    ));
                 }
             }
         }
-        for (revision, diff) in &evidence.taps {
-            if judges!("whole_txns: revisions", diff.keys().all(|key| is_new(key, *revision))) {
-                check_tap(*revision, diff, &together)?;
-            }
-        }
-        Ok(())
     }
+    for (revision, diff) in &evidence.taps {
+        if judges!("whole_txns: revisions", diff.keys().all(|key| is_new(key, *revision))) {
+            check_tap(*revision, diff, &together)?;
+        }
+    }
+    Ok(())
 }
 
 /// Checks a tap: the changes of one revision, as the harness has read them from the store. They must contain every put
@@ -135,13 +127,13 @@ mod tests {
         history.put("a", "0").put("b", "0").read_all();
         let before = history.last_response();
         history.put_both("a", "b", "x1").read_all();
-        assert_eq!(WholeTxnsChecker.check(&Case::of(&history.evidence())), Ok(()));
+        assert_eq!(check(&Case::of(&history.evidence())), Ok(()));
         history.doctor_last(|response| {
             if let (KvResponse::Range(range), KvResponse::Range(before)) = (response, before) {
                 range.kvs[1] = before.kvs[1].clone();
             }
         });
-        assert!(WholeTxnsChecker.check(&Case::of(&history.evidence())).unwrap_err().contains("half a transaction"));
+        assert!(check(&Case::of(&history.evidence())).unwrap_err().contains("half a transaction"));
     }
 
     #[test]
@@ -149,8 +141,8 @@ mod tests {
         let mut history = DoctoredHistory::default();
         history.put_both("a", "b", "x1").forget_last();
         let mut evidence = history.evidence();
-        assert_eq!(WholeTxnsChecker.check(&Case::of(&evidence)), Ok(()));
+        assert_eq!(check(&Case::of(&evidence)), Ok(()));
         evidence.taps.get_mut(&2).unwrap().remove(&Bytes::from("b"));
-        assert!(WholeTxnsChecker.check(&Case::of(&evidence)).unwrap_err().contains("half a transaction"));
+        assert!(check(&Case::of(&evidence)).unwrap_err().contains("half a transaction"));
     }
 }

@@ -1,27 +1,19 @@
 //! The checker `equal_hashes`: at the end of a run all members hold the same rows. Their hashes at the same revision,
 //! with the same compaction, are equal.
 
-use crate::checkers::{Case, Checker, judges};
+use crate::checkers::{Case, judges};
 
 /// Checks that all members have the same hash at the end.
-pub struct EqualHashesChecker;
-
-impl Checker for EqualHashesChecker {
-    fn name(&self) -> &'static str {
-        "equal_hashes"
-    }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        for (place, hash) in evidence.hashes.iter().enumerate().skip(1) {
-            let earlier = evidence.hashes[..place].iter().find(|other| other.compact_revision == hash.compact_revision);
-            judges!("equal_hashes: members", earlier.is_some());
-            if let Some(other) = earlier.filter(|other| (other.revision, other.hash) != (hash.revision, hash.hash)) {
-                return Err(format!("members differ: {other:?}, but {hash:?}"));
-            }
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    for (place, hash) in evidence.hashes.iter().enumerate().skip(1) {
+        let earlier = evidence.hashes[..place].iter().find(|other| other.compact_revision == hash.compact_revision);
+        judges!("equal_hashes: members", earlier.is_some());
+        if let Some(other) = earlier.filter(|other| (other.revision, other.hash) != (hash.revision, hash.hash)) {
+            return Err(format!("members differ: {other:?}, but {hash:?}"));
         }
-        Ok(())
     }
+    Ok(())
 }
 
 #[cfg(test)]
@@ -35,7 +27,7 @@ mod tests {
     }
 
     fn verdict(hashes: Vec<MemberHash>) -> Result<(), String> {
-        EqualHashesChecker.check(&Case::of(&Evidence { hashes, ..Evidence::default() }))
+        check(&Case::of(&Evidence { hashes, ..Evidence::default() }))
     }
 
     #[test]

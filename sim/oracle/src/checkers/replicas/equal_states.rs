@@ -6,36 +6,28 @@
 
 use quorate_runtime::witness::StateReport;
 
-use crate::checkers::{Case, Checker};
+use crate::checkers::Case;
 
 /// Checks that all members hold the same state after the same entry.
-pub struct EqualStatesChecker;
-
-impl Checker for EqualStatesChecker {
-    fn name(&self) -> &'static str {
-        "equal_states"
-    }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        // The list has each different state once, sorted by part and entry.
-        let differs = |pair: &&[StateReport]| {
-            (pair[0].number, pair[0].part) == (pair[1].number, pair[1].part) && pair[0].state != pair[1].state
-        };
-        let mut different = case.evidence.states.windows(2).filter(differs);
-        let Some([one, other]) = different.next() else { return Ok(()) };
-        let who = match one.member == other.member {
-            true => format!("{:x} held different states", one.member),
-            false => format!("{:x} and {:x} differ", one.member, other.member),
-        };
-        Err(format!(
-            "{} {}: {who}: {}, but {}; and {} more differences",
-            one.part,
-            one.number,
-            one.state,
-            other.state,
-            different.count()
-        ))
-    }
+pub fn check(case: &Case) -> Result<(), String> {
+    // The list has each different state once, sorted by part and entry.
+    let differs = |pair: &&[StateReport]| {
+        (pair[0].number, pair[0].part) == (pair[1].number, pair[1].part) && pair[0].state != pair[1].state
+    };
+    let mut different = case.evidence.states.windows(2).filter(differs);
+    let Some([one, other]) = different.next() else { return Ok(()) };
+    let who = match one.member == other.member {
+        true => format!("{:x} held different states", one.member),
+        false => format!("{:x} and {:x} differ", one.member, other.member),
+    };
+    Err(format!(
+        "{} {}: {who}: {}, but {}; and {} more differences",
+        one.part,
+        one.number,
+        one.state,
+        other.state,
+        different.count()
+    ))
 }
 
 #[cfg(test)]
@@ -65,7 +57,7 @@ mod tests {
     }
 
     fn verdict(states: Vec<StateReport>) -> Result<(), String> {
-        EqualStatesChecker.check(&Case::of(&Evidence { states, ..Evidence::default() }))
+        check(&Case::of(&Evidence { states, ..Evidence::default() }))
     }
 
     #[test]

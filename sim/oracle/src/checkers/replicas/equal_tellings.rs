@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 
-use crate::checkers::{Case, Checker};
+use crate::checkers::Case;
 
 /// One member's responses about the cluster: its members, alarms, version and leases.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -53,31 +53,23 @@ impl Telling {
 }
 
 /// Checks that all members tell clients the same about the cluster.
-pub struct EqualTellingsChecker;
-
-impl Checker for EqualTellingsChecker {
-    fn name(&self) -> &'static str {
-        "equal_tellings"
+pub fn check(case: &Case) -> Result<(), String> {
+    let tellings = &case.evidence.tellings;
+    if let Some(wrong) = tellings.iter().find(|telling| !telling.is_true()) {
+        return Err(format!("a member tells a wrong name or wrong URLs of itself: {wrong:?}"));
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let tellings = &case.evidence.tellings;
-        if let Some(wrong) = tellings.iter().find(|telling| !telling.is_true()) {
-            return Err(format!("a member tells a wrong name or wrong URLs of itself: {wrong:?}"));
+    let of = |after_restart| tellings.iter().filter(move |telling| telling.after_restart == after_restart);
+    for after_restart in [false, true] {
+        let Some(first) = of(after_restart).next() else { continue };
+        if let Some(other) = of(after_restart).find(|other| !other.agrees(first)) {
+            return Err(format!("members tell different things: {first:?}, but {other:?}"));
         }
-        let of = |after_restart| tellings.iter().filter(move |telling| telling.after_restart == after_restart);
-        for after_restart in [false, true] {
-            let Some(first) = of(after_restart).next() else { continue };
-            if let Some(other) = of(after_restart).find(|other| !other.agrees(first)) {
-                return Err(format!("members tell different things: {first:?}, but {other:?}"));
-            }
+    }
+    match (of(false).next(), of(true).next()) {
+        (Some(before), Some(after)) if !after.may_follow(before) => {
+            Err(format!("after a restart of all members they tell {after:?}, and before {before:?}"))
         }
-        match (of(false).next(), of(true).next()) {
-            (Some(before), Some(after)) if !after.may_follow(before) => {
-                Err(format!("after a restart of all members they tell {after:?}, and before {before:?}"))
-            }
-            _ => Ok(()),
-        }
+        _ => Ok(()),
     }
 }
 
@@ -107,7 +99,7 @@ mod tests {
     }
 
     fn verdict(tellings: Vec<Telling>) -> Result<(), String> {
-        EqualTellingsChecker.check(&Case::of(&Evidence { tellings, ..Evidence::default() }))
+        check(&Case::of(&Evidence { tellings, ..Evidence::default() }))
     }
 
     type Falsify = fn(&mut Telling);

@@ -1,23 +1,15 @@
 //! The checker `raft_safety`: Raft's safety properties hold at every step. For example, a term has one leader and an
 //! index has one entry. Members report their steps to `quorate_runtime::witness`, which finds the contradictions.
 
-use crate::checkers::{Case, Checker};
+use crate::checkers::Case;
 
 /// Checks that members did not contradict each other about Raft's history.
-pub struct RaftSafetyChecker;
-
-impl Checker for RaftSafetyChecker {
-    fn name(&self) -> &'static str {
-        "raft_safety"
-    }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        match evidence.contradictions.as_slice() {
-            [] => Ok(()),
-            [first] => Err(first.clone()),
-            [first, rest @ ..] => Err(format!("{first}; and {} more", rest.len())),
-        }
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    match evidence.contradictions.as_slice() {
+        [] => Ok(()),
+        [first] => Err(first.clone()),
+        [first, rest @ ..] => Err(format!("{first}; and {} more", rest.len())),
     }
 }
 
@@ -29,13 +21,10 @@ mod tests {
     #[test]
     fn one_contradiction_is_enough() {
         let mut evidence = Evidence::default();
-        assert_eq!(RaftSafetyChecker.check(&Case::of(&evidence)), Ok(()));
+        assert_eq!(check(&Case::of(&evidence)), Ok(()));
         evidence.contradictions.push("1 and 2 both lead in term 7".to_owned());
-        assert_eq!(RaftSafetyChecker.check(&Case::of(&evidence)), Err("1 and 2 both lead in term 7".to_owned()));
+        assert_eq!(check(&Case::of(&evidence)), Err("1 and 2 both lead in term 7".to_owned()));
         evidence.contradictions.push("and in term 8".to_owned());
-        assert_eq!(
-            RaftSafetyChecker.check(&Case::of(&evidence)),
-            Err("1 and 2 both lead in term 7; and 1 more".to_owned())
-        );
+        assert_eq!(check(&Case::of(&evidence)), Err("1 and 2 both lead in term 7; and 1 more".to_owned()));
     }
 }

@@ -26,29 +26,21 @@ mod tests;
 use graph::{Anomaly, DependencyGraph};
 use lists::ListEvidence;
 
-use crate::checkers::{Case, Checker, Evidence};
+use crate::checkers::{Case, Evidence};
 
 /// Checks that appends to lists have one order.
-pub struct AppendCyclesChecker;
-
-impl Checker for AppendCyclesChecker {
-    fn name(&self) -> &'static str {
-        "append_cycles"
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    let mut lists = ListEvidence::collect(&evidence.operations)?;
+    if lists.is_empty() {
+        return Ok(());
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        let mut lists = ListEvidence::collect(&evidence.operations)?;
-        if lists.is_empty() {
-            return Ok(());
-        }
-        lists.decide_unknown()?;
-        lists.count_judged();
-        let graph = DependencyGraph::new(&lists.histories()?, &lists, &evidence.operations);
-        match graph.anomaly() {
-            None => Ok(()),
-            Some(anomaly) => Err(tell(&anomaly, &lists, evidence)),
-        }
+    lists.decide_unknown()?;
+    lists.count_judged();
+    let graph = DependencyGraph::new(&lists.histories()?, &lists, &evidence.operations);
+    match graph.anomaly() {
+        None => Ok(()),
+        Some(anomaly) => Err(tell(&anomaly, &lists, evidence)),
     }
 }
 

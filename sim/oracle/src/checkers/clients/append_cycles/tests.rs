@@ -61,7 +61,7 @@ fn at_once(transactions: &[&[ListOp]]) -> Vec<Operation> {
 }
 
 fn verdict(operations: Vec<Operation>) -> Result<(), String> {
-    AppendCyclesChecker.check(&Case::of(&Evidence { operations, ..Evidence::default() }))
+    check(&Case::of(&Evidence { operations, ..Evidence::default() }))
 }
 
 fn must_say(operations: Vec<Operation>, what: &str) {
@@ -104,7 +104,7 @@ fn a_true_history_of_the_model_passes_even_if_lists_are_deleted() {
         history.put("k001", "something else");
     }
     let evidence = history.evidence();
-    assert_eq!(AppendCyclesChecker.check(&Case::of(&evidence)), Ok(()));
+    assert_eq!(check(&Case::of(&evidence)), Ok(()));
     assert_eq!(decode(&encode(&list)).unwrap().len(), 9);
 }
 

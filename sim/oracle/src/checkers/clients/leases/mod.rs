@@ -29,34 +29,26 @@ use quorate_types::Error;
 
 use crate::checkers::case::Truth;
 use crate::checkers::replay::RevisionMaker;
-use crate::checkers::{Case, Checker, Evidence, judges};
+use crate::checkers::{Case, Evidence, judges};
 use crate::history::lease::{LeaseCall, LeaseRequest, LeaseResponse, attached_to};
 use crate::history::{KvResponse, Operation, Outcome, is_filled, revision_of};
 
 /// Checks that leases end neither too early nor too late, and for good.
-pub struct LeasesChecker;
-
-impl Checker for LeasesChecker {
-    fn name(&self) -> &'static str {
-        "leases"
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    if evidence.leases.is_empty() {
+        return Ok(());
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        if evidence.leases.is_empty() {
-            return Ok(());
-        }
-        let Ok(truth) = case.truth() else { return Ok(()) };
-        let judge = LeaseJudge { lives: life::all(evidence, &truth.replay), evidence, truth };
-        evidence.leases.iter().try_for_each(|call| judge.check_call(call))?;
-        judge.check_attachments()?;
-        evidence.operations.iter().try_for_each(|operation| judge.check_refused_put(operation))?;
-        let reads = latest_reads(evidence);
-        judge.lives.values().try_for_each(|life| {
-            judge.check_not_early(life)?;
-            judge.check_not_late(life, &reads)
-        })
-    }
+    let Ok(truth) = case.truth() else { return Ok(()) };
+    let judge = LeaseJudge { lives: life::all(evidence, &truth.replay), evidence, truth };
+    evidence.leases.iter().try_for_each(|call| judge.check_call(call))?;
+    judge.check_attachments()?;
+    evidence.operations.iter().try_for_each(|operation| judge.check_refused_put(operation))?;
+    let reads = latest_reads(evidence);
+    judge.lives.values().try_for_each(|life| {
+        judge.check_not_early(life)?;
+        judge.check_not_late(life, &reads)
+    })
 }
 
 /// For each revision, the last linearizable call whose response names it as the newest revision.

@@ -27,7 +27,7 @@ fn history() -> DoctoredHistory {
 const RENEWED: usize = 7;
 
 fn verdict(evidence: &Evidence) -> Result<(), String> {
-    LeasesChecker.check(&Case::of(evidence))
+    check(&Case::of(evidence))
 }
 
 fn must_say(what: &str, falsify: impl FnOnce(&mut DoctoredHistory)) {

@@ -33,45 +33,38 @@ use self::facts::{Fact, Rights};
 use self::ranges::KeyInterval;
 use crate::checkers::case::Truth;
 use crate::checkers::replay::RevisionMaker;
-use crate::checkers::{Case, Checker, Evidence, decode_row, judges};
+use crate::checkers::{Case, Evidence, decode_row, judges};
 use crate::history::access::{Access, Caller, KeyRange, Need, Verdict, is_about_rights};
 use crate::history::auth::{AuthCall, AuthRequest, AuthResponse};
 use crate::history::watch::{WatchHistory, ZERO};
 use crate::history::{Operation, Outcome, revision_of};
 
 /// Checks that users can do what their roles allow, and nothing else.
-pub struct RightsChecker;
-
-impl Checker for RightsChecker {
-    fn name(&self) -> &'static str {
-        "rights"
-    }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        if evidence.auth.is_empty() {
-            let is_refused = |call: &&Operation| matches!(&call.outcome, Outcome::Refused { message, .. } if is_about_rights(message));
-            return match evidence.operations.iter().find(is_refused) {
-                Some(call) => Err(format!("there are no users, and a call was refused: {}", call.describe())),
-                None => Ok(()),
-            };
-        }
-        let enabling = evidence.auth.iter().filter(|call| call.request == AuthRequest::Enable);
-        let judge = RightsJudge {
-            evidence,
-            rights: Rights::of(&evidence.auth),
-            truth: case.truth().ok(),
-            first_enabled: enabling.map(|call| call.start).min().unwrap_or(SimTime::NEVER),
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    if evidence.auth.is_empty() {
+        let is_refused =
+            |call: &&Operation| matches!(&call.outcome, Outcome::Refused { message, .. } if is_about_rights(message));
+        return match evidence.operations.iter().find(is_refused) {
+            Some(call) => Err(format!("there are no users, and a call was refused: {}", call.describe())),
+            None => Ok(()),
         };
-        evidence
-            .auth
-            .iter()
-            .try_for_each(|call| judge.check_auth_call(call).map_err(|what| format!("{what}: {}", call.describe())))?;
-        judge.check_auth_revisions()?;
-        evidence.accesses.iter().try_for_each(|access| judge.check_access(access))?;
-        evidence.watches.iter().try_for_each(|watch| judge.check_watch(watch))?;
-        judge.check_writes()
     }
+    let enabling = evidence.auth.iter().filter(|call| call.request == AuthRequest::Enable);
+    let judge = RightsJudge {
+        evidence,
+        rights: Rights::of(&evidence.auth),
+        truth: case.truth().ok(),
+        first_enabled: enabling.map(|call| call.start).min().unwrap_or(SimTime::NEVER),
+    };
+    evidence
+        .auth
+        .iter()
+        .try_for_each(|call| judge.check_auth_call(call).map_err(|what| format!("{what}: {}", call.describe())))?;
+    judge.check_auth_revisions()?;
+    evidence.accesses.iter().try_for_each(|access| judge.check_access(access))?;
+    evidence.watches.iter().try_for_each(|watch| judge.check_watch(watch))?;
+    judge.check_writes()
 }
 
 struct RightsJudge<'a> {

@@ -44,7 +44,7 @@ fn history() -> DoctoredHistory {
 }
 
 fn verdict(history: &DoctoredHistory) -> Result<(), String> {
-    RightsChecker.check(&Case::of(&history.evidence()))
+    check(&Case::of(&history.evidence()))
 }
 
 /// Adds to the history, and demands that the checker reports `what`.
@@ -193,7 +193,7 @@ fn a_lease_is_revoked_only_by_users_who_may_write_its_keys() {
         let mut evidence = history.evidence();
         // A loss before the call excuses nothing.
         evidence.losses.push(super::DeclaredLoss::unraised(if is_lost { end } else { start }, 1));
-        super::RightsChecker.check(&Case::of(&evidence))
+        check(&Case::of(&evidence))
     };
     assert_eq!((revoke("ann", "b", false), revoke(ROOT, "a", false)), (Ok(()), Ok(())));
     assert!(revoke("ann", "a", false).unwrap_err().contains("WriteLeased"));
@@ -211,7 +211,7 @@ fn a_member_that_lags_may_revoke_a_lease_without_a_token_only_if_it_has_no_keys(
         let call = history.revoke(LEASES[0]).leases.last().unwrap().clone();
         let (needs, verdict, start, end) = (call.request.needs(), Verdict::Allowed(0), call.start, call.end);
         history.accesses.push(Access { client: CLIENT, caller: None, needs, is_local: false, start, end, verdict });
-        assert_eq!(RightsChecker.check(&Case::of(&history.evidence())).is_err(), has_key);
+        assert_eq!(check(&Case::of(&history.evidence())).is_err(), has_key);
     }
 }
 
@@ -246,7 +246,7 @@ fn a_watch_is_told_only_of_keys_that_its_user_may_read() {
             cancel_asked: None,
             end: at,
         });
-        RightsChecker.check(&Case::of(&evidence))
+        check(&Case::of(&evidence))
     };
     assert_eq!(judge("", &[("b", 4)], ""), Ok(()));
     assert!(judge("\0", &[("b", 4), ("c", 5)], "").unwrap_err().contains("was told of b\"c\" at revision 5"));
@@ -308,7 +308,7 @@ fn a_write_that_is_applied_with_an_old_auth_revision_is_reported() {
             let request = InternalRaftRequest { header: Some(header), ..Default::default() };
             evidence.committed.insert(revision, request.encode_to_vec());
         }
-        RightsChecker.check(&Case::of(&evidence))
+        check(&Case::of(&evidence))
     };
     assert_eq!(judge([8, 8], "ann"), Ok(()));
     assert!(judge([9, 8], "ann").unwrap_err().contains("after a write with the auth revision 9"));

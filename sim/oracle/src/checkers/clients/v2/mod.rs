@@ -27,29 +27,21 @@ use quorate_proto::etcdserverpb::Request;
 use quorate_sim_world::clock::SimTime;
 use quorate_store::v2::{Action, ErrorCode, Event, Node, READERS_PATH};
 
-use crate::checkers::{Case, Checker, Evidence};
+use crate::checkers::{Case, Evidence};
 use crate::history::v2::{V2Call, V2Request, V2Response, V2Told};
 use crate::model::v2::{Change, ModelNode, V2Model};
 
 /// Checks the responses about v2 keys.
-pub struct V2Checker;
-
-impl Checker for V2Checker {
-    fn name(&self) -> &'static str {
-        "v2"
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    if evidence.v2.is_empty() {
+        return Ok(());
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        if evidence.v2.is_empty() {
-            return Ok(());
-        }
-        let changes = replay(evidence)?;
-        let sightings = Sightings::of(evidence);
-        check_order(evidence, &sightings)?;
-        watches::check(evidence, &changes)?;
-        times::check(evidence, &changes, &sightings)
-    }
+    let changes = replay(evidence)?;
+    let sightings = Sightings::of(evidence);
+    check_order(evidence, &sightings)?;
+    watches::check(evidence, &changes)?;
+    times::check(evidence, &changes, &sightings)
 }
 
 /// The calls with a response, and the index that it names. Watches are left out, because `watches` judges them.

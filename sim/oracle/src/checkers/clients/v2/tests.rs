@@ -86,7 +86,7 @@ impl V2History {
     }
 
     fn judged(&self) -> Result<(), String> {
-        V2Checker.check(&Case::of(&self.evidence))
+        check(&Case::of(&self.evidence))
     }
 }
 

@@ -31,31 +31,23 @@ use quorate_sim_world::clock::SimTime;
 use quorate_types::Error;
 
 use crate::checkers::case::Truth;
-use crate::checkers::{Case, Checker, Evidence, judges};
+use crate::checkers::{Case, Evidence, judges};
 use crate::history::access::is_about_rights;
 use crate::history::is_filled;
 use crate::history::watch::{WatchHistory, event_revision, is_progress};
 
 /// Checks that every watch gets what etcd guarantees.
-pub struct WatchesChecker;
-
-impl Checker for WatchesChecker {
-    fn name(&self) -> &'static str {
-        "watch"
+pub fn check(case: &Case) -> Result<(), String> {
+    let evidence = case.evidence;
+    if evidence.watches.is_empty() {
+        return Ok(());
     }
-
-    fn check(&self, case: &Case) -> Result<(), String> {
-        let evidence = case.evidence;
-        if evidence.watches.is_empty() {
-            return Ok(());
-        }
-        let Ok(truth) = case.truth() else { return Ok(()) };
-        for watch in &evidence.watches {
-            let verdict = WatchJudge::new(watch, evidence, truth).judge();
-            verdict.map_err(|what| format!("{what}: {}", watch.describe()))?;
-        }
-        Ok(())
+    let Ok(truth) = case.truth() else { return Ok(()) };
+    for watch in &evidence.watches {
+        let verdict = WatchJudge::new(watch, evidence, truth).judge();
+        verdict.map_err(|what| format!("{what}: {}", watch.describe()))?;
     }
+    Ok(())
 }
 
 /// Goes through the responses of one watch.

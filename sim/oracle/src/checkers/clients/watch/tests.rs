@@ -86,7 +86,7 @@ fn told(evidence: &Evidence, request: pb::WatchCreateRequest) -> WatchHistory {
 }
 
 fn verdict(evidence: &Evidence, watch: WatchHistory) -> Result<(), String> {
-    WatchesChecker.check(&Case::of(&Evidence { watches: vec![watch], ..evidence.clone() }))
+    check(&Case::of(&Evidence { watches: vec![watch], ..evidence.clone() }))
 }
 
 /// Falsifies a true watch of all keys. The checker must say `what`.
@@ -477,7 +477,7 @@ fn a_watch_that_must_be_refused_and_is_not_is_reported() {
     let mut first = told(&evidence, pb::WatchCreateRequest { watch_id: 5, ..everything() });
     let mut second = asked(pb::WatchCreateRequest { watch_id: 5, ..everything() }, DUPLICATE_ID);
     let both = |first: &WatchHistory, second: &WatchHistory| {
-        WatchesChecker.check(&Case::of(&Evidence { watches: vec![first.clone(), second.clone()], ..evidence.clone() }))
+        check(&Case::of(&Evidence { watches: vec![first.clone(), second.clone()], ..evidence.clone() }))
     };
     assert_eq!(both(&first, &second), Ok(()));
     second.stream += 1;
