@@ -12,8 +12,8 @@ use quorate_sim::run::{Options, Plan};
 fn a_plan_is_a_function_of_the_seed_and_seeds_differ() {
     let shape = |seed| {
         let plan = Plan::draw(&Options::new(seed));
-        let clients: Vec<_> = plan.clients.iter().flatten().map(|workload| workload.name()).collect();
-        let faults: Vec<_> = plan.faults.iter().map(|fault| fault.name()).collect();
+        let clients: Vec<_> = plan.clients.iter().flatten().map(|workload| workload.name).collect();
+        let faults: Vec<_> = plan.faults.iter().map(|fault| fault.name).collect();
         (clients, faults, format!("{:?} {:?} {:?}", plan.limits, plan.client_options, plan.thresholds))
     };
     assert_eq!(shape(5), shape(5));
@@ -26,9 +26,9 @@ fn every_fault_and_workload_is_drawn_and_every_plan_crashes() {
     let (mut faults, mut clients) = (BTreeSet::new(), BTreeSet::new());
     for seed in 0..100 {
         let plan = Plan::draw(&Options::new(seed));
-        assert!(plan.faults.iter().any(|fault| ["kill", "crash_in_call"].contains(&fault.name())));
-        faults.extend(plan.faults.iter().map(|fault| fault.name()));
-        clients.extend(plan.clients.iter().flatten().map(|workload| workload.name()));
+        assert!(plan.faults.iter().any(|fault| ["kill", "crash_in_call"].contains(&fault.name)));
+        faults.extend(plan.faults.iter().map(|fault| fault.name));
+        clients.extend(plan.clients.iter().flatten().map(|workload| workload.name));
     }
     assert_eq!(faults.len(), quorate_sim::faults::ALL.len());
     assert_eq!(clients.len(), quorate_sim::workloads::ALL.len());

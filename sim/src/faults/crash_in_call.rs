@@ -12,7 +12,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::BoxFuture;
 use quorate_sim_world::clock;
 use quorate_sim_world::rng::Rng;
 
@@ -34,15 +33,6 @@ pub struct CrashInCall {
 }
 
 impl CrashInCall {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
-        Self {
-            every: draw_mean_secs(rng, 4, 12),
-            calls_max: *rng.pick(&[3, 20, 200]),
-            again: *rng.pick(&[0, 50, 75]),
-            down_ms_max: *rng.pick(&[5, 200, 2000]),
-        }
-    }
-
     /// Lights a fuse that lets `calls` changing calls pass, and waits for it. False if the power did not fail while
     /// this function waited; a member that lost power just afterwards is started again.
     async fn crash(&self, stage: &Arc<Stage>, machine: &Arc<MemberMachine>, calls: u64) -> bool {
@@ -96,28 +86,31 @@ pub async fn burn_down(stage: &Arc<Stage>, machine: &Arc<MemberMachine>) -> Fuse
 }
 
 impl Fault for CrashInCall {
-    fn name(&self) -> &'static str {
-        "crash_in_call"
+    fn draw(rng: &mut Rng) -> Self {
+        Self {
+            every: draw_mean_secs(rng, 4, 12),
+            calls_max: *rng.pick(&[3, 20, 200]),
+            again: *rng.pick(&[0, 50, 75]),
+            down_ms_max: *rng.pick(&[5, 200, 2000]),
+        }
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while stage.next_crash(&mut rng, self.every).await {
-                let machine = &rng.pick(&stage.cluster.members()).clone();
-                let calls = rng.below(self.calls_max / u64::from(stage.pace().crashes) + 2);
-                if !machine.is_running() || !self.crash(stage, machine, calls).await {
-                    continue;
-                }
-                loop {
-                    stage.pause(Duration::from_millis(rng.between(1, self.down_ms_max)) / stage.pace().crashes).await;
-                    stage.act(&Action::Start(machine.machine));
-                    let again = rng.percent(self.again) && !stage.is_over();
-                    let calls = rng.magnitude(1, 64) - 1;
-                    if !again || !self.crash(stage, machine, calls).await {
-                        break;
-                    }
+    async fn run(&self, stage: &Arc<Stage>, mut rng: Rng) {
+        while stage.next_crash(&mut rng, self.every).await {
+            let machine = &rng.pick(&stage.cluster.members()).clone();
+            let calls = rng.below(self.calls_max / u64::from(stage.pace().crashes) + 2);
+            if !machine.is_running() || !self.crash(stage, machine, calls).await {
+                continue;
+            }
+            loop {
+                stage.pause(Duration::from_millis(rng.between(1, self.down_ms_max)) / stage.pace().crashes).await;
+                stage.act(&Action::Start(machine.machine));
+                let again = rng.percent(self.again) && !stage.is_over();
+                let calls = rng.magnitude(1, 64) - 1;
+                if !again || !self.crash(stage, machine, calls).await {
+                    break;
                 }
             }
-        })
+        }
     }
 }

@@ -9,7 +9,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::BoxFuture;
 use quorate_sim_world::rng::Rng;
 
 use super::{Fault, Stage, draw_mean_secs};
@@ -21,29 +20,21 @@ pub struct DiskErrors {
     rates: DiskErrorRates,
 }
 
-impl DiskErrors {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Fault for DiskErrors {
+    fn draw(rng: &mut Rng) -> Self {
         let every = draw_mean_secs(rng, 10, 40);
         let per_million = *rng.pick(&[5_000, 100_000, 1_000_000]);
         let mut rate = |percent| if rng.percent(percent) { per_million } else { 0 };
         Self { every, rates: DiskErrorRates { reads: rate(40), writes: rate(40), syncs: rate(70) } }
     }
-}
 
-impl Fault for DiskErrors {
-    fn name(&self) -> &'static str {
-        "disk_errors"
-    }
-
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while stage.next_strike(&mut rng, self.every).await {
-                let machine = rng.pick(&stage.cluster.members()).machine;
-                stage.strike("disk_errors");
-                stage.act(&Action::DiskErrors(machine, self.rates));
-                stage.pause(Duration::from_millis(rng.magnitude(1, 4000))).await;
-                stage.act(&Action::DiskErrors(machine, DiskErrorRates::default()));
-            }
-        })
+    async fn run(&self, stage: &Arc<Stage>, mut rng: Rng) {
+        while stage.next_strike(&mut rng, self.every).await {
+            let machine = rng.pick(&stage.cluster.members()).machine;
+            stage.strike("disk_errors");
+            stage.act(&Action::DiskErrors(machine, self.rates));
+            stage.pause(Duration::from_millis(rng.magnitude(1, 4000))).await;
+            stage.act(&Action::DiskErrors(machine, DiskErrorRates::default()));
+        }
     }
 }

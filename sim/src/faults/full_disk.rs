@@ -9,7 +9,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::BoxFuture;
 use quorate_sim_world::rng::Rng;
 
 use super::{Fault, Stage, draw_mean_secs};
@@ -26,31 +25,23 @@ pub struct FullDisk {
     lasts_ms_max: u64,
 }
 
-impl FullDisk {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Fault for FullDisk {
+    fn draw(rng: &mut Rng) -> Self {
         Self {
             every: draw_mean_secs(rng, 10, 40),
             room_bytes_max: *rng.pick(&[1, 64 << 10, 1 << 20]),
             lasts_ms_max: *rng.pick(&[2_000, 20_000]),
         }
     }
-}
 
-impl Fault for FullDisk {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while stage.next_strike(&mut rng, self.every).await {
-                let machine = rng.pick(&stage.cluster.members()).machine;
-                let room_bytes = rng.magnitude(1, self.room_bytes_max);
-                stage.strike(NAME);
-                stage.act(&Action::DiskRoom(machine, Some(room_bytes)));
-                stage.pause(Duration::from_millis(rng.magnitude(1, self.lasts_ms_max))).await;
-                stage.act(&Action::DiskRoom(machine, None));
-            }
-        })
+    async fn run(&self, stage: &Arc<Stage>, mut rng: Rng) {
+        while stage.next_strike(&mut rng, self.every).await {
+            let machine = rng.pick(&stage.cluster.members()).machine;
+            let room_bytes = rng.magnitude(1, self.room_bytes_max);
+            stage.strike(NAME);
+            stage.act(&Action::DiskRoom(machine, Some(room_bytes)));
+            stage.pause(Duration::from_millis(rng.magnitude(1, self.lasts_ms_max))).await;
+            stage.act(&Action::DiskRoom(machine, None));
+        }
     }
 }

@@ -9,7 +9,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::BoxFuture;
 use quorate_sim_world::rng::Rng;
 
 use super::{Fault, Stage, draw_mean_secs};
@@ -25,8 +24,8 @@ pub struct Kill {
     down_ms_max: u64,
 }
 
-impl Kill {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Fault for Kill {
+    fn draw(rng: &mut Rng) -> Self {
         Self {
             every: draw_mean_secs(rng, 8, 40),
             power: *rng.pick(&[60, 80, 100]),
@@ -34,31 +33,22 @@ impl Kill {
             down_ms_max: *rng.pick(&[5, 500, 3000, 20_000]),
         }
     }
-}
 
-impl Fault for Kill {
-    fn name(&self) -> &'static str {
-        "kill"
-    }
-
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while stage.next_crash(&mut rng, self.every).await {
-                let members = Vec::from_iter(stage.cluster.members().iter().map(|member| member.machine));
-                let mut struck = if rng.percent(self.together) { members } else { vec![*rng.pick(&members)] };
-                let death = if rng.percent(self.power) { Action::Crash } else { Action::Kill };
-                struck.retain(|machine| stage.act(&death(*machine)));
-                if !struck.is_empty() {
-                    stage.strike("kill");
-                }
-                // They return in any order, so a majority may form without the member that knows most.
-                let down_ms_max =
-                    (self.down_ms_max / u64::from(stage.pace().others) / struck.len().max(1) as u64).max(1);
-                while !struck.is_empty() {
-                    stage.pause(Duration::from_millis(rng.between(1, down_ms_max))).await;
-                    stage.act(&Action::Start(struck.swap_remove(rng.below(struck.len() as u64) as usize)));
-                }
+    async fn run(&self, stage: &Arc<Stage>, mut rng: Rng) {
+        while stage.next_crash(&mut rng, self.every).await {
+            let members = Vec::from_iter(stage.cluster.members().iter().map(|member| member.machine));
+            let mut struck = if rng.percent(self.together) { members } else { vec![*rng.pick(&members)] };
+            let death = if rng.percent(self.power) { Action::Crash } else { Action::Kill };
+            struck.retain(|machine| stage.act(&death(*machine)));
+            if !struck.is_empty() {
+                stage.strike("kill");
             }
-        })
+            // They return in any order, so a majority may form without the member that knows most.
+            let down_ms_max = (self.down_ms_max / u64::from(stage.pace().others) / struck.len().max(1) as u64).max(1);
+            while !struck.is_empty() {
+                stage.pause(Duration::from_millis(rng.between(1, down_ms_max))).await;
+                stage.act(&Action::Start(struck.swap_remove(rng.below(struck.len() as u64) as usize)));
+            }
+        }
     }
 }

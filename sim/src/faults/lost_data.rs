@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::{BoxFuture, witness};
+use quorate_runtime::witness;
 use quorate_sim_oracle::checkers::judges;
 use quorate_sim_world::clock;
 use quorate_sim_world::mishap::Mishap;
@@ -43,10 +43,6 @@ pub struct LostData {
 }
 
 impl LostData {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
-        Self { every: draw_mean_secs(rng, 2, 8), again: *rng.pick(&[0, 30, 60]), apart: *rng.pick(&[0, 30]) }
-    }
-
     /// False if nothing has happened.
     async fn strike(&self, stage: &Arc<Stage>, machine: &Arc<MemberMachine>, mishap: Mishap, rng: &mut Rng) -> bool {
         let may = mishap != Mishap::ImageIsPutBack || guard_promises(stage, machine);
@@ -116,53 +112,49 @@ pub async fn settle(cluster: &Cluster) {
 }
 
 impl Fault for LostData {
-    fn name(&self) -> &'static str {
-        NAME
+    fn draw(rng: &mut Rng) -> Self {
+        Self { every: draw_mean_secs(rng, 2, 8), again: *rng.pick(&[0, 30, 60]), apart: *rng.pick(&[0, 30]) }
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let (cluster, mut images, mut last) = (&stage.cluster, BTreeMap::<_, (_, Vec<_>)>::new(), None);
-            loop {
-                let again = last.take().filter(|_| rng.percent(self.again));
-                let pause = again.as_ref().map_or(self.every, |_| Duration::from_millis(rng.magnitude(10, 3000)));
-                if !stage.next_strike(&mut rng, pause).await {
-                    return;
-                }
-                let machine = again.unwrap_or_else(|| Arc::clone(rng.pick(&cluster.members())));
-                let is_free = machine.has_run() && !machine.is_spare() && !machine.has_chores();
-                let may = is_free && !stage.budget.is_leaving(machine.machine) && machine.mishaps().len() < MISHAPS_MAX;
-                if !may || !stage.budget.can_spare(cluster, machine.machine) {
-                    continue;
-                }
-                use Mishap::{DatabaseRots, DatabaseVanishes, ImageIsPutBack, ImageIsTaken, LogRots, VolumeIsLost};
-                let era = era_of(cluster, &machine);
-                let others = cluster.members().into_iter().map(|other| other.machine);
-                let peers = Vec::from_iter(others.filter(|other| *other != machine.machine));
-                // An image whose peers have all left has nobody to ask, and needs an operator, too.
-                let image = match images.get(&machine.machine) {
-                    Some((then, known)) if *then == era && peers.iter().any(|peer| known.contains(peer)) => {
-                        ImageIsPutBack
-                    }
-                    _ => ImageIsTaken,
-                };
-                let kinds = [DatabaseRots, DatabaseRots, DatabaseVanishes, LogRots, VolumeIsLost, image, image, image];
-                let count = match cluster.joins_by_itself() {
-                    true if stage.budget.is_sound(cluster, &machine) => kinds.len(),
-                    true => 5,
-                    false => 3,
-                };
-                let mishap = *rng.pick(&kinds[..count]);
-                // A converted directory learns its lineage from the peers. An image from before that proves nothing.
-                let may_lack_a_lineage = machine.lacks_its_lineage();
-                if !self.strike(stage, &machine, mishap, &mut rng).await {
-                    continue;
-                }
-                if mishap == ImageIsTaken {
-                    images.insert(machine.machine, (era, if may_lack_a_lineage { Vec::new() } else { peers }));
-                }
-                last = Some(machine);
+    async fn run(&self, stage: &Arc<Stage>, mut rng: Rng) {
+        let (cluster, mut images, mut last) = (&stage.cluster, BTreeMap::<_, (_, Vec<_>)>::new(), None);
+        loop {
+            let again = last.take().filter(|_| rng.percent(self.again));
+            let pause = again.as_ref().map_or(self.every, |_| Duration::from_millis(rng.magnitude(10, 3000)));
+            if !stage.next_strike(&mut rng, pause).await {
+                return;
             }
-        })
+            let machine = again.unwrap_or_else(|| Arc::clone(rng.pick(&cluster.members())));
+            let is_free = machine.has_run() && !machine.is_spare() && !machine.has_chores();
+            let may = is_free && !stage.budget.is_leaving(machine.machine) && machine.mishaps().len() < MISHAPS_MAX;
+            if !may || !stage.budget.can_spare(cluster, machine.machine) {
+                continue;
+            }
+            use Mishap::{DatabaseRots, DatabaseVanishes, ImageIsPutBack, ImageIsTaken, LogRots, VolumeIsLost};
+            let era = era_of(cluster, &machine);
+            let others = cluster.members().into_iter().map(|other| other.machine);
+            let peers = Vec::from_iter(others.filter(|other| *other != machine.machine));
+            // An image whose peers have all left has nobody to ask, and needs an operator, too.
+            let image = match images.get(&machine.machine) {
+                Some((then, known)) if *then == era && peers.iter().any(|peer| known.contains(peer)) => ImageIsPutBack,
+                _ => ImageIsTaken,
+            };
+            let kinds = [DatabaseRots, DatabaseRots, DatabaseVanishes, LogRots, VolumeIsLost, image, image, image];
+            let count = match cluster.joins_by_itself() {
+                true if stage.budget.is_sound(cluster, &machine) => kinds.len(),
+                true => 5,
+                false => 3,
+            };
+            let mishap = *rng.pick(&kinds[..count]);
+            // A converted directory learns its lineage from the peers. An image from before that proves nothing.
+            let may_lack_a_lineage = machine.lacks_its_lineage();
+            if !self.strike(stage, &machine, mishap, &mut rng).await {
+                continue;
+            }
+            if mishap == ImageIsTaken {
+                images.insert(machine.machine, (era, if may_lack_a_lineage { Vec::new() } else { peers }));
+            }
+            last = Some(machine);
+        }
     }
 }

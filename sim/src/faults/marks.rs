@@ -9,8 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use quorate_runtime::mark;
 use quorate_runtime::sync::mpsc;
-use quorate_runtime::{BoxFuture, mark};
 use quorate_sim_world::clock::{self, by};
 use quorate_sim_world::process::{wakes, whose};
 use quorate_sim_world::rng::Rng;
@@ -45,80 +45,70 @@ pub struct Marks {
     chosen: u64,
 }
 
-impl Marks {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Fault for Marks {
+    fn draw(rng: &mut Rng) -> Self {
         Self { chosen: *rng.pick(&[10, 25, 50]) }
     }
-}
 
-impl Fault for Marks {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
+    async fn run(&self, stage: &Arc<Stage>, mut rng: Rng) {
         use Harm::{CacheMisses, Delay, DiskErrors, Kill, PowerFailure};
-        Box::pin(async move {
-            let ((begun, mut harms), is_resting) = (mpsc::unbounded_channel(), Arc::new(AtomicBool::new(false)));
-            let (weak, rests, chosen) = (Arc::downgrade(stage), Arc::clone(&is_resting), self.chosen);
-            let (choice, mut odds) = (rng.bits(), rng.fork("odds"));
-            mark::listen(Some(Box::new(move |name, count| {
-                if name.starts_with(settings::VARIED)
-                    || odds.below(count + ODDS) >= ODDS
-                    || !Rng::new(choice, name).percent(chosen)
-                {
-                    return;
-                }
-                let Some(stage) = weak.upgrade().filter(|stage| !stage.is_over()) else { return };
-                // A process runs on for a moment after a fuse has cut its power.
-                let is_polled =
-                    |of: &&Arc<MemberMachine>| Some(of.machine) == whose::machine() && !of.disk.is_fuse_blown();
-                let Some(machine) = stage.cluster.machines.iter().find(is_polled) else { return };
-                let harm =
-                    *odds.pick(&[Delay, Delay, Delay, CacheMisses, DiskErrors, Kill, PowerFailure, PowerFailure]);
-                if ![Delay, CacheMisses].contains(&harm) && rests.swap(true, Ordering::Relaxed) {
-                    return;
-                }
-                let what = match harm {
-                    Delay => "is delayed",
-                    CacheMisses => "loses its page cache",
-                    DiskErrors => "gets disk errors",
-                    Kill => "is killed",
-                    PowerFailure => "loses its power",
-                };
-                stage.world.tell(format!("{} {what} at the mark {name}", machine.name));
-                stage.strike(NAME);
-                let time = Duration::from_micros(odds.magnitude(100, 2_000_000));
-                let rates = DiskErrorRates { reads: 300_000, writes: 300_000, syncs: 300_000 };
-                match harm {
-                    Delay => return wakes::delay_this_task(time),
-                    CacheMisses => return machine.disk.tune(|knobs| knobs.misses_until = clock::now().plus(time)),
-                    DiskErrors => drop(stage.act(&Action::DiskErrors(machine.machine, rates))),
-                    PowerFailure => drop(stage.act(&Action::CrashAfter(machine.machine, odds.magnitude(1, 8) - 1))),
-                    Kill => {}
-                }
-                _ = begun.send((harm, Arc::clone(machine)));
-            })));
-            // A task cannot end its own process, so this one finishes what the listener has begun.
-            while !stage.is_over() || !harms.is_empty() {
-                let Some((harm, machine)) = by(clock::now().plus(REST), harms.recv()).await.flatten() else { continue };
-                let is_down = match harm {
-                    Kill => stage.act(&Action::Kill(machine.machine)),
-                    PowerFailure => burn_down(stage, &machine).await != FuseOutcome::Never,
-                    _ => {
-                        clock::sleep(ERRORS_LAST).await;
-                        stage.act(&Action::DiskErrors(machine.machine, DiskErrorRates::default()));
-                        false
-                    }
-                };
-                if is_down {
-                    stage.pause(Duration::from_millis(rng.magnitude(1, 1000))).await;
-                    stage.act(&Action::Start(machine.machine));
-                }
-                stage.pause(REST).await;
-                is_resting.store(false, Ordering::Relaxed);
+        let ((begun, mut harms), is_resting) = (mpsc::unbounded_channel(), Arc::new(AtomicBool::new(false)));
+        let (weak, rests, chosen) = (Arc::downgrade(stage), Arc::clone(&is_resting), self.chosen);
+        let (choice, mut odds) = (rng.bits(), rng.fork("odds"));
+        mark::listen(Some(Box::new(move |name, count| {
+            if name.starts_with(settings::VARIED)
+                || odds.below(count + ODDS) >= ODDS
+                || !Rng::new(choice, name).percent(chosen)
+            {
+                return;
             }
-            mark::listen(None);
-        })
+            let Some(stage) = weak.upgrade().filter(|stage| !stage.is_over()) else { return };
+            // A process runs on for a moment after a fuse has cut its power.
+            let is_polled = |of: &&Arc<MemberMachine>| Some(of.machine) == whose::machine() && !of.disk.is_fuse_blown();
+            let Some(machine) = stage.cluster.machines.iter().find(is_polled) else { return };
+            let harm = *odds.pick(&[Delay, Delay, Delay, CacheMisses, DiskErrors, Kill, PowerFailure, PowerFailure]);
+            if ![Delay, CacheMisses].contains(&harm) && rests.swap(true, Ordering::Relaxed) {
+                return;
+            }
+            let what = match harm {
+                Delay => "is delayed",
+                CacheMisses => "loses its page cache",
+                DiskErrors => "gets disk errors",
+                Kill => "is killed",
+                PowerFailure => "loses its power",
+            };
+            stage.world.tell(format!("{} {what} at the mark {name}", machine.name));
+            stage.strike(NAME);
+            let time = Duration::from_micros(odds.magnitude(100, 2_000_000));
+            let rates = DiskErrorRates { reads: 300_000, writes: 300_000, syncs: 300_000 };
+            match harm {
+                Delay => return wakes::delay_this_task(time),
+                CacheMisses => return machine.disk.tune(|knobs| knobs.misses_until = clock::now().plus(time)),
+                DiskErrors => drop(stage.act(&Action::DiskErrors(machine.machine, rates))),
+                PowerFailure => drop(stage.act(&Action::CrashAfter(machine.machine, odds.magnitude(1, 8) - 1))),
+                Kill => {}
+            }
+            _ = begun.send((harm, Arc::clone(machine)));
+        })));
+        // A task cannot end its own process, so this one finishes what the listener has begun.
+        while !stage.is_over() || !harms.is_empty() {
+            let Some((harm, machine)) = by(clock::now().plus(REST), harms.recv()).await.flatten() else { continue };
+            let is_down = match harm {
+                Kill => stage.act(&Action::Kill(machine.machine)),
+                PowerFailure => burn_down(stage, &machine).await != FuseOutcome::Never,
+                _ => {
+                    clock::sleep(ERRORS_LAST).await;
+                    stage.act(&Action::DiskErrors(machine.machine, DiskErrorRates::default()));
+                    false
+                }
+            };
+            if is_down {
+                stage.pause(Duration::from_millis(rng.magnitude(1, 1000))).await;
+                stage.act(&Action::Start(machine.machine));
+            }
+            stage.pause(REST).await;
+            is_resting.store(false, Ordering::Relaxed);
+        }
+        mark::listen(None);
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_runtime::{BoxFuture, Rt, mark};
+use quorate_runtime::{Rt, mark};
 use quorate_sim_oracle::history::access::ROOT;
 use quorate_sim_oracle::history::operator::{AddressedRequest, OperatorRequest, OperatorResponse};
 use quorate_sim_oracle::history::{Outcome, Service};
@@ -66,8 +66,8 @@ pub struct Membership {
     crashes: u64,
 }
 
-impl Membership {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Fault for Membership {
+    fn draw(rng: &mut Rng) -> Self {
         Self {
             every: draw_mean_secs(rng, 2, 8),
             learners: *rng.pick(&[0, 50, 100]),
@@ -77,40 +77,32 @@ impl Membership {
             crashes: *rng.pick(&[0, 20, 60]),
         }
     }
-}
 
-impl Fault for Membership {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, rng: Rng) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let mut operator = Operator { crashes: self.crashes, ..Operator::new(stage, OPERATOR, rng) };
-            while stage.next_strike(&mut operator.rng, self.every).await {
-                let Some(_turn) = stage.budget.take_turn() else { continue };
-                if !operator.look().await {
-                    continue;
-                }
-                if operator.rng.percent(self.updates) {
-                    operator.update().await;
-                    continue;
-                }
-                let spare = stage.cluster.machines.iter().filter(|machine| machine.is_spare()).count();
-                let members = stage.cluster.members().len();
-                if spare > 0 && (members < 2 || operator.rng.percent(50)) {
-                    let machine = operator.pick(true);
+    async fn run(&self, stage: &Arc<Stage>, rng: Rng) {
+        let mut operator = Operator { crashes: self.crashes, ..Operator::new(stage, OPERATOR, rng) };
+        while stage.next_strike(&mut operator.rng, self.every).await {
+            let Some(_turn) = stage.budget.take_turn() else { continue };
+            if !operator.look().await {
+                continue;
+            }
+            if operator.rng.percent(self.updates) {
+                operator.update().await;
+                continue;
+            }
+            let spare = stage.cluster.machines.iter().filter(|machine| machine.is_spare()).count();
+            let members = stage.cluster.members().len();
+            if spare > 0 && (members < 2 || operator.rng.percent(50)) {
+                let machine = operator.pick(true);
+                operator.add(&machine, self.learners).await;
+            } else if members > 1 {
+                let machine = operator.pick(false);
+                let lingers_ms = operator.rng.magnitude(1, self.lingers_ms_max);
+                let removed = operator.remove(&machine, Duration::from_millis(lingers_ms)).await;
+                if removed && operator.rng.percent(self.replaces) {
                     operator.add(&machine, self.learners).await;
-                } else if members > 1 {
-                    let machine = operator.pick(false);
-                    let lingers_ms = operator.rng.magnitude(1, self.lingers_ms_max);
-                    let removed = operator.remove(&machine, Duration::from_millis(lingers_ms)).await;
-                    if removed && operator.rng.percent(self.replaces) {
-                        operator.add(&machine, self.learners).await;
-                    }
                 }
             }
-        })
+        }
     }
 }
 

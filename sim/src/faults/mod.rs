@@ -140,11 +140,11 @@ impl Stage {
     }
 
     /// Starts `faults`. The handles complete when the stage is over, and each fault has repaired what it broke.
-    pub(crate) fn let_strike(self: &Arc<Self>, faults: Vec<Box<dyn Fault>>, pace: Pace) -> Vec<JoinHandle<()>> {
+    pub(crate) fn let_strike(self: &Arc<Self>, faults: Vec<DrawnFault>, pace: Pace) -> Vec<JoinHandle<()>> {
         *lock(&self.pace) = pace;
-        let start = |fault: Box<dyn Fault>| {
-            let (stage, rng) = (Arc::clone(self), self.world.rng(&format!("fault {}", fault.name())));
-            self.world.new_node(fault.name()).spawn(async move { fault.run(&stage, rng).await })
+        let start = |fault: DrawnFault| {
+            let (stage, rng) = (Arc::clone(self), self.world.rng(&format!("fault {}", fault.name)));
+            self.world.new_node(fault.name).spawn((fault.run)(stage, rng))
         };
         faults.into_iter().map(start).collect()
     }
@@ -235,34 +235,46 @@ impl Stage {
 const PAUSE_SLICE: Duration = Duration::from_millis(500);
 
 /// A kind of failure that strikes again and again during a run.
-pub trait Fault: Send + Sync {
-    /// The name of the fault, as in [`ALL`] and in reports.
-    fn name(&self) -> &'static str;
+trait Fault: Send + Sync + 'static {
+    /// Draws the strength of the fault.
+    fn draw(rng: &mut Rng) -> Self;
 
     /// Strikes until the stage is over, then repairs what the fault broke.
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, rng: Rng) -> BoxFuture<'a, ()>;
+    fn run(&self, stage: &Arc<Stage>, rng: Rng) -> impl Future<Output = ()> + Send;
 }
 
-/// A function that makes a fault and draws its strength.
-pub type Make = fn(&mut Rng) -> Box<dyn Fault>;
+/// A fault whose strength has been drawn.
+pub struct DrawnFault {
+    /// The name of the fault, as in [`ALL`] and in reports.
+    pub name: &'static str,
+    run: Box<dyn FnOnce(Arc<Stage>, Rng) -> BoxFuture<'static, ()> + Send + Sync>,
+}
+
+/// A function that makes a fault with the given name, and draws its strength.
+pub type Make = fn(&'static str, &mut Rng) -> DrawnFault;
+
+fn make<F: Fault>(name: &'static str, rng: &mut Rng) -> DrawnFault {
+    let fault = F::draw(rng);
+    DrawnFault { name, run: Box::new(|stage, rng| Box::pin(async move { fault.run(&stage, rng).await })) }
+}
 
 /// Every fault, with its name.
 pub const ALL: &[(&str, Make)] = &[
-    ("kill", |rng| Box::new(kill::Kill::draw(rng))),
-    ("crash_in_call", |rng| Box::new(crash_in_call::CrashInCall::draw(rng))),
-    ("pause", |rng| Box::new(pause::Pause::draw(rng))),
-    ("slow_disk", |rng| Box::new(slow_disk::SlowDisk::draw(rng))),
-    ("disk_errors", |rng| Box::new(disk_errors::DiskErrors::draw(rng))),
-    (full_disk::NAME, |rng| Box::new(full_disk::FullDisk::draw(rng))),
-    ("clocks", |rng| Box::new(clocks::Clocks::draw(rng))),
-    ("network", |rng| Box::new(network::Network::draw(rng))),
-    ("partition", |rng| Box::new(partition::Partition::draw(rng))),
-    (quorum_lost::NAME, |rng| Box::new(quorum_lost::QuorumLost::draw(rng))),
-    (membership::NAME, |rng| Box::new(membership::Membership::draw(rng))),
-    (versions::NAME, |rng| Box::new(versions::Versions::draw(rng))),
-    (tools::NAME, |rng| Box::new(tools::Tools::draw(rng))),
-    (lost_data::NAME, |rng| Box::new(lost_data::LostData::draw(rng))),
-    (marks::NAME, |rng| Box::new(marks::Marks::draw(rng))),
+    ("kill", make::<kill::Kill>),
+    ("crash_in_call", make::<crash_in_call::CrashInCall>),
+    ("pause", make::<pause::Pause>),
+    ("slow_disk", make::<slow_disk::SlowDisk>),
+    ("disk_errors", make::<disk_errors::DiskErrors>),
+    (full_disk::NAME, make::<full_disk::FullDisk>),
+    ("clocks", make::<clocks::Clocks>),
+    ("network", make::<network::Network>),
+    ("partition", make::<partition::Partition>),
+    (quorum_lost::NAME, make::<quorum_lost::QuorumLost>),
+    (membership::NAME, make::<membership::Membership>),
+    (versions::NAME, make::<versions::Versions>),
+    (tools::NAME, make::<tools::Tools>),
+    (lost_data::NAME, make::<lost_data::LostData>),
+    (marks::NAME, make::<marks::Marks>),
 ];
 
 /// The faults that expect the log in the data directory.

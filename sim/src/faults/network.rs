@@ -8,7 +8,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::BoxFuture;
 use quorate_sim_world::net::NetKnobs;
 use quorate_sim_world::rng::{Latency, Rng};
 
@@ -21,8 +20,8 @@ pub struct Network {
     knobs: NetKnobs,
 }
 
-impl Network {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Fault for Network {
+    fn draw(rng: &mut Rng) -> Self {
         let every = draw_mean_secs(rng, 2, 15);
         let latency = Latency {
             base_ns: rng.magnitude(10, 200_000) * 1000,
@@ -39,24 +38,16 @@ impl Network {
         };
         Self { every, knobs }
     }
-}
 
-impl Fault for Network {
-    fn name(&self) -> &'static str {
-        "network"
-    }
-
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while stage.next_strike(&mut rng, self.every).await {
-                stage.strike("network");
-                stage.act(&Action::Network(self.knobs));
-                if rng.percent(50) {
-                    stage.act(&Action::ResetConnection(rng.pick(&stage.cluster.members()).machine));
-                }
-                stage.pause(Duration::from_millis(rng.magnitude(100, 8000))).await;
-                stage.act(&Action::Network(NetKnobs::default()));
+    async fn run(&self, stage: &Arc<Stage>, mut rng: Rng) {
+        while stage.next_strike(&mut rng, self.every).await {
+            stage.strike("network");
+            stage.act(&Action::Network(self.knobs));
+            if rng.percent(50) {
+                stage.act(&Action::ResetConnection(rng.pick(&stage.cluster.members()).machine));
             }
-        })
+            stage.pause(Duration::from_millis(rng.magnitude(100, 8000))).await;
+            stage.act(&Action::Network(NetKnobs::default()));
+        }
     }
 }

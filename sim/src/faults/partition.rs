@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::BoxFuture;
 use quorate_sim_world::rng::Rng;
 
 use super::{Fault, Stage, draw_mean_secs};
@@ -24,8 +23,8 @@ pub struct Partition {
     leader: u64,
 }
 
-impl Partition {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Fault for Partition {
+    fn draw(rng: &mut Rng) -> Self {
         Self {
             every: draw_mean_secs(rng, 4, 20),
             lasts_ms_max: *rng.pick(&[300, 3000, 10_000]),
@@ -33,40 +32,32 @@ impl Partition {
             leader: *rng.pick(&[0, 30, 80]),
         }
     }
-}
 
-impl Fault for Partition {
-    fn name(&self) -> &'static str {
-        "partition"
-    }
-
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while stage.next_strike(&mut rng, self.every).await {
-                stage.strike("partition");
-                let members = stage.cluster.members();
-                let drawn = rng.pick(&members).machine;
-                let leader = stage.cluster.leader().filter(|_| rng.percent(self.leader));
-                // A follower that keeps its clients has their calls and watches while it falls behind and catches up.
-                let (member, clients_too) = (leader.unwrap_or(drawn), leader.is_none() && rng.percent(50));
-                let cut_share = if clients_too { *rng.pick(&[30, 100]) } else { 100 };
-                let others = members.iter().map(|other| other.machine).filter(|&other| other != member);
-                for other in others.chain(stage.client_machines.iter().copied().filter(|_| clients_too)) {
-                    if !rng.percent(cut_share) {
-                        continue;
-                    }
-                    let one_way = rng.percent(self.one_way);
-                    let inwards = rng.percent(50);
-                    if !one_way || inwards {
-                        stage.act(&Action::Cut { from: other, to: member });
-                    }
-                    if !one_way || !inwards {
-                        stage.act(&Action::Cut { from: member, to: other });
-                    }
+    async fn run(&self, stage: &Arc<Stage>, mut rng: Rng) {
+        while stage.next_strike(&mut rng, self.every).await {
+            stage.strike("partition");
+            let members = stage.cluster.members();
+            let drawn = rng.pick(&members).machine;
+            let leader = stage.cluster.leader().filter(|_| rng.percent(self.leader));
+            // A follower that keeps its clients has their calls and watches while it falls behind and catches up.
+            let (member, clients_too) = (leader.unwrap_or(drawn), leader.is_none() && rng.percent(50));
+            let cut_share = if clients_too { *rng.pick(&[30, 100]) } else { 100 };
+            let others = members.iter().map(|other| other.machine).filter(|&other| other != member);
+            for other in others.chain(stage.client_machines.iter().copied().filter(|_| clients_too)) {
+                if !rng.percent(cut_share) {
+                    continue;
                 }
-                stage.pause(Duration::from_millis(rng.magnitude(self.lasts_ms_max / 15, self.lasts_ms_max))).await;
-                stage.act(&Action::HealAll);
+                let one_way = rng.percent(self.one_way);
+                let inwards = rng.percent(50);
+                if !one_way || inwards {
+                    stage.act(&Action::Cut { from: other, to: member });
+                }
+                if !one_way || !inwards {
+                    stage.act(&Action::Cut { from: member, to: other });
+                }
             }
-        })
+            stage.pause(Duration::from_millis(rng.magnitude(self.lasts_ms_max / 15, self.lasts_ms_max))).await;
+            stage.act(&Action::HealAll);
+        }
     }
 }

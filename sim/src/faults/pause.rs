@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::BoxFuture;
 use quorate_sim_world::rng::Rng;
 
 use super::{Fault, Stage, draw_mean_secs};
@@ -19,28 +18,20 @@ pub struct Pause {
     pause_ms_max: u64,
 }
 
-impl Pause {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Fault for Pause {
+    fn draw(rng: &mut Rng) -> Self {
         Self { every: draw_mean_secs(rng, 8, 30), pause_ms_max: *rng.pick(&[50, 1000, 5000]) }
     }
-}
 
-impl Fault for Pause {
-    fn name(&self) -> &'static str {
-        "pause"
-    }
-
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while stage.next_strike(&mut rng, self.every).await {
-                let machine = rng.pick(&stage.cluster.members()).machine;
-                stage.act(&Action::Pause(machine));
-                stage.strike("pause");
-                stage.pause(Duration::from_millis(rng.magnitude(1, self.pause_ms_max))).await;
-                // Another fault may have replaced the paused process by now. Old or new, the process must run from here
-                // on.
-                stage.act(&Action::Resume(machine));
-            }
-        })
+    async fn run(&self, stage: &Arc<Stage>, mut rng: Rng) {
+        while stage.next_strike(&mut rng, self.every).await {
+            let machine = rng.pick(&stage.cluster.members()).machine;
+            stage.act(&Action::Pause(machine));
+            stage.strike("pause");
+            stage.pause(Duration::from_millis(rng.magnitude(1, self.pause_ms_max))).await;
+            // Another fault may have replaced the paused process by now. Old or new, the process must run from here
+            // on.
+            stage.act(&Action::Resume(machine));
+        }
     }
 }

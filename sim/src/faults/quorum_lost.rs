@@ -10,7 +10,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::{BoxFuture, witness};
+use quorate_runtime::witness;
 use quorate_sim_oracle::checkers::judges;
 use quorate_sim_world::clock;
 use quorate_sim_world::disk::Death;
@@ -50,11 +50,6 @@ pub struct QuorumLost {
 }
 
 impl QuorumLost {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
-        let (happens, after_ms) = (rng.percent(HAPPENS_PERCENT), rng.between(5000, 50_000));
-        Self { after: happens.then_some(Duration::from_millis(after_ms)), waits_ms_max: *rng.pick(&[10, 1000, 5000]) }
-    }
-
     async fn strike(&self, stage: &Arc<Stage>, rng: &mut Rng) {
         let cluster = &stage.cluster;
         let (_turn, sound) = loop {
@@ -168,17 +163,16 @@ async fn force(stage: &Arc<Stage>, survivor: &Arc<MemberMachine>) -> Option<Decl
 }
 
 impl Fault for QuorumLost {
-    fn name(&self) -> &'static str {
-        NAME
+    fn draw(rng: &mut Rng) -> Self {
+        let (happens, after_ms) = (rng.percent(HAPPENS_PERCENT), rng.between(5000, 50_000));
+        Self { after: happens.then_some(Duration::from_millis(after_ms)), waits_ms_max: *rng.pick(&[10, 1000, 5000]) }
     }
 
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            if let Some(after) = self.after
-                && stage.pause(after / stage.pace().others).await
-            {
-                self.strike(stage, &mut rng).await;
-            }
-        })
+    async fn run(&self, stage: &Arc<Stage>, mut rng: Rng) {
+        if let Some(after) = self.after
+            && stage.pause(after / stage.pace().others).await
+        {
+            self.strike(stage, &mut rng).await;
+        }
     }
 }

@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::BoxFuture;
 use quorate_sim_world::rng::Rng;
 
 use super::{Fault, Stage, draw_mean_secs};
@@ -19,35 +18,27 @@ pub struct SlowDisk {
     slowness_percent: u64,
 }
 
-impl SlowDisk {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Fault for SlowDisk {
+    fn draw(rng: &mut Rng) -> Self {
         Self { every: draw_mean_secs(rng, 4, 20), slowness_percent: *rng.pick(&[300, 1000, 5000]) }
     }
-}
 
-impl Fault for SlowDisk {
-    fn name(&self) -> &'static str {
-        "slow_disk"
-    }
-
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while stage.next_strike(&mut rng, self.every).await {
-                let machine = rng.pick(&stage.cluster.members()).machine;
-                let lasts = Duration::from_millis(rng.magnitude(50, 4000));
-                let (begin, end) = match rng.below(4) {
-                    0 => {
-                        let read = Duration::from_micros(rng.magnitude(100, 5000));
-                        (Action::DiskReads(machine, read), Some(Action::DiskReads(machine, Duration::ZERO)))
-                    }
-                    1 => (Action::DatabaseHangs(machine, lasts), None),
-                    _ => (Action::DiskSpeed(machine, self.slowness_percent), Some(Action::DiskSpeed(machine, 100))),
-                };
-                stage.act(&begin);
-                stage.strike("slow_disk");
-                stage.pause(lasts).await;
-                end.inspect(|end| _ = stage.act(end));
-            }
-        })
+    async fn run(&self, stage: &Arc<Stage>, mut rng: Rng) {
+        while stage.next_strike(&mut rng, self.every).await {
+            let machine = rng.pick(&stage.cluster.members()).machine;
+            let lasts = Duration::from_millis(rng.magnitude(50, 4000));
+            let (begin, end) = match rng.below(4) {
+                0 => {
+                    let read = Duration::from_micros(rng.magnitude(100, 5000));
+                    (Action::DiskReads(machine, read), Some(Action::DiskReads(machine, Duration::ZERO)))
+                }
+                1 => (Action::DatabaseHangs(machine, lasts), None),
+                _ => (Action::DiskSpeed(machine, self.slowness_percent), Some(Action::DiskSpeed(machine, 100))),
+            };
+            stage.act(&begin);
+            stage.strike("slow_disk");
+            stage.pause(lasts).await;
+            end.inspect(|end| _ = stage.act(end));
+        }
     }
 }

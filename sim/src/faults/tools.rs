@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::BoxFuture;
 use quorate_sim_world::disk::Layout;
 use quorate_sim_world::rng::Rng;
 
@@ -29,38 +28,30 @@ pub struct Tools {
     interrupted: u64,
 }
 
-impl Tools {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Fault for Tools {
+    fn draw(rng: &mut Rng) -> Self {
         Self { every: draw_mean_secs(rng, 10, 40), interrupted: *rng.pick(&[30, 70]) }
     }
-}
 
-impl Fault for Tools {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, mut rng: Rng) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while stage.next_strike(&mut rng, self.every).await {
-                let machine = rng.pick(&stage.cluster.members()).clone();
-                let number = machine.machine;
-                // The tools refuse damaged files, and rot may stay in bytes that no member reads.
-                let is_damaged = stage.budget.is_damaged(&stage.cluster, &machine) || machine.has_a_rotten_file();
-                if is_damaged || !stage.act(rng.pick(&[Action::Kill(number), Action::Crash(number)])) {
-                    continue;
-                }
-                let convert = Chore::Convert(rng.pick(&Vintage::WORDS).0, rng.pick(&Layout::WORDS).0);
-                let chores = [convert, convert, Chore::ReplaceByCopy, Chore::RehearseRestore, Chore::RehearseBackup];
-                stage.act(&Action::Chore(number, *rng.pick(&chores)));
-                stage.strike(NAME);
-                while stage.act(&Action::Start(number)) && rng.percent(self.interrupted) && !stage.is_over() {
-                    stage.act(&Action::CrashAfter(number, rng.below(CALLS_MAX)));
-                    if burn_down(stage, &machine).await == FuseOutcome::Never {
-                        break;
-                    }
+    async fn run(&self, stage: &Arc<Stage>, mut rng: Rng) {
+        while stage.next_strike(&mut rng, self.every).await {
+            let machine = rng.pick(&stage.cluster.members()).clone();
+            let number = machine.machine;
+            // The tools refuse damaged files, and rot may stay in bytes that no member reads.
+            let is_damaged = stage.budget.is_damaged(&stage.cluster, &machine) || machine.has_a_rotten_file();
+            if is_damaged || !stage.act(rng.pick(&[Action::Kill(number), Action::Crash(number)])) {
+                continue;
+            }
+            let convert = Chore::Convert(rng.pick(&Vintage::WORDS).0, rng.pick(&Layout::WORDS).0);
+            let chores = [convert, convert, Chore::ReplaceByCopy, Chore::RehearseRestore, Chore::RehearseBackup];
+            stage.act(&Action::Chore(number, *rng.pick(&chores)));
+            stage.strike(NAME);
+            while stage.act(&Action::Start(number)) && rng.percent(self.interrupted) && !stage.is_over() {
+                stage.act(&Action::CrashAfter(number, rng.below(CALLS_MAX)));
+                if burn_down(stage, &machine).await == FuseOutcome::Never {
+                    break;
                 }
             }
-        })
+        }
     }
 }

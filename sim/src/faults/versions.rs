@@ -23,7 +23,6 @@ use std::time::Duration;
 
 use quorate_proto::etcdserverpb::MemberListRequest;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::operator::{OperatorRequest, OperatorResponse};
 use quorate_sim_world::clock;
 use quorate_sim_world::release::Minor;
@@ -70,28 +69,20 @@ pub struct Versions {
     cancels: u64,
 }
 
-impl Versions {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Fault for Versions {
+    fn draw(rng: &mut Rng) -> Self {
         Self { every: draw_mean_secs(rng, 2, 8), downgrades: *rng.pick(&[0, 50, 100]), cancels: *rng.pick(&[0, 0, 20]) }
     }
-}
 
-impl Fault for Versions {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
-    fn run<'a>(&'a self, stage: &'a Arc<Stage>, rng: Rng) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let mut upkeep = ReleaseOperator { stage, operator: Operator::new(stage, OPERATOR, rng), downgrade: None };
-            while stage.pause(upkeep.pause(self.every)).await {
-                // At its first start, a member gets a release that the cluster accepts. The operator waits until every
-                // member has had that start.
-                if stage.cluster.members().iter().all(|machine| machine.has_run()) {
-                    upkeep.look(self).await;
-                }
+    async fn run(&self, stage: &Arc<Stage>, rng: Rng) {
+        let mut upkeep = ReleaseOperator { stage, operator: Operator::new(stage, OPERATOR, rng), downgrade: None };
+        while stage.pause(upkeep.pause(self.every)).await {
+            // At its first start, a member gets a release that the cluster accepts. The operator waits until every
+            // member has had that start.
+            if stage.cluster.members().iter().all(|machine| machine.has_run()) {
+                upkeep.look(self).await;
             }
-        })
+        }
     }
 }
 

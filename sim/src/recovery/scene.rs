@@ -128,7 +128,7 @@ impl Scene {
     pub async fn repeat<T>(&self, attempt: impl AsyncFn() -> Result<T, UndeleteError>) -> Verdict<T> {
         let (stage, mut rng, mut interruptions) = (&self.stage, self.world.rng("interruptions"), 0);
         let faults = faults::ALL.iter().filter(|(name, _)| FAULTS.contains(name));
-        let striking = stage.let_strike(faults.map(|(_, make)| make(&mut rng)).collect(), Default::default());
+        let striking = stage.let_strike(faults.map(|(name, make)| make(name, &mut rng)).collect(), Default::default());
         self.cluster.bucket.iter().for_each(|bucket| bucket.relapse());
         stage.let_clients_in();
         let outcome = loop {

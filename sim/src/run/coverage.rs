@@ -54,7 +54,7 @@ pub fn of_plans(seeds: std::ops::Range<u64>) -> BTreeMap<&'static str, Vec<u64>>
     let mut rows: BTreeMap<_, Vec<u64>> = BTreeMap::new();
     let random = seeds.map(super::Options::new).filter(|options| options.kind().is_random());
     for plan in random.map(|options| super::Plan::draw(&options)) {
-        let drawn = faults::ALL.iter().map(|(name, _)| (*name, plan.faults.iter().any(|fault| fault.name() == *name)));
+        let drawn = faults::ALL.iter().map(|(name, _)| (*name, plan.faults.iter().any(|fault| fault.name == *name)));
         for (name, is_on) in plan.features().into_iter().chain(drawn.clone()) {
             let row = rows.entry(name).or_insert_with(|| vec![0; faults::ALL.len()]);
             row.iter_mut().zip(drawn.clone()).for_each(|(count, (_, strikes))| *count += u64::from(is_on && strikes));

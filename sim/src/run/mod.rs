@@ -162,18 +162,18 @@ async fn play(
     };
     let new_client = |number| client_of(number, &recorder);
 
-    let workloads: Vec<_> = plan.clients.iter().map(|client| client.as_ref().map(|workload| workload.name())).collect();
+    let workloads: Vec<_> = plan.clients.iter().map(|client| client.as_ref().map(|workload| workload.name)).collect();
     let mut playing = Vec::new();
     let there = |(number, client): (usize, Option<_>)| Some((number, client?));
     for (number, workload) in plan.clients.into_iter().enumerate().filter_map(there) {
         let mut client = new_client(number as u64);
-        if !workload.needs_root() && world.rng(&format!("user of client {number}")).percent(EVERYONE_PERCENT) {
+        if !workload.needs_root && world.rng(&format!("user of client {number}")).percent(EVERYONE_PERCENT) {
             client.act_as(UserLogin::shared(accounts::EVERYONE));
         }
         let (node, stage) = (world.new_node(&format!("workload {number}")), Arc::clone(&stage));
         playing.push(node.spawn(async move {
             stage.until_clients_are_in().await;
-            workload.run(&mut client).await;
+            (workload.run)(&mut client).await;
             client
         }));
     }
@@ -182,7 +182,7 @@ async fn play(
         let node = world.new_node("founder of authentication");
         node.spawn(async move { auth::set_up(&mut admin).await })
     });
-    let changes_members = plan.faults.iter().any(|fault| fault.name() == membership::NAME);
+    let changes_members = plan.faults.iter().any(|fault| fault.name == membership::NAME);
     let self_heals = is_random && plan.limits.settings.scrub_interval.is_some_and(|every| every < RECOVERY_LIMIT);
     let striking = stage.let_strike(plan.faults, plan.pace);
 

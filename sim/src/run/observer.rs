@@ -14,7 +14,7 @@ use quorate_sim_world::process::whose;
 
 use crate::cluster::{Cluster, MemberMachine};
 use crate::log::{LogCollector, LogLine};
-use crate::workloads::Workload;
+use crate::workloads::DrawnWorkload;
 
 /// What an observer has seen in a run.
 #[derive(Debug, Default)]
@@ -67,9 +67,9 @@ impl Observer {
         cluster: &Arc<Cluster>,
         recorder: &Recorder,
         log: &LogCollector,
-        clients: &[Option<Box<dyn Workload>>],
+        clients: &[Option<DrawnWorkload>],
     ) {
-        let workloads = (0..).zip(clients).filter_map(|(number, workload)| Some((number, workload.as_ref()?.name())));
+        let workloads = (0..).zip(clients).filter_map(|(number, workload)| Some((number, workload.as_ref()?.name)));
         lock(&self.0).seen.workloads = workloads.collect();
         log.keep_all();
         lock(&self.0).records = Some((recorder.clone(), log.clone()));

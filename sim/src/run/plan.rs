@@ -10,11 +10,11 @@ use quorate_sim_world::rng::Rng;
 use super::{Kind, Options, drawn_settings};
 use crate::cluster::settings::{self, Setting};
 use crate::cluster::{Depth, Limits, audit_log};
-use crate::faults::{self, Fault, Pace, lost_data, membership};
+use crate::faults::{self, DrawnFault, Pace, lost_data, membership};
 use crate::preset::Setup;
 use crate::scenario::{Load, Scenario};
 use crate::thresholds::{self, ThresholdOverride};
-use crate::workloads::{self, ClientOptions, Workload};
+use crate::workloads::{self, ClientOptions, DrawnWorkload};
 
 /// Clients and faults work until both numbers are reached.
 #[derive(Clone, Copy, Debug, Default)]
@@ -41,11 +41,11 @@ pub struct Plan {
     /// The number of initial members.
     pub members: u64,
     /// The workload of each client, by the client's number. `None` if there is no such client.
-    pub clients: Vec<Option<Box<dyn Workload>>>,
+    pub clients: Vec<Option<DrawnWorkload>>,
     /// How clients behave.
     pub client_options: ClientOptions,
     /// The faults that strike during the run.
-    pub faults: Vec<Box<dyn Fault>>,
+    pub faults: Vec<DrawnFault>,
     /// The settings of the members and their processes.
     pub limits: Limits,
     /// The number of machines beside those of initial members. Members may be added there.
@@ -182,7 +182,7 @@ impl Plan {
             is_rude: Rng::new(options.seed, "rude").percent(RUDE_PERCENT),
         };
         let has_short_logs = Rng::new(options.seed, "short logs").percent(SHORT_LOGS_PERCENT);
-        let mut faults: Vec<Box<dyn Fault>> = Vec::new();
+        let mut faults: Vec<DrawnFault> = Vec::new();
         for (name, make) in faults::ALL {
             let wanted = match *name {
                 lost_data::NAME => options.loses_data || (rng.percent(LOST_DATA_PERCENT) && !options.unsafe_no_fsync),
@@ -190,16 +190,18 @@ impl Plan {
                 "partition" => rng.percent(50) || has_short_logs,
                 _ => rng.percent(50),
             };
-            let drawn = make(&mut rng);
+            let drawn = make(name, &mut rng);
             if wanted || (options.membership && *name == membership::NAME) {
                 faults.push(drawn);
             }
         }
         if let Some(only) = options.fault {
-            faults = faults::ALL.iter().filter(|(name, _)| *name == only).map(|(_, make)| make(&mut rng)).collect();
-        } else if !faults.iter().any(|fault| ["kill", "crash_in_call"].contains(&fault.name())) {
-            let (_, make) = faults::ALL.iter().find(|(name, _)| *name == "crash_in_call").expect("it is in the list");
-            faults.push(make(&mut rng));
+            faults =
+                faults::ALL.iter().filter(|(name, _)| *name == only).map(|(name, make)| make(name, &mut rng)).collect();
+        } else if !faults.iter().any(|fault| ["kill", "crash_in_call"].contains(&fault.name)) {
+            let (name, make) =
+                faults::ALL.iter().find(|(name, _)| *name == "crash_in_call").expect("it is in the list");
+            faults.push(make(name, &mut rng));
         }
         // The depth has its own stream of random numbers, so that the rest of the plan is the same in both depths.
         let is_full = is_production || Rng::new(options.seed, "depth").percent(if is_long { 50 } else { 5 });
@@ -258,14 +260,14 @@ impl Plan {
         let sizes: &[u64] =
             if options.loses_data || is_production || has_short_logs { &[3, 3, 5] } else { &[1, 1, 3, 3, 3, 5] };
         let members = options.members.unwrap_or(*rng.pick(sizes));
-        let loses_data = faults.iter().any(|fault| fault.name() == lost_data::NAME);
+        let loses_data = faults.iter().any(|fault| fault.name == lost_data::NAME);
         // A sole member's flags name no peer. Without its database, it finds them only by the streams that they open.
         if members == 1 && loses_data && options.depth.is_none() {
             limits.depth = Depth::Full;
         }
         drawn_settings::draw_healing(&mut limits.settings, loses_data, &mut Rng::new(options.seed, "mending"));
         let is_restored = Rng::new(options.seed, "restored").percent(20);
-        let moves_files = faults.iter().any(|fault| faults::MOVE_FILES.contains(&fault.name()));
+        let moves_files = faults.iter().any(|fault| faults::MOVE_FILES.contains(&fault.name));
         let mut rare = Rng::new(options.seed, "rare settings");
         drawn_settings::draw_rare(&mut limits.settings, has_users, !moves_files && !is_restored, &mut rare);
         let mut hosting = Rng::new(options.seed, "hosting");
@@ -381,7 +383,7 @@ impl Plan {
             busy_percent: self.limits.busy_percent,
             depth: self.limits.depth,
             load: Load {
-                clients: self.clients.iter().map(|client| client.as_ref().map(|workload| workload.name())).collect(),
+                clients: self.clients.iter().map(|client| client.as_ref().map(|workload| workload.name)).collect(),
                 think: client.think,
                 keys: client.keys,
                 timeout: Some(client.timeout),
@@ -398,7 +400,7 @@ impl Plan {
     /// Each feature that plans draw, and whether this one has it.
     pub(super) fn features(&self) -> Vec<(&'static str, bool)> {
         let (limits, of) = (&self.limits, &self.limits.settings);
-        let has = |name| self.clients.iter().flatten().any(|workload| workload.name() == name);
+        let has = |name| self.clients.iter().flatten().any(|workload| workload.name == name);
         let has_large_values = self.client_options.padding_bytes_max == LARGE_VALUE_BYTES_MAX;
         vec![
             ("production", self.members >= 3 && limits.has_tls && self.has_users && of.archive.is_some()),
@@ -435,10 +437,10 @@ impl Plan {
 
 /// Makes the workloads with these names. Each draws its parameters from a separate stream of random numbers, so it does
 /// not depend on the others.
-fn named_clients(seed: u64, names: impl Iterator<Item = Option<&'static str>>) -> Vec<Option<Box<dyn Workload>>> {
+fn named_clients(seed: u64, names: impl Iterator<Item = Option<&'static str>>) -> Vec<Option<DrawnWorkload>> {
     let make = |(number, name): (usize, Option<&str>)| {
-        let (_, make) = workloads::ALL.iter().find(|(known, _)| Some(*known) == name)?;
-        Some(make(&mut Rng::new(seed, &format!("workload {number}"))))
+        let (name, make) = workloads::ALL.iter().find(|(known, _)| Some(*known) == name)?;
+        Some(make(name, &mut Rng::new(seed, &format!("workload {number}"))))
     };
     names.enumerate().map(make).collect()
 }

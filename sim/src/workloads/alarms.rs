@@ -12,7 +12,6 @@ use std::time::Duration;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::Outcome;
 use quorate_sim_world::clock::{self, SimTime};
 use quorate_sim_world::rng::Rng;
@@ -35,33 +34,23 @@ pub struct Alarms {
     takes_back: u64,
 }
 
-impl Alarms {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Alarms {
+    const NEEDS_ROOT: bool = true;
+
+    fn draw(rng: &mut Rng) -> Self {
         Self { raises: rng.between(1, 6), asks: rng.between(5, 30), takes_back: rng.between(20, 80) }
     }
-}
 
-impl Workload for Alarms {
-    fn name(&self) -> &'static str {
-        "alarms"
-    }
-
-    fn needs_root(&self) -> bool {
-        true
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            // Until this time, a request to raise an alarm whose outcome is unknown may still take effect.
-            let mut unsure_until = SimTime::default();
-            while client.goes_on() {
-                self.step(client, &mut unsure_until).await;
-                client.think().await;
-            }
-            while !take_all_back(client).await || clock::now() < unsure_until {
-                clock::sleep(AGAIN).await;
-            }
-        })
+    async fn run(&self, client: &mut SimClient) {
+        // Until this time, a request to raise an alarm whose outcome is unknown may still take effect.
+        let mut unsure_until = SimTime::default();
+        while client.goes_on() {
+            self.step(client, &mut unsure_until).await;
+            client.think().await;
+        }
+        while !take_all_back(client).await || clock::now() < unsure_until {
+            clock::sleep(AGAIN).await;
+        }
     }
 }
 

@@ -16,7 +16,6 @@ use bytes::Bytes;
 use quorate_proto::authpb::permission::Type as PermissionType;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::{authpb, etcdserverpb as pb};
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::access::{KeyRange, ROOT};
 use quorate_sim_oracle::history::accounts::PASSWORD;
 use quorate_sim_oracle::history::auth::AuthRequest;
@@ -96,8 +95,10 @@ struct UsersAndRoles {
     made: u64,
 }
 
-impl Auth {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Auth {
+    const NEEDS_ROOT: bool = true;
+
+    fn draw(rng: &mut Rng) -> Self {
         Self {
             changes: rng.between(15, 50),
             questions: rng.below(15),
@@ -106,30 +107,18 @@ impl Auth {
             watch: Watch::draw(rng),
         }
     }
-}
 
-impl Workload for Auth {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
-    fn needs_root(&self) -> bool {
-        true
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let mut staff = UsersAndRoles::default();
-            while client.goes_on() {
-                self.step(client, &mut staff).await;
-                client.think().await;
-                staff.listen(client).await;
-            }
-            client.pin(None);
-            for open in staff.streams {
-                open.close(client);
-            }
-        })
+    async fn run(&self, client: &mut SimClient) {
+        let mut staff = UsersAndRoles::default();
+        while client.goes_on() {
+            self.step(client, &mut staff).await;
+            client.think().await;
+            staff.listen(client).await;
+        }
+        client.pin(None);
+        for open in staff.streams {
+            open.close(client);
+        }
     }
 }
 

@@ -4,7 +4,6 @@
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::KvRequest;
 use quorate_sim_world::rng::Rng;
 
@@ -17,37 +16,29 @@ pub struct Batches {
     reads: u64,
 }
 
-impl Batches {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Batches {
+    fn draw(rng: &mut Rng) -> Self {
         Self { keys_max: rng.between(2, 12), reads: rng.between(20, 60) }
     }
-}
 
-impl Workload for Batches {
-    fn name(&self) -> &'static str {
-        "batches"
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while client.goes_on() {
-                if client.rng.percent(self.reads) {
-                    client.read("k".into(), "l".into()).await;
-                } else {
-                    let mark = client.mark();
-                    let keys = client.rng.between(2, self.keys_max.min(client.options.keys));
-                    let first = client.rng.below(client.options.keys);
-                    let mut success = Vec::new();
-                    for part in 0..keys {
-                        let key = key_name((first + part) % client.options.keys);
-                        let value = client.value(&mark, part);
-                        let put = Op::RequestPut(pb::PutRequest { key, value, ..Default::default() });
-                        success.push(pb::RequestOp { request: Some(put) });
-                    }
-                    client.call(KvRequest::Txn(pb::TxnRequest { success, ..Default::default() })).await;
+    async fn run(&self, client: &mut SimClient) {
+        while client.goes_on() {
+            if client.rng.percent(self.reads) {
+                client.read("k".into(), "l".into()).await;
+            } else {
+                let mark = client.mark();
+                let keys = client.rng.between(2, self.keys_max.min(client.options.keys));
+                let first = client.rng.below(client.options.keys);
+                let mut success = Vec::new();
+                for part in 0..keys {
+                    let key = key_name((first + part) % client.options.keys);
+                    let value = client.value(&mark, part);
+                    let put = Op::RequestPut(pb::PutRequest { key, value, ..Default::default() });
+                    success.push(pb::RequestOp { request: Some(put) });
                 }
-                client.think().await;
+                client.call(KvRequest::Txn(pb::TxnRequest { success, ..Default::default() })).await;
             }
-        })
+            client.think().await;
+        }
     }
 }

@@ -15,7 +15,6 @@ use futures_util::future::join_all;
 use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::{KvRequest, KvResponse};
 use quorate_sim_world::rng::Rng;
 
@@ -37,47 +36,39 @@ pub struct Bursts {
     patience_ms_max: u64,
 }
 
-impl Bursts {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Bursts {
+    fn draw(rng: &mut Rng) -> Self {
         Self { calls_max: *rng.pick(&[30, 100, 300]), patience_ms_max: *rng.pick(&[1, 20, 200]) }
     }
-}
 
-impl Workload for Bursts {
-    fn name(&self) -> &'static str {
-        "bursts"
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let (_, percent) = BURSTS_PERCENT.iter().find(|(depth, _)| *depth == client.depth()).expect("it is there");
-            let (mut open, mut opened): (Option<WatchedConnection>, _) = (None, 0);
-            while client.goes_on() {
-                if client.rng.percent(*percent) {
-                    if open.is_none() {
-                        opened += 1;
-                        open = WatchedConnection::new(client, client.number << 32 | opened).await;
-                    }
-                    if let Some(open) = &open {
-                        self.burst(client, &open.connection).await;
-                    }
+    async fn run(&self, client: &mut SimClient) {
+        let (_, percent) = BURSTS_PERCENT.iter().find(|(depth, _)| *depth == client.depth()).expect("it is there");
+        let (mut open, mut opened): (Option<WatchedConnection>, _) = (None, 0);
+        while client.goes_on() {
+            if client.rng.percent(*percent) {
+                if open.is_none() {
+                    opened += 1;
+                    open = WatchedConnection::new(client, client.number << 32 | opened).await;
+                }
+                if let Some(open) = &open {
+                    self.burst(client, &open.connection).await;
+                }
+            } else {
+                let key = client.key();
+                client.put(key).await;
+            }
+            client.think().await;
+            if let Some(mut known) = open.take() {
+                if known.watches.listen(client, Duration::from_millis(1)).await {
+                    open = Some(known);
                 } else {
-                    let key = client.key();
-                    client.put(key).await;
-                }
-                client.think().await;
-                if let Some(mut known) = open.take() {
-                    if known.watches.listen(client, Duration::from_millis(1)).await {
-                        open = Some(known);
-                    } else {
-                        known.watches.close(client);
-                    }
+                    known.watches.close(client);
                 }
             }
-            if let Some(open) = open {
-                open.watches.close(client);
-            }
-        })
+        }
+        if let Some(open) = open {
+            open.watches.close(client);
+        }
     }
 }
 

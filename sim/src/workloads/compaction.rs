@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
-use quorate_runtime::BoxFuture;
 use quorate_sim_world::lock;
 use quorate_sim_world::rng::Rng;
 
@@ -23,54 +22,44 @@ pub struct Compaction {
     rests: u64,
 }
 
-impl Compaction {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Compaction {
+    const NEEDS_ROOT: bool = true;
+
+    fn draw(rng: &mut Rng) -> Self {
         Self { kept: rng.magnitude(1, 200), rests: rng.between(5, 40) }
     }
-}
 
-impl Workload for Compaction {
-    fn name(&self) -> &'static str {
-        "compaction"
-    }
-
-    fn needs_root(&self) -> bool {
-        true
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let mut streams = 0;
-            while client.goes_on() {
-                for _ in 0..self.rests {
-                    client.think().await;
-                }
-                let newest = client.newest_revision();
-                // Some requests ask for a revision that is compacted already, and some for one in the future.
-                let revision = match client.rng.below(10) {
-                    0 => lock(&client.knowledge).compacted,
-                    1 => newest + 100_000,
-                    _ => newest - client.rng.below(self.kept) as i64,
-                };
-                let explained = revision > newest || tap::explain(client, revision).await;
-                if revision < 1 || !explained {
-                    continue;
-                }
-                let physical = client.rng.percent(30);
-                if client.rng.percent(20)
-                    && let Some(stream) = client.watch_stream(false).await
-                {
-                    streams += 1;
-                    let mut open = watch::OpenStream::new(client, stream, client.number << 32 | streams);
-                    open.ask(client, from_the_oldest_revision(client));
-                    client.compact(revision, physical).await;
-                    open.listen(client, Duration::from_secs(1)).await;
-                    open.close(client);
-                } else {
-                    client.compact(revision, physical).await;
-                }
+    async fn run(&self, client: &mut SimClient) {
+        let mut streams = 0;
+        while client.goes_on() {
+            for _ in 0..self.rests {
+                client.think().await;
             }
-        })
+            let newest = client.newest_revision();
+            // Some requests ask for a revision that is compacted already, and some for one in the future.
+            let revision = match client.rng.below(10) {
+                0 => lock(&client.knowledge).compacted,
+                1 => newest + 100_000,
+                _ => newest - client.rng.below(self.kept) as i64,
+            };
+            let explained = revision > newest || tap::explain(client, revision).await;
+            if revision < 1 || !explained {
+                continue;
+            }
+            let physical = client.rng.percent(30);
+            if client.rng.percent(20)
+                && let Some(stream) = client.watch_stream(false).await
+            {
+                streams += 1;
+                let mut open = watch::OpenStream::new(client, stream, client.number << 32 | streams);
+                open.ask(client, from_the_oldest_revision(client));
+                client.compact(revision, physical).await;
+                open.listen(client, Duration::from_secs(1)).await;
+                open.close(client);
+            } else {
+                client.compact(revision, physical).await;
+            }
+        }
     }
 }
 

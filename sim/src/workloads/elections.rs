@@ -8,7 +8,6 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::v3electionpb::election_client::ElectionClient;
 use quorate_proto::v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, ProclaimRequest, ResignRequest};
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::Outcome;
 use quorate_sim_oracle::history::election::{ElectionRequest, ElectionResponse};
 use quorate_sim_oracle::history::lease::LeaseRequest;
@@ -33,8 +32,8 @@ pub struct Elections {
     forgets: u64,
 }
 
-impl Elections {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Elections {
+    fn draw(rng: &mut Rng) -> Self {
         Self {
             names: rng.between(1, 2),
             ttl_max_secs: rng.between(1, 10),
@@ -44,28 +43,20 @@ impl Elections {
             forgets: rng.below(25),
         }
     }
-}
 
-impl Workload for Elections {
-    fn name(&self) -> &'static str {
-        "elections"
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let mut lease = None;
-            while client.goes_on() {
-                let name = Bytes::from(format!("post{}", client.rng.below(self.names)));
-                if client.rng.percent(self.observes) {
-                    self.observe(client, name).await;
-                } else if client.rng.percent(20) {
-                    poll(client, name).await;
-                } else {
-                    lease = self.run_for(client, name, lease).await;
-                }
-                client.think().await;
+    async fn run(&self, client: &mut SimClient) {
+        let mut lease = None;
+        while client.goes_on() {
+            let name = Bytes::from(format!("post{}", client.rng.below(self.names)));
+            if client.rng.percent(self.observes) {
+                self.observe(client, name).await;
+            } else if client.rng.percent(20) {
+                poll(client, name).await;
+            } else {
+                lease = self.run_for(client, name, lease).await;
             }
-        })
+            client.think().await;
+        }
     }
 }
 

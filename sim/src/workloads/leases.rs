@@ -10,7 +10,6 @@ use std::time::Duration;
 use quorate_client::KeepAliveStream;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
 use quorate_sim_oracle::history::{KvRequest, Outcome};
 use quorate_sim_world::clock;
@@ -42,8 +41,8 @@ pub struct Leases {
     streams: u64,
 }
 
-impl Leases {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Leases {
+    fn draw(rng: &mut Rng) -> Self {
         Self {
             leases_max: rng.magnitude(1, 50),
             ttl_max_secs: rng.between(1, 12),
@@ -55,21 +54,13 @@ impl Leases {
             streams: rng.below(100),
         }
     }
-}
 
-impl Workload for Leases {
-    fn name(&self) -> &'static str {
-        "leases"
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let mut held = Vec::new();
-            while client.goes_on() {
-                self.step(client, &mut held).await;
-                client.think().await;
-            }
-        })
+    async fn run(&self, client: &mut SimClient) {
+        let mut held = Vec::new();
+        while client.goes_on() {
+            self.step(client, &mut held).await;
+            client.think().await;
+        }
     }
 }
 

@@ -15,7 +15,6 @@ use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetU
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::{KvRequest, KvResponse, Outcome};
 use quorate_sim_oracle::lists::{self, decode, encode};
 use quorate_sim_world::rng::Rng;
@@ -41,8 +40,8 @@ struct ListVersion {
     mod_revision: i64,
 }
 
-impl Lists {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Lists {
+    fn draw(rng: &mut Rng) -> Self {
         Self {
             open: rng.between(1, 6),
             elements_max: rng.between(4, 60) as usize,
@@ -51,26 +50,18 @@ impl Lists {
             serializable_reads: rng.between(0, 20),
         }
     }
-}
 
-impl Workload for Lists {
-    fn name(&self) -> &'static str {
-        "lists"
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            // The numbers of the lists that grow now. A full list is replaced by a new list at the same position.
-            let mut growing: Vec<u64> = (0..self.open).collect();
-            while client.goes_on() {
-                if client.rng.percent(10) {
-                    self.read_all(client).await;
-                } else {
-                    self.round(client, &mut growing).await;
-                }
-                client.think().await;
+    async fn run(&self, client: &mut SimClient) {
+        // The numbers of the lists that grow now. A full list is replaced by a new list at the same position.
+        let mut growing: Vec<u64> = (0..self.open).collect();
+        while client.goes_on() {
+            if client.rng.percent(10) {
+                self.read_all(client).await;
+            } else {
+                self.round(client, &mut growing).await;
             }
-        })
+            client.think().await;
+        }
     }
 }
 

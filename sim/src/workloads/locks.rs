@@ -12,7 +12,6 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::CompareResult;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::v3lockpb::{LockRequest as Lock, UnlockRequest as Unlock};
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
 use quorate_sim_oracle::history::lock::{LockCallResponse, LockRequest};
 use quorate_sim_oracle::history::{KvRequest, Outcome, queue};
@@ -37,8 +36,8 @@ pub struct Locks {
     asks_again: u64,
 }
 
-impl Locks {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Locks {
+    fn draw(rng: &mut Rng) -> Self {
         Self {
             names: rng.between(1, 3),
             ttl_max_secs: rng.between(1, 10),
@@ -48,21 +47,13 @@ impl Locks {
             asks_again: rng.below(30),
         }
     }
-}
 
-impl Workload for Locks {
-    fn name(&self) -> &'static str {
-        "locks"
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let mut lease = None;
-            while client.goes_on() {
-                lease = self.turn(client, lease).await;
-                client.think().await;
-            }
-        })
+    async fn run(&self, client: &mut SimClient) {
+        let mut lease = None;
+        while client.goes_on() {
+            lease = self.turn(client, lease).await;
+            client.think().await;
+        }
     }
 }
 

@@ -16,7 +16,6 @@ use quorate_client::reclaim::erase_request;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::{KvRequest, KvResponse};
 use quorate_sim_world::clock;
 use quorate_sim_world::rng::Rng;
@@ -53,8 +52,10 @@ pub struct Maintenance {
     dawdles: u64,
 }
 
-impl Maintenance {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Maintenance {
+    const NEEDS_ROOT: bool = true;
+
+    fn draw(rng: &mut Rng) -> Self {
         Self {
             defragments: rng.between(1, 15),
             insists: *rng.pick(&[0, 5, 30]),
@@ -63,24 +64,12 @@ impl Maintenance {
             dawdles: *rng.pick(&[0, 0, 10]),
         }
     }
-}
 
-impl Workload for Maintenance {
-    fn name(&self) -> &'static str {
-        "maintenance"
-    }
-
-    fn needs_root(&self) -> bool {
-        true
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while client.goes_on() {
-                self.step(client).await;
-                client.think().await;
-            }
-        })
+    async fn run(&self, client: &mut SimClient) {
+        while client.goes_on() {
+            self.step(client).await;
+            client.think().await;
+        }
     }
 }
 

@@ -34,41 +34,56 @@ use quorate_sim_world::rng::Rng;
 pub use client::{ClientOptions, Knowledge, SimClient};
 
 /// What one client does during a run.
-pub trait Workload: Send + Sync {
-    /// The name of the workload, as reports and scenarios write it.
-    fn name(&self) -> &'static str;
-
+trait Workload: Send + Sync + 'static {
     /// True if the workload has calls for which its clients must be `root`.
-    fn needs_root(&self) -> bool {
-        false
-    }
+    const NEEDS_ROOT: bool = false;
+
+    /// Draws the odds of the workload.
+    fn draw(rng: &mut Rng) -> Self;
 
     /// Makes calls until `client.goes_on()` is false.
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()>;
+    fn run(&self, client: &mut SimClient) -> impl Future<Output = ()> + Send;
 }
 
-/// A function that makes a workload and draws its odds.
-pub type Make = fn(&mut Rng) -> Box<dyn Workload>;
+/// A workload whose odds have been drawn.
+pub struct DrawnWorkload {
+    /// The name of the workload, as reports and scenarios write it.
+    pub name: &'static str,
+    pub(crate) needs_root: bool,
+    /// Makes calls until `client.goes_on()` is false.
+    pub run: Run,
+}
+
+type Run = Box<dyn FnOnce(&mut SimClient) -> BoxFuture<'_, ()> + Send + Sync>;
+
+/// A function that makes a workload with the given name, and draws its odds.
+pub type Make = fn(&'static str, &mut Rng) -> DrawnWorkload;
+
+fn make<W: Workload>(name: &'static str, rng: &mut Rng) -> DrawnWorkload {
+    let workload = W::draw(rng);
+    let run: Run = Box::new(|client| Box::pin(async move { workload.run(client).await }));
+    DrawnWorkload { name, needs_root: W::NEEDS_ROOT, run }
+}
 
 /// Every workload, by name. The plan of a run draws from this list, and scenarios choose from it.
 pub const ALL: &[(&str, Make)] = &[
-    ("register", |rng| Box::new(register::Register::draw(rng))),
-    ("ranges", |rng| Box::new(ranges::Ranges::draw(rng))),
-    ("txns", |rng| Box::new(txns::Txns::draw(rng))),
-    ("batches", |rng| Box::new(batches::Batches::draw(rng))),
-    ("compaction", |rng| Box::new(compaction::Compaction::draw(rng))),
-    ("refusals", |_| Box::new(refusals::Refusals)),
-    ("watch", |rng| Box::new(watch::Watch::draw(rng))),
-    ("lists", |rng| Box::new(lists::Lists::draw(rng))),
-    ("leases", |rng| Box::new(leases::Leases::draw(rng))),
-    ("maintenance", |rng| Box::new(maintenance::Maintenance::draw(rng))),
-    ("elections", |rng| Box::new(elections::Elections::draw(rng))),
-    ("locks", |rng| Box::new(locks::Locks::draw(rng))),
-    ("alarms", |rng| Box::new(alarms::Alarms::draw(rng))),
-    ("bursts", |rng| Box::new(bursts::Bursts::draw(rng))),
-    ("operators", |rng| Box::new(operators::Operators::draw(rng))),
-    (quota::NAME, |rng| Box::new(quota::Quota::draw(rng))),
-    (auth::NAME, |rng| Box::new(auth::Auth::draw(rng))),
-    (v2::NAME, |rng| Box::new(v2::V2::draw(rng))),
-    (tenants::NAME, |rng| Box::new(tenants::Tenants::draw(rng))),
+    ("register", make::<register::Register>),
+    ("ranges", make::<ranges::Ranges>),
+    ("txns", make::<txns::Txns>),
+    ("batches", make::<batches::Batches>),
+    ("compaction", make::<compaction::Compaction>),
+    ("refusals", make::<refusals::Refusals>),
+    ("watch", make::<watch::Watch>),
+    ("lists", make::<lists::Lists>),
+    ("leases", make::<leases::Leases>),
+    ("maintenance", make::<maintenance::Maintenance>),
+    ("elections", make::<elections::Elections>),
+    ("locks", make::<locks::Locks>),
+    ("alarms", make::<alarms::Alarms>),
+    ("bursts", make::<bursts::Bursts>),
+    ("operators", make::<operators::Operators>),
+    (quota::NAME, make::<quota::Quota>),
+    (auth::NAME, make::<auth::Auth>),
+    (v2::NAME, make::<v2::V2>),
+    (tenants::NAME, make::<tenants::Tenants>),
 ];

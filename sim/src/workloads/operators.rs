@@ -4,7 +4,6 @@
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::operator::OperatorRequest;
 use quorate_sim_world::rng::Rng;
 
@@ -24,8 +23,10 @@ pub struct Operators {
     moves: u64,
 }
 
-impl Operators {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Operators {
+    const NEEDS_ROOT: bool = true;
+
+    fn draw(rng: &mut Rng) -> Self {
         Self {
             asks: rng.between(20, 50),
             lists: rng.between(5, 20),
@@ -33,25 +34,13 @@ impl Operators {
             moves: *rng.pick(&[1, 1, 5]),
         }
     }
-}
 
-impl Workload for Operators {
-    fn name(&self) -> &'static str {
-        "operators"
-    }
-
-    fn needs_root(&self) -> bool {
-        true
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while client.goes_on() {
-                self.step(client).await;
-                client.think().await;
-            }
-            client.pin(None);
-        })
+    async fn run(&self, client: &mut SimClient) {
+        while client.goes_on() {
+            self.step(client).await;
+            client.think().await;
+        }
+        client.pin(None);
     }
 }
 

@@ -13,7 +13,6 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::{KvRequest, Outcome};
 use quorate_sim_world::clock;
 use quorate_sim_world::rng::Rng;
@@ -44,33 +43,23 @@ pub struct Quota {
     is_as_for_etcd: bool,
 }
 
-impl Quota {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Quota {
+    const NEEDS_ROOT: bool = true;
+
+    fn draw(rng: &mut Rng) -> Self {
         Self { looks: rng.between(5, 40), is_as_for_etcd: rng.percent(50) }
     }
-}
 
-impl Workload for Quota {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
-    fn needs_root(&self) -> bool {
-        true
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while client.goes_on() {
-                if client.rng.percent(self.looks) {
-                    make_room(client, self.is_as_for_etcd).await;
-                } else {
-                    let key = client.key();
-                    client.put(key).await;
-                }
-                client.think().await;
+    async fn run(&self, client: &mut SimClient) {
+        while client.goes_on() {
+            if client.rng.percent(self.looks) {
+                make_room(client, self.is_as_for_etcd).await;
+            } else {
+                let key = client.key();
+                client.put(key).await;
             }
-        })
+            client.think().await;
+        }
     }
 }
 

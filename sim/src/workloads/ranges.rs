@@ -2,7 +2,6 @@
 //! future ones), limits, orders and filters, ask for keys or counts only, and read some ranges as streams. The checker
 //! `linearizable` judges the responses. `workloads::ALL` lists the workload for plans and scenarios.
 
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::KvRequest;
 use quorate_sim_world::rng::Rng;
 
@@ -15,32 +14,24 @@ pub struct Ranges {
     streamed: u64,
 }
 
-impl Ranges {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Ranges {
+    fn draw(rng: &mut Rng) -> Self {
         Self { streamed: *rng.pick(&[0, 20, 60]) }
     }
-}
 
-impl Workload for Ranges {
-    fn name(&self) -> &'static str {
-        "ranges"
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while client.goes_on() {
-                let range = Parts::new(client, 0).draw_read();
-                let plain = range.sort_order == 0
-                    && range.sort_target == 0
-                    && [range.min_mod_revision, range.max_mod_revision] == [0; 2]
-                    && [range.min_create_revision, range.max_create_revision] == [0; 2];
-                if plain && client.rng.percent(self.streamed) {
-                    client.stream(range).await;
-                } else {
-                    client.call(KvRequest::Range(range)).await;
-                }
-                client.think().await;
+    async fn run(&self, client: &mut SimClient) {
+        while client.goes_on() {
+            let range = Parts::new(client, 0).draw_read();
+            let plain = range.sort_order == 0
+                && range.sort_target == 0
+                && [range.min_mod_revision, range.max_mod_revision] == [0; 2]
+                && [range.min_create_revision, range.max_create_revision] == [0; 2];
+            if plain && client.rng.percent(self.streamed) {
+                client.stream(range).await;
+            } else {
+                client.call(KvRequest::Range(range)).await;
             }
-        })
+            client.think().await;
+        }
     }
 }

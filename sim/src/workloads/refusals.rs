@@ -5,9 +5,9 @@
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::KvRequest;
 use quorate_sim_oracle::model::MAX_TXN_OPS;
+use quorate_sim_world::rng::Rng;
 
 use super::{SimClient, Workload};
 
@@ -15,18 +15,16 @@ use super::{SimClient, Workload};
 pub struct Refusals;
 
 impl Workload for Refusals {
-    fn name(&self) -> &'static str {
-        "refusals"
+    fn draw(_: &mut Rng) -> Self {
+        Self
     }
 
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while client.goes_on() {
-                let request = draw_bad(client);
-                client.call(request).await;
-                client.think().await;
-            }
-        })
+    async fn run(&self, client: &mut SimClient) {
+        while client.goes_on() {
+            let request = draw_bad(client);
+            client.call(request).await;
+            client.think().await;
+        }
     }
 }
 

@@ -8,7 +8,6 @@ use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::{KvRequest, KvResponse, Outcome};
 use quorate_sim_world::rng::Rng;
 
@@ -23,8 +22,8 @@ pub struct Register {
     serializable_gets: u64,
 }
 
-impl Register {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Register {
+    fn draw(rng: &mut Rng) -> Self {
         Self {
             puts: rng.between(10, 50),
             deletes: rng.between(0, 10),
@@ -32,20 +31,12 @@ impl Register {
             serializable_gets: rng.between(0, 10),
         }
     }
-}
 
-impl Workload for Register {
-    fn name(&self) -> &'static str {
-        "register"
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while client.goes_on() {
-                self.step(client).await;
-                client.think().await;
-            }
-        })
+    async fn run(&self, client: &mut SimClient) {
+        while client.goes_on() {
+            self.step(client).await;
+            client.think().await;
+        }
     }
 }
 

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use quorate_member::{PrefixRules, PrefixRulesSource};
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::checkers::prefix_limits::{LIMIT_BYTES, PACED, PUTS_PER_SECOND, TENANTS};
 use quorate_sim_oracle::history::{KvRequest, Outcome};
 use quorate_sim_world::clock;
@@ -56,50 +55,40 @@ pub struct Tenants {
     calls_per_cleaning: u64,
 }
 
-impl Tenants {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Tenants {
+    const NEEDS_ROOT: bool = true;
+
+    fn draw(rng: &mut Rng) -> Self {
         Self { calls_per_cleaning: rng.magnitude(50, 500) }
     }
-}
 
-impl Workload for Tenants {
-    fn name(&self) -> &'static str {
-        NAME
-    }
-
-    fn needs_root(&self) -> bool {
-        true
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            while client.goes_on() {
-                let tenant = *client.rng.pick(&TENANTS[..2]);
-                if client.rng.below(self.calls_per_cleaning) == 0 {
-                    make_room(client, tenant).await;
-                }
-                // Calls without a pause are faster than a member counts.
-                for _ in 0..*client.rng.pick(&[1, 1, 1, 5]) {
-                    let request = draw_request(client, tenant);
-                    client.call(request).await;
-                }
-                client.think().await;
+    async fn run(&self, client: &mut SimClient) {
+        while client.goes_on() {
+            let tenant = *client.rng.pick(&TENANTS[..2]);
+            if client.rng.below(self.calls_per_cleaning) == 0 {
+                make_room(client, tenant).await;
             }
-            for address in client.addresses() {
-                client.prefer(address);
-                loop {
-                    let request = KvRequest::Put(put(client, TENANTS[0], 0));
-                    match client.call(request).await {
-                        Outcome::Served(_) => break,
-                        Outcome::Refused { .. } => make_room(client, TENANTS[0]).await,
-                        // The member may be a learner.
-                        Outcome::Unknown => client.pin(None),
-                    }
-                    clock::sleep(client.options.think).await;
-                }
+            // Calls without a pause are faster than a member counts.
+            for _ in 0..*client.rng.pick(&[1, 1, 1, 5]) {
+                let request = draw_request(client, tenant);
+                client.call(request).await;
             }
-            client.pin(None);
-        })
+            client.think().await;
+        }
+        for address in client.addresses() {
+            client.prefer(address);
+            loop {
+                let request = KvRequest::Put(put(client, TENANTS[0], 0));
+                match client.call(request).await {
+                    Outcome::Served(_) => break,
+                    Outcome::Refused { .. } => make_room(client, TENANTS[0]).await,
+                    // The member may be a learner.
+                    Outcome::Unknown => client.pin(None),
+                }
+                clock::sleep(client.options.think).await;
+            }
+        }
+        client.pin(None);
     }
 }
 

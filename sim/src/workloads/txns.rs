@@ -5,7 +5,6 @@
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
-use quorate_runtime::BoxFuture;
 use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
 use quorate_sim_oracle::history::{KvRequest, Outcome};
 use quorate_sim_world::rng::Rng;
@@ -24,38 +23,30 @@ pub struct Txns {
     grants: u64,
 }
 
-impl Txns {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+impl Workload for Txns {
+    fn draw(rng: &mut Rng) -> Self {
         let (depth_max, ops_max) = (rng.between(0, 3), rng.between(1, 5));
         Self { depth_max, ops_max, deletes: *rng.pick(&[0, 5, 15]), grants: *rng.pick(&[0, 3]) }
     }
-}
 
-impl Workload for Txns {
-    fn name(&self) -> &'static str {
-        "txns"
-    }
-
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let mut lease = 0;
-            while client.goes_on() {
-                if client.rng.percent(self.grants) {
-                    let grant = pb::LeaseGrantRequest { id: 0, ttl: client.rng.between(2, 20) as i64 };
-                    if let Outcome::Served(LeaseResponse::Grant(new)) = client.lease(LeaseRequest::Grant(grant)).await {
-                        lease = new.id;
-                    }
+    async fn run(&self, client: &mut SimClient) {
+        let mut lease = 0;
+        while client.goes_on() {
+            if client.rng.percent(self.grants) {
+                let grant = pb::LeaseGrantRequest { id: 0, ttl: client.rng.between(2, 20) as i64 };
+                if let Outcome::Served(LeaseResponse::Grant(new)) = client.lease(LeaseRequest::Grant(grant)).await {
+                    lease = new.id;
                 }
-                let mut parts = Parts::new(client, lease);
-                let request = match parts.rng().below(20) {
-                    0 => KvRequest::Put(parts.draw_put()),
-                    1 if self.deletes > 0 => KvRequest::Delete(parts.draw_delete()),
-                    _ => KvRequest::Txn(self.draw_txn(&mut parts, self.depth_max)),
-                };
-                client.call(request).await;
-                client.think().await;
             }
-        })
+            let mut parts = Parts::new(client, lease);
+            let request = match parts.rng().below(20) {
+                0 => KvRequest::Put(parts.draw_put()),
+                1 if self.deletes > 0 => KvRequest::Delete(parts.draw_delete()),
+                _ => KvRequest::Txn(self.draw_txn(&mut parts, self.depth_max)),
+            };
+            client.call(request).await;
+            client.think().await;
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use quorate_member::{Member, V2Error};
 use quorate_proto::etcdserverpb::Request;
 use quorate_runtime::sync::oneshot;
-use quorate_runtime::{BoxFuture, Rt, clock::timeout};
+use quorate_runtime::{Rt, clock::timeout};
 use quorate_sim_oracle::history::Outcome;
 use quorate_sim_oracle::history::v2::{V2Request, V2Response, V2Told};
 use quorate_sim_world::clock::{self, SimTime};
@@ -46,17 +46,6 @@ pub struct V2 {
 }
 
 impl V2 {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
-        Self {
-            quorum_reads: rng.between(10, 30),
-            local_reads: rng.between(5, 20),
-            watches: rng.between(3, 15),
-            expires: *rng.pick(&[0, 20, 60]),
-            ttl_max_secs: rng.between(1, 12),
-            names: rng.between(1, NAMES_MAX),
-        }
-    }
-
     /// Draws a key: in the root or in a directory, and sometimes hidden.
     fn path(&self, rng: &mut Rng) -> String {
         let levels = rng.between(1, 3);
@@ -109,42 +98,47 @@ impl V2 {
 }
 
 impl Workload for V2 {
-    fn name(&self) -> &'static str {
-        NAME
+    fn draw(rng: &mut Rng) -> Self {
+        Self {
+            quorum_reads: rng.between(10, 30),
+            local_reads: rng.between(5, 20),
+            watches: rng.between(3, 15),
+            expires: *rng.pick(&[0, 20, 60]),
+            ttl_max_secs: rng.between(1, 12),
+            names: rng.between(1, NAMES_MAX),
+        }
     }
 
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let (mut last, mut seen) = (None, 0);
-            while client.goes_on() {
-                let drawn = client.rng.below(100);
-                let path = self.path(&mut client.rng);
-                let is_recursive = client.rng.percent(50);
-                let patience = client.options.timeout;
-                let response = if drawn < self.quorum_reads {
-                    let request =
-                        Request { method: "QGET".to_owned(), path, recursive: is_recursive, ..Request::default() };
-                    client.v2(V2Request::Do { request, ttl_secs: None }, patience).await
-                } else if drawn < self.quorum_reads + self.local_reads {
-                    client.v2(V2Request::Get { path, is_recursive }, patience).await
-                } else if drawn < self.quorum_reads + self.local_reads + self.watches {
-                    let since = if client.rng.percent(60) { seen + 1 } else { 0 };
-                    let watches_all = client.rng.percent(30);
-                    let (path, is_recursive) = if watches_all { ("/1".to_owned(), true) } else { (path, is_recursive) };
-                    let is_stream = client.rng.percent(50);
-                    let watching = Duration::from_millis(client.rng.between(200, 8000));
-                    client.v2(V2Request::Watch { path, is_recursive, is_stream, since }, watching).await
-                } else {
-                    let write = self.write(client, &last);
-                    client.v2(write, patience).await
-                };
-                if let Outcome::Served(V2Response { told: V2Told::Event(event), .. }) = response {
-                    seen = event.index;
-                    last = Some(*event);
-                }
-                client.think().await;
+    async fn run(&self, client: &mut SimClient) {
+        let (mut last, mut seen) = (None, 0);
+        while client.goes_on() {
+            let drawn = client.rng.below(100);
+            let path = self.path(&mut client.rng);
+            let is_recursive = client.rng.percent(50);
+            let patience = client.options.timeout;
+            let response = if drawn < self.quorum_reads {
+                let request =
+                    Request { method: "QGET".to_owned(), path, recursive: is_recursive, ..Request::default() };
+                client.v2(V2Request::Do { request, ttl_secs: None }, patience).await
+            } else if drawn < self.quorum_reads + self.local_reads {
+                client.v2(V2Request::Get { path, is_recursive }, patience).await
+            } else if drawn < self.quorum_reads + self.local_reads + self.watches {
+                let since = if client.rng.percent(60) { seen + 1 } else { 0 };
+                let watches_all = client.rng.percent(30);
+                let (path, is_recursive) = if watches_all { ("/1".to_owned(), true) } else { (path, is_recursive) };
+                let is_stream = client.rng.percent(50);
+                let watching = Duration::from_millis(client.rng.between(200, 8000));
+                client.v2(V2Request::Watch { path, is_recursive, is_stream, since }, watching).await
+            } else {
+                let write = self.write(client, &last);
+                client.v2(write, patience).await
+            };
+            if let Outcome::Served(V2Response { told: V2Told::Event(event), .. }) = response {
+                seen = event.index;
+                last = Some(*event);
             }
-        })
+            client.think().await;
+        }
     }
 }
 

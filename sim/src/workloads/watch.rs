@@ -15,7 +15,7 @@ use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::mvccpb::KeyValue;
-use quorate_runtime::{BoxFuture, select};
+use quorate_runtime::select;
 use quorate_sim_oracle::history::WatchTicket;
 use quorate_sim_oracle::history::watch::is_progress;
 use quorate_sim_world::rng::Rng;
@@ -39,16 +39,6 @@ pub struct Watch {
 }
 
 impl Watch {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
-        Self {
-            watches_max: rng.magnitude(1, 40),
-            actions_max: rng.magnitude(5, 200),
-            stalls_percent: rng.below(20),
-            leader_percent: rng.below(100),
-            has_one_stream: rng.percent(40),
-        }
-    }
-
     /// Draws a request for a watch.
     pub(super) fn request(&self, client: &mut SimClient) -> pb::WatchCreateRequest {
         let newest = client.newest_revision();
@@ -131,24 +121,28 @@ impl Watch {
 }
 
 impl Workload for Watch {
-    fn name(&self) -> &'static str {
-        "watch"
+    fn draw(rng: &mut Rng) -> Self {
+        Self {
+            watches_max: rng.magnitude(1, 40),
+            actions_max: rng.magnitude(5, 200),
+            stalls_percent: rng.below(20),
+            leader_percent: rng.below(100),
+            has_one_stream: rng.percent(40),
+        }
     }
 
-    fn run<'a>(&'a self, client: &'a mut SimClient) -> BoxFuture<'a, ()> {
-        Box::pin(async move {
-            let mut resumed = Vec::new();
-            let mut streams = 0;
-            while client.goes_on() {
-                streams += 1;
-                let number = client.number << 32 | streams;
-                resumed = self.one_stream(client, number, resumed).await;
-                client.think().await;
-                if self.has_one_stream && client.options.is_rude && !resumed.is_empty() {
-                    return;
-                }
+    async fn run(&self, client: &mut SimClient) {
+        let mut resumed = Vec::new();
+        let mut streams = 0;
+        while client.goes_on() {
+            streams += 1;
+            let number = client.number << 32 | streams;
+            resumed = self.one_stream(client, number, resumed).await;
+            client.think().await;
+            if self.has_one_stream && client.options.is_rude && !resumed.is_empty() {
+                return;
             }
-        })
+        }
     }
 }
 

@@ -36,7 +36,7 @@ pub fn execute(matches: &ArgMatches) -> Ending {
     }
     if matches.get_flag("plan") && options.kind().is_random() {
         let plan = quorate_sim::run::Plan::draw(&options);
-        let clients: Vec<_> = plan.clients.iter().flatten().map(|workload| workload.name()).collect();
+        let clients: Vec<_> = plan.clients.iter().flatten().map(|workload| workload.name).collect();
         println!("clients {clients:?}\n{:#?}\n{:#?}", plan.client_options, plan.limits);
         plan.thresholds.iter().for_each(|tuned| println!("limit {tuned}"));
     }

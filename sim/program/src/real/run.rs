@@ -153,7 +153,7 @@ async fn play(
         let mut client = client_of(number, &recorder);
         numbers.push(number);
         playing.push(tokio::spawn(async move {
-            workload.run(&mut client).await;
+            (workload.run)(&mut client).await;
             farewell(&mut client).await;
         }));
     }
