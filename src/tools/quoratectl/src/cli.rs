@@ -19,6 +19,11 @@ pub type Body = command::Body<Run>;
 /// Commands under one heading of a help text.
 pub type Section = command::Section<Run>;
 
+/// A command that calls `run`, and has no flags of its own.
+pub const fn command(name: &'static str, usage: &'static str, short: &'static str, run: Run) -> Command {
+    Command { name, usage, short, body: Body::Run(run), ..Command::EMPTY }
+}
+
 /// A command with the flags and arguments that the user gave to it.
 pub struct Invocation {
     /// The program's name, as it was called.

@@ -4,10 +4,9 @@ use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmResponse, AlarmType};
 
 use super::{AVAILABLE, execute};
-use crate::cli::{Body, Command, Invocation, Section};
+use crate::cli::{Body, Command, Invocation, Section, command};
 use crate::client::{CallError, GrpcClient};
 use crate::failure::Failure;
-use crate::output::AlarmListOutput;
 
 /// `alarm`
 pub static ALARM: Command = Command {
@@ -18,16 +17,9 @@ pub static ALARM: Command = Command {
     ..Command::EMPTY
 };
 
-static DISARM: Command = Command {
-    name: "disarm",
-    usage: "[flags]",
-    short: "Disarms all alarms",
-    body: Body::Run(disarm),
-    ..Command::EMPTY
-};
+static DISARM: Command = command("disarm", "[flags]", "Disarms all alarms", disarm);
 
-static LIST: Command =
-    Command { name: "list", usage: "[flags]", short: "Lists all alarms", body: Body::Run(list), ..Command::EMPTY };
+static LIST: Command = command("list", "[flags]", "Lists all alarms", list);
 
 /// The alarms of all members.
 pub async fn alarms(client: &GrpcClient) -> Result<AlarmResponse, CallError> {
@@ -39,7 +31,7 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     if !invocation.arguments.is_empty() {
         return Err(Failure::arguments("alarm list command accepts no arguments"));
     }
-    execute(invocation, async |client| Ok(AlarmListOutput(alarms(&client).await?)))
+    execute(invocation, async |client| Ok(alarms(&client).await?))
 }
 
 fn disarm(invocation: &Invocation) -> Result<(), Failure> {
@@ -54,6 +46,6 @@ fn disarm(invocation: &Invocation) -> Result<(), Failure> {
             let response = client.write(async |link| link.maintenance().alarm(request).await).await?;
             disarmed.alarms.extend(response.alarms);
         }
-        Ok(AlarmListOutput(disarmed))
+        Ok(disarmed)
     })
 }

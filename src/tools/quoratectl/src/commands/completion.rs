@@ -3,15 +3,12 @@
 use quorate_command_line::command::Mistake;
 use quorate_command_line::completion::script;
 
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::failure::Failure;
 use crate::screen::print;
 
 /// `completion`
 pub static COMPLETION: Command = Command {
-    name: "completion",
-    usage: "[bash|zsh|fish|powershell]",
-    short: "Generate completion script",
     long: "Prints a script with which a shell completes commands, flags and their values.
 
 To try it in bash:       source <({program} completion bash)
@@ -20,8 +17,7 @@ To install it for zsh:   {program} completion zsh > \"${fpath[1]}/_{program}\"
 To install it for fish:  {program} completion fish > ~/.config/fish/completions/{program}.fish
 To try it in PowerShell: {program} completion powershell | Out-String | Invoke-Expression
 ",
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("completion", "[bash|zsh|fish|powershell]", "Generate completion script", run)
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {

@@ -5,7 +5,7 @@ use quorate_types::GoDuration;
 use quorate_types::secrets::shown_value;
 
 use super::endpoint::{CLUSTER, endpoints};
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::{GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
@@ -13,12 +13,8 @@ use crate::screen::say;
 
 /// `defrag`
 pub static DEFRAG: Command = Command {
-    name: "defrag",
-    usage: "[flags]",
-    short: "Defragments the storage of the etcd members with given endpoints",
     flags: &[&CLUSTER.definition],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("defrag", "[flags]", "Defragments the storage of the etcd members with given endpoints", run)
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {

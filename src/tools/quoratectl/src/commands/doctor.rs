@@ -6,7 +6,7 @@ use quorate_command_line::flag::Flag;
 use quorate_runtime::Rt;
 use quorate_types::{Error, GoDuration, Quoted};
 
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::{GrpcClient, with_runtime};
 use crate::doctor::ask::Prober;
 use crate::doctor::examine::examine;
@@ -34,9 +34,6 @@ const SAMPLE_MIN: Duration = Duration::from_millis(500);
 
 /// `doctor`
 pub static DOCTOR: Command = Command {
-    name: "doctor",
-    usage: "[flags]",
-    short: "Diagnoses the health of the cluster, and suggests what to do",
     long: "Checks the health of all members of a Quorate or etcd cluster, even after
 quorum loss. It reports each problem with the commands to run next, and changes
 nothing.
@@ -45,8 +42,7 @@ The exit status is 0 if no problem was found, 1 for a warning, and 2 for a
 critical problem.
 ",
     flags: &[&HASHES.definition, &IGNORE.definition, &SAMPLE.definition],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("doctor", "[flags]", "Diagnoses the health of the cluster, and suggests what to do", run)
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader, W
 use quorate_proto::mvccpb::event::EventType;
 use quorate_runtime::select;
 
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::{GrpcClient, with_client};
 use crate::failure::Failure;
 use crate::holder::{self, QueuePlace};
@@ -25,9 +25,6 @@ static LISTEN: Flag<bool> = Flag::switch("listen", "observation mode").letter('l
 
 /// `elect`
 pub static ELECT: Command = Command {
-    name: "elect",
-    usage: "<election-name> [proposal] [flags]",
-    short: "Observes and participates in leader election",
     long: "Observes and participates in leader election.
 
 With a proposal, it waits until it is elected, prints its key and the proposal, and leads until it is interrupted.
@@ -41,8 +38,7 @@ If the leadership cannot be renewed in time, it stops the command with its child
 With -l it prints each new leader instead.
 ",
     flags: &[&LISTEN.definition],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("elect", "<election-name> [proposal] [flags]", "Observes and participates in leader election", run)
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {

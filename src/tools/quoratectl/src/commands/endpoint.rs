@@ -9,7 +9,7 @@ use quorate_types::{Error, GoDuration};
 
 use super::AVAILABLE;
 use super::alarm::alarms;
-use crate::cli::{Body, Command, Invocation, Section};
+use crate::cli::{Body, Command, Invocation, Section, command};
 use crate::client::{CallError, GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
@@ -30,32 +30,19 @@ pub static ENDPOINT: Command = Command {
 };
 
 static HASHKV: Command = Command {
-    name: "hashkv",
-    usage: "[flags]",
-    short: "Prints the KV history hash for each endpoint in --endpoints",
     flags: &[&REV.definition],
-    body: Body::Run(hashkv),
-    ..Command::EMPTY
+    ..command("hashkv", "[flags]", "Prints the KV history hash for each endpoint in --endpoints", hashkv)
 };
 
-static HEALTH: Command = Command {
-    name: "health",
-    usage: "[flags]",
-    short: "Checks the healthiness of endpoints specified in `--endpoints` flag",
-    body: Body::Run(health),
-    ..Command::EMPTY
-};
+static HEALTH: Command =
+    command("health", "[flags]", "Checks the healthiness of endpoints specified in `--endpoints` flag", health);
 
 static STATUS: Command = Command {
-    name: "status",
-    usage: "[flags]",
-    short: "Prints out the status of endpoints specified in `--endpoints` flag",
     long: "When --write-out is set to simple, this command prints a line for each endpoint with these items:
 endpoint, ID, version, storage version, db size, size in use, percentage not in use, quota, is leader, is learner, raft
 term, raft index, raft applied index, errors, downgrade target version, downgrade enabled.
 ",
-    body: Body::Run(status),
-    ..Command::EMPTY
+    ..command("status", "[flags]", "Prints out the status of endpoints specified in `--endpoints` flag", status)
 };
 
 /// The endpoints to which a command goes: the user's endpoints, or with `--cluster` the client URLs of all members.

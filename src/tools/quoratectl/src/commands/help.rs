@@ -3,7 +3,7 @@
 use quorate_command_line::command::find;
 use quorate_command_line::help::{flags, help, usage};
 
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::failure::Failure;
 use crate::options::GLOBAL;
 use crate::screen::{print, say};
@@ -13,31 +13,15 @@ const VERSION_OF_ETCDCTL: &str = "3.7.3";
 
 /// `help`
 pub static HELP: Command = Command {
-    name: "help",
-    usage: "[command] [flags]",
-    short: "Help about any command",
     long: "Help provides help for any command in the application.\nSimply type {program} help [path to command] for full details.",
-    body: Body::Run(show_help),
-    ..Command::EMPTY
+    ..command("help", "[command] [flags]", "Help about any command", show_help)
 };
 
 /// `options`
-pub static OPTIONS: Command = Command {
-    name: "options",
-    usage: "[flags]",
-    short: "Show the global command-line flags",
-    body: Body::Run(show_options),
-    ..Command::EMPTY
-};
+pub static OPTIONS: Command = command("options", "[flags]", "Show the global command-line flags", show_options);
 
 /// `version`
-pub static VERSION: Command = Command {
-    name: "version",
-    usage: "[flags]",
-    short: "Prints the version of {program}",
-    body: Body::Run(show_version),
-    ..Command::EMPTY
-};
+pub static VERSION: Command = command("version", "[flags]", "Prints the version of {program}", show_version);
 
 fn show_help(invocation: &Invocation) -> Result<(), Failure> {
     let (program, root) = (&invocation.program, invocation.path[0]);

@@ -10,14 +10,12 @@ use quorate_proto::etcdserverpb::{
 use quorate_types::Error;
 
 use super::{AVAILABLE, execute};
-use crate::cli::{Body, Command, Invocation, Section};
+use crate::cli::{Body, Command, Invocation, Section, command};
 use crate::client::{CallError, GrpcClient, with_client};
 use crate::failure::{Exit, Failure};
 use crate::holder::now;
 use crate::options::GlobalOptions;
-use crate::output::{
-    Confirmation, LeaseGrantOutput, LeaseListOutput, LeaseRenewalOutput, OutputForm, TimeToLiveOutput,
-};
+use crate::output::{Confirmation, OutputForm, TimeToLiveOutput};
 use crate::screen::say;
 use crate::text::parse_int;
 
@@ -34,46 +32,20 @@ pub static LEASE: Command = Command {
     ..Command::EMPTY
 };
 
-static GRANT: Command = Command {
-    name: "grant",
-    usage: "<ttl> [flags]",
-    short: "Creates leases",
-    body: Body::Run(grant),
-    ..Command::EMPTY
-};
+static GRANT: Command = command("grant", "<ttl> [flags]", "Creates leases", grant);
 
 static KEEP_ALIVE: Command = Command {
-    name: "keep-alive",
-    usage: "[options] <leaseID> [flags]",
-    short: "Keeps leases alive (renew)",
     flags: &[&ONCE.definition],
-    body: Body::Run(keep_alive),
-    ..Command::EMPTY
+    ..command("keep-alive", "[options] <leaseID> [flags]", "Keeps leases alive (renew)", keep_alive)
 };
 
-static LIST: Command = Command {
-    name: "list",
-    usage: "[flags]",
-    short: "List all active leases",
-    body: Body::Run(list),
-    ..Command::EMPTY
-};
+static LIST: Command = command("list", "[flags]", "List all active leases", list);
 
-static REVOKE: Command = Command {
-    name: "revoke",
-    usage: "<leaseID> [flags]",
-    short: "Revokes leases",
-    body: Body::Run(revoke),
-    ..Command::EMPTY
-};
+static REVOKE: Command = command("revoke", "<leaseID> [flags]", "Revokes leases", revoke);
 
 static TIME_TO_LIVE: Command = Command {
-    name: "timetolive",
-    usage: "<leaseID> [options] [flags]",
-    short: "Get lease information",
     flags: &[&KEYS.definition],
-    body: Body::Run(time_to_live),
-    ..Command::EMPTY
+    ..command("timetolive", "<leaseID> [options] [flags]", "Get lease information", time_to_live)
 };
 
 /// The only argument, a lease's id in hex.
@@ -94,7 +66,7 @@ fn grant(invocation: &Invocation) -> Result<(), Failure> {
     execute(invocation, async |client| {
         let granted = client.write(async |link| link.lease().lease_grant(LeaseGrantRequest { ttl, id: 0 }).await).await;
         let failed = |error| Failure::from(error).map_text(|text| format!("failed to grant lease ({text})"));
-        Ok(LeaseGrantOutput(granted.map_err(failed)?))
+        granted.map_err(failed)
     })
 }
 
@@ -124,7 +96,7 @@ fn time_to_live(invocation: &Invocation) -> Result<(), Failure> {
 fn list(invocation: &Invocation) -> Result<(), Failure> {
     execute(invocation, async |client| {
         let leases = client.read(async |link| link.lease().lease_leases(LeaseLeasesRequest {}).await).await;
-        Ok(LeaseListOutput(leases.map_err(bad_connection)?))
+        leases.map_err(bad_connection)
     })
 }
 
@@ -138,7 +110,7 @@ fn keep_alive(invocation: &Invocation) -> Result<(), Failure> {
             let Some((renewed, _)) = renewed else {
                 return Err(Failure::Text(Exit::BadConnection, Error::LeaseNotFound.message().into()));
             };
-            return printer.print(&LeaseRenewalOutput(renewed));
+            return printer.print(&renewed);
         }
         // Scripts take this command's end for the end of the lease. So it waits for no response beyond the TTL.
         let failed = |error| match error {
@@ -149,7 +121,7 @@ fn keep_alive(invocation: &Invocation) -> Result<(), Failure> {
         let mut limit = None;
         while let Some((renewed, sent_at)) = renew(&client.within(limit), id).await.map_err(failed)? {
             let (ttl, pause) = (Duration::from_secs(renewed.ttl.unsigned_abs()), pause_between_renewals(renewed.ttl));
-            printer.print(&LeaseRenewalOutput(renewed))?;
+            printer.print(&renewed)?;
             client.rt().sleep((sent_at + pause).saturating_sub(now())).await;
             limit = Some((sent_at + ttl).saturating_sub(now()));
         }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use quorate_command_line::flag::Flag;
 
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::with_client;
 use crate::failure::Failure;
 use crate::holder::{self, QueuePlace};
@@ -14,12 +14,8 @@ static TTL: Flag<i64> = Flag::int("ttl", "10", "timeout for session");
 
 /// `lock`
 pub static LOCK: Command = Command {
-    name: "lock",
-    usage: "<lockname> [exec-command arg1 arg2 ...] [flags]",
-    short: "Acquires a named lock",
     flags: &[&TTL.definition],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("lock", "<lockname> [exec-command arg1 arg2 ...] [flags]", "Acquires a named lock", run)
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {

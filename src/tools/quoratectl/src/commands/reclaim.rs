@@ -15,7 +15,7 @@ use quorate_undelete::{KeyRange, Live, Past as _};
 use serde_json::{Value, json};
 
 use super::endpoint::status_of;
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::{CallError, GrpcClient, with_client};
 use crate::doctor::metrics::Metrics;
 use crate::failure::{Exit, Failure};
@@ -35,9 +35,6 @@ const CANNOT_ERASE: &str = "it is an etcd, and keeps its log. Replace it by a ne
 
 /// `reclaim`
 pub static RECLAIM: Command = Command {
-    name: "reclaim",
-    usage: "[flags]",
-    short: "Compacts and defragments the cluster, and disarms the NOSPACE alarm",
     long: "Compacts the key history, and defragments the members one by one, the leader
 last. It then disarms the NOSPACE alarm if all members have enough space. The
 command needs the root role. If it is interrupted, run it again.
@@ -52,8 +49,7 @@ etcd cannot erase. If a member still has a copy of its data, such as
 member.etcd, the command names the copy and fails.
 ",
     flags: &[&DRY_RUN.definition, &ERASE.definition, &KEEP.definition, &YES.definition],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("reclaim", "[flags]", "Compacts and defragments the cluster, and disarms the NOSPACE alarm", run)
 };
 
 /// The calls of `reclaim` with the user's settings.

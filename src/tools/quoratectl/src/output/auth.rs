@@ -23,10 +23,6 @@ pub struct UserOutput {
     pub response: AuthUserGetResponse,
 }
 
-/// All users.
-#[derive(Clone, Debug)]
-pub struct UserListOutput(pub AuthUserListResponse);
-
 /// A role's permissions.
 #[derive(Clone, Debug)]
 pub struct RoleOutput {
@@ -35,14 +31,6 @@ pub struct RoleOutput {
     /// The response.
     pub response: AuthRoleGetResponse,
 }
-
-/// All roles.
-#[derive(Clone, Debug)]
-pub struct RoleListOutput(pub AuthRoleListResponse);
-
-/// Whether authentication is on.
-#[derive(Clone, Debug)]
-pub struct AuthStatus(pub AuthStatusResponse);
 
 fn lines(names: &[String]) -> Vec<u8> {
     names.iter().map(|name| name.clone() + "\n").collect::<String>().into_bytes()
@@ -63,38 +51,38 @@ impl Printable for UserOutput {
     }
 }
 
-impl Printable for UserListOutput {
+impl Printable for AuthUserListResponse {
     fn simple(&self, _: bool) -> Vec<u8> {
-        lines(&self.0.users)
+        lines(&self.users)
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.0)
+        to_json(self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.0.encode_to_vec())
+        Some(self.encode_to_vec())
     }
 }
 
-impl Printable for RoleListOutput {
+impl Printable for AuthRoleListResponse {
     fn simple(&self, _: bool) -> Vec<u8> {
-        lines(&self.0.roles)
+        lines(&self.roles)
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
-        let mut fields = Fields::new(self.0.header.as_ref(), hex);
-        let names: Vec<String> = self.0.roles.iter().map(|role| quoted(role.as_bytes())).collect();
+        let mut fields = Fields::new(self.header.as_ref(), hex);
+        let names: Vec<String> = self.roles.iter().map(|role| quoted(role.as_bytes())).collect();
         fields.list("Roles", &names);
         Some(fields)
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.0)
+        to_json(self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.0.encode_to_vec())
+        Some(self.encode_to_vec())
     }
 }
 
@@ -149,18 +137,18 @@ fn add_range(text: &mut Vec<u8>, Permission { key, range_end, .. }: &Permission)
     text.push(b'\n');
 }
 
-impl Printable for AuthStatus {
+impl Printable for AuthStatusResponse {
     fn simple(&self, _: bool) -> Vec<u8> {
-        let AuthStatusResponse { enabled, auth_revision, .. } = self.0;
+        let AuthStatusResponse { enabled, auth_revision, .. } = *self;
         format!("Authentication Status: {enabled}\nAuthRevision: {auth_revision}\n").into_bytes()
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.0)
+        to_json(self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.0.encode_to_vec())
+        Some(self.encode_to_vec())
     }
 }
 

@@ -9,10 +9,6 @@ use quorate_proto::etcdserverpb::{
 use super::json::{Json, Object, json};
 use super::{Fields, Printable, Table, to_json};
 
-/// A new member.
-#[derive(Clone, Debug)]
-pub struct MemberAddOutput(pub MemberAddResponse);
-
 /// A change of one member. The responses to removing, updating and promoting have the same fields.
 #[derive(Clone, Debug)]
 pub struct MemberChangeOutput {
@@ -23,14 +19,6 @@ pub struct MemberChangeOutput {
     /// The response.
     pub response: MemberListResponse,
 }
-
-/// The members of a cluster.
-#[derive(Clone, Debug)]
-pub struct MemberListOutput(pub MemberListResponse);
-
-/// The alarms that are active, or that were disarmed.
-#[derive(Clone, Debug)]
-pub struct AlarmListOutput(pub AlarmResponse);
 
 /// The result of a leadership transfer.
 #[derive(Clone, Debug)]
@@ -56,27 +44,27 @@ fn cluster_of(header: Option<&ResponseHeader>) -> u64 {
     header.copied().unwrap_or_default().cluster_id
 }
 
-impl Printable for MemberAddOutput {
+impl Printable for MemberAddResponse {
     fn simple(&self, _: bool) -> Vec<u8> {
-        let member = self.0.member.clone().unwrap_or_default();
+        let member = self.member.clone().unwrap_or_default();
         let role = if member.is_learner { " as learner" } else { "" };
-        let cluster = cluster_of(self.0.header.as_ref());
+        let cluster = cluster_of(self.header.as_ref());
         format!("Member {:16x} added{role} to cluster {cluster:16x}\n", member.id).into_bytes()
     }
 
     fn json(&self, hex: bool) -> String {
         if !hex {
-            return to_json(&self.0);
+            return to_json(self);
         }
         let mut text = String::new();
-        let object = Object::new(&mut text).always("header", &self.0.header.as_ref().map(HexHeader));
-        let object = object.always("member", &self.0.member.as_ref().map(HexMember));
-        object.always("members", &hex_members(&self.0.members)).end();
+        let object = Object::new(&mut text).always("header", &self.header.as_ref().map(HexHeader));
+        let object = object.always("member", &self.member.as_ref().map(HexMember));
+        object.always("members", &hex_members(&self.members)).end();
         text
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.0.encode_to_vec())
+        Some(self.encode_to_vec())
     }
 }
 
@@ -95,30 +83,28 @@ impl Printable for MemberChangeOutput {
     }
 }
 
-impl MemberListOutput {
-    fn rows(&self) -> Vec<Vec<String>> {
-        let row = |member: &Member| {
-            vec![
-                format!("{:x}", member.id),
-                if member.name.is_empty() { "unstarted" } else { "started" }.into(),
-                member.name.clone(),
-                member.peer_ur_ls.join(","),
-                member.client_ur_ls.join(","),
-                member.is_learner.to_string(),
-            ]
-        };
-        self.0.members.iter().map(row).collect()
-    }
+fn member_rows(response: &MemberListResponse) -> Vec<Vec<String>> {
+    let row = |member: &Member| {
+        vec![
+            format!("{:x}", member.id),
+            if member.name.is_empty() { "unstarted" } else { "started" }.into(),
+            member.name.clone(),
+            member.peer_ur_ls.join(","),
+            member.client_ur_ls.join(","),
+            member.is_learner.to_string(),
+        ]
+    };
+    response.members.iter().map(row).collect()
 }
 
-impl Printable for MemberListOutput {
+impl Printable for MemberListResponse {
     fn simple(&self, _: bool) -> Vec<u8> {
-        self.rows().iter().map(|row| row.join(", ") + "\n").collect::<String>().into_bytes()
+        member_rows(self).iter().map(|row| row.join(", ") + "\n").collect::<String>().into_bytes()
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
-        let mut fields = Fields::new(self.0.header.as_ref(), hex);
-        for member in &self.0.members {
+        let mut fields = Fields::new(self.header.as_ref(), hex);
+        for member in &self.members {
             fields.id("ID", member.id);
             fields.text("Name", member.name.as_bytes());
             member.peer_ur_ls.iter().for_each(|url| fields.text("PeerURL", url.as_bytes()));
@@ -130,28 +116,28 @@ impl Printable for MemberListOutput {
     }
 
     fn json(&self, hex: bool) -> String {
-        members_json(&self.0, hex)
+        members_json(self, hex)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.0.encode_to_vec())
+        Some(self.encode_to_vec())
     }
 
     fn table(&self) -> Option<Table> {
         let headings = &["ID", "STATUS", "NAME", "PEER ADDRS", "CLIENT ADDRS", "IS LEARNER"];
-        Some(Table { headings, rows: self.rows() })
+        Some(Table { headings, rows: member_rows(self) })
     }
 }
 
-impl Printable for AlarmListOutput {
+impl Printable for AlarmResponse {
     fn simple(&self, _: bool) -> Vec<u8> {
         let line = |alarm: &AlarmMember| format!("memberID:{} alarm:{}\n", alarm.member_id, alarm_name(alarm));
-        self.0.alarms.iter().map(line).collect::<String>().into_bytes()
+        self.alarms.iter().map(line).collect::<String>().into_bytes()
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
-        let mut fields = Fields::new(self.0.header.as_ref(), hex);
-        for alarm in &self.0.alarms {
+        let mut fields = Fields::new(self.header.as_ref(), hex);
+        for alarm in &self.alarms {
             fields.id("MemberID", alarm.member_id);
             fields.value("AlarmType", alarm_name(alarm));
             fields.gap();
@@ -160,11 +146,11 @@ impl Printable for AlarmListOutput {
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.0)
+        to_json(self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.0.encode_to_vec())
+        Some(self.encode_to_vec())
     }
 }
 

@@ -21,22 +21,6 @@ pub struct RangeOutput {
     pub values_only: bool,
 }
 
-/// A key that was written.
-#[derive(Clone, Debug)]
-pub struct PutOutput(pub PutResponse);
-
-/// Keys that were deleted.
-#[derive(Clone, Debug)]
-pub struct DeleteOutput(pub DeleteRangeResponse);
-
-/// The response to a transaction.
-#[derive(Clone, Debug)]
-pub struct TxnOutput(pub TxnResponse);
-
-/// A response of a watch, with its events.
-#[derive(Clone, Debug)]
-pub struct EventsOutput(pub WatchResponse);
-
 /// Decodes a key-value pair, which messages contain in encoded form. An absent pair decodes as an empty pair.
 pub fn decoded(encoded: &Bytes) -> KeyValue {
     KeyValue::decode(encoded.clone()).unwrap_or_default()
@@ -92,27 +76,27 @@ fn range_fields(fields: &mut Fields, response: &RangeResponse) {
     fields.value("Count", response.count);
 }
 
-impl Printable for PutOutput {
+impl Printable for PutResponse {
     fn simple(&self, hex: bool) -> Vec<u8> {
         let mut text = b"OK\n".to_vec();
-        if !self.0.prev_kv.is_empty() {
-            add_pair(&mut text, &self.0.prev_kv, hex, false);
+        if !self.prev_kv.is_empty() {
+            add_pair(&mut text, &self.prev_kv, hex, false);
         }
         text
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
         let mut fields = Fields::empty(hex);
-        put_fields(&mut fields, &self.0);
+        put_fields(&mut fields, self);
         Some(fields)
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.0)
+        to_json(self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.0.encode_to_vec())
+        Some(self.encode_to_vec())
     }
 }
 
@@ -123,25 +107,25 @@ fn put_fields(fields: &mut Fields, response: &PutResponse) {
     }
 }
 
-impl Printable for DeleteOutput {
+impl Printable for DeleteRangeResponse {
     fn simple(&self, hex: bool) -> Vec<u8> {
-        let mut text = format!("{}\n", self.0.deleted).into_bytes();
-        self.0.prev_kvs.iter().for_each(|pair| add_pair(&mut text, pair, hex, false));
+        let mut text = format!("{}\n", self.deleted).into_bytes();
+        self.prev_kvs.iter().for_each(|pair| add_pair(&mut text, pair, hex, false));
         text
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
         let mut fields = Fields::empty(hex);
-        delete_fields(&mut fields, &self.0);
+        delete_fields(&mut fields, self);
         Some(fields)
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.0)
+        to_json(self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.0.encode_to_vec())
+        Some(self.encode_to_vec())
     }
 }
 
@@ -151,16 +135,16 @@ fn delete_fields(fields: &mut Fields, response: &DeleteRangeResponse) {
     response.prev_kvs.iter().for_each(|pair| fields.key_value("Prev", &decoded(pair)));
 }
 
-impl Printable for TxnOutput {
+impl Printable for TxnResponse {
     fn simple(&self, hex: bool) -> Vec<u8> {
-        let mut text = if self.0.succeeded { b"SUCCESS\n".to_vec() } else { b"FAILURE\n".to_vec() };
-        for ResponseOp { response } in &self.0.responses {
+        let mut text = if self.succeeded { b"SUCCESS\n".to_vec() } else { b"FAILURE\n".to_vec() };
+        for ResponseOp { response } in &self.responses {
             text.push(b'\n');
             text.extend(match response.clone() {
                 Some(Response::ResponseRange(response)) => RangeOutput { response, values_only: false }.simple(hex),
-                Some(Response::ResponsePut(response)) => PutOutput(response).simple(hex),
-                Some(Response::ResponseDeleteRange(response)) => DeleteOutput(response).simple(hex),
-                Some(Response::ResponseTxn(response)) => TxnOutput(response).simple(hex),
+                Some(Response::ResponsePut(response)) => response.simple(hex),
+                Some(Response::ResponseDeleteRange(response)) => response.simple(hex),
+                Some(Response::ResponseTxn(response)) => response.simple(hex),
                 None => Vec::new(),
             });
         }
@@ -169,16 +153,16 @@ impl Printable for TxnOutput {
 
     fn fields(&self, hex: bool) -> Option<Fields> {
         let mut fields = Fields::empty(hex);
-        txn_fields(&mut fields, &self.0);
+        txn_fields(&mut fields, self);
         Some(fields)
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.0)
+        to_json(self)
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.0.encode_to_vec())
+        Some(self.encode_to_vec())
     }
 }
 
@@ -196,10 +180,10 @@ fn txn_fields(fields: &mut Fields, response: &TxnResponse) {
     }
 }
 
-impl Printable for EventsOutput {
+impl Printable for WatchResponse {
     fn simple(&self, hex: bool) -> Vec<u8> {
         let mut text = Vec::new();
-        for event in &self.0.events {
+        for event in &self.events {
             text.extend(event_name(event).as_bytes());
             text.push(b'\n');
             if !event.prev_kv.is_empty() {
@@ -211,8 +195,8 @@ impl Printable for EventsOutput {
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
-        let mut fields = Fields::new(self.0.header.as_ref(), hex);
-        for event in &self.0.events {
+        let mut fields = Fields::new(self.header.as_ref(), hex);
+        for event in &self.events {
             fields.value("Type", event_name(event));
             if !event.prev_kv.is_empty() {
                 fields.key_value("Prev", &decoded(&event.prev_kv));
@@ -225,21 +209,21 @@ impl Printable for EventsOutput {
     /// Writes the response with the structure that Go's client gives it, which differs from that of the message.
     fn json(&self, _: bool) -> String {
         let mut text = String::new();
-        let events = (!self.0.events.is_empty()).then_some(&self.0.events);
+        let events = (!self.events.is_empty()).then_some(&self.events);
         Object::new(&mut text)
-            .always("Header", &self.0.header.unwrap_or_default())
+            .always("Header", &self.header.unwrap_or_default())
             .always("Events", &events)
-            .always("CompactRevision", &self.0.compact_revision)
-            .always("Canceled", &self.0.canceled)
-            .always("Created", &self.0.created)
-            .always("CancelReason", &self.0.cancel_reason)
+            .always("CompactRevision", &self.compact_revision)
+            .always("Canceled", &self.canceled)
+            .always("Created", &self.created)
+            .always("CancelReason", &self.cancel_reason)
             .end();
         text
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
         // Only the fields that Go's client keeps.
-        let WatchResponse { header, events, compact_revision, canceled, created, .. } = self.0.clone();
+        let WatchResponse { header, events, compact_revision, canceled, created, .. } = self.clone();
         let kept = WatchResponse { header, events, compact_revision, canceled, created, ..WatchResponse::default() };
         Some(kept.encode_to_vec())
     }

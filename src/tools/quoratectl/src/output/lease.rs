@@ -10,14 +10,6 @@ use quorate_proto::etcdserverpb::{
 use super::json::{Object, json};
 use super::{Fields, Printable};
 
-/// A new lease.
-#[derive(Clone, Debug)]
-pub struct LeaseGrantOutput(pub LeaseGrantResponse);
-
-/// A lease that was renewed.
-#[derive(Clone, Debug)]
-pub struct LeaseRenewalOutput(pub LeaseKeepAliveResponse);
-
 /// How long a lease will last.
 #[derive(Clone, Debug)]
 pub struct TimeToLiveOutput {
@@ -26,10 +18,6 @@ pub struct TimeToLiveOutput {
     /// Whether the user has asked for the lease's keys (`--keys`).
     pub with_keys: bool,
 }
-
-/// All leases.
-#[derive(Clone, Debug)]
-pub struct LeaseListOutput(pub LeaseLeasesResponse);
 
 fn line(text: String) -> Vec<u8> {
     (text + "\n").into_bytes()
@@ -41,51 +29,51 @@ fn with_header<'a>(out: &'a mut String, header: Option<&ResponseHeader>) -> Obje
     object.field("revision", &header.revision).field("raft_term", &header.raft_term)
 }
 
-impl Printable for LeaseGrantOutput {
+impl Printable for LeaseGrantResponse {
     fn simple(&self, _: bool) -> Vec<u8> {
-        line(format!("lease {:016x} granted with TTL({}s)", self.0.id, self.0.ttl))
+        line(format!("lease {:016x} granted with TTL({}s)", self.id, self.ttl))
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
-        let mut fields = Fields::new(self.0.header.as_ref(), hex);
-        fields.lease("ID", self.0.id);
-        fields.value("TTL", self.0.ttl);
+        let mut fields = Fields::new(self.header.as_ref(), hex);
+        fields.lease("ID", self.id);
+        fields.value("TTL", self.ttl);
         Some(fields)
     }
 
     fn json(&self, _: bool) -> String {
         let mut text = String::new();
-        let object = with_header(&mut text, self.0.header.as_ref());
-        object.always("ID", &self.0.id).always("TTL", &self.0.ttl).always("Error", &self.0.error).end();
+        let object = with_header(&mut text, self.header.as_ref());
+        object.always("ID", &self.id).always("TTL", &self.ttl).always("Error", &self.error).end();
         text
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.0.encode_to_vec())
+        Some(self.encode_to_vec())
     }
 }
 
-impl Printable for LeaseRenewalOutput {
+impl Printable for LeaseKeepAliveResponse {
     fn simple(&self, _: bool) -> Vec<u8> {
-        line(format!("lease {:016x} keepalived with TTL({})", self.0.id, self.0.ttl))
+        line(format!("lease {:016x} keepalived with TTL({})", self.id, self.ttl))
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
-        let mut fields = Fields::new(self.0.header.as_ref(), hex);
-        fields.lease("ID", self.0.id);
-        fields.value("TTL", self.0.ttl);
+        let mut fields = Fields::new(self.header.as_ref(), hex);
+        fields.lease("ID", self.id);
+        fields.value("TTL", self.ttl);
         Some(fields)
     }
 
     fn json(&self, _: bool) -> String {
         let mut text = String::new();
-        let object = with_header(&mut text, self.0.header.as_ref());
-        object.always("ID", &self.0.id).always("TTL", &self.0.ttl).end();
+        let object = with_header(&mut text, self.header.as_ref());
+        object.always("ID", &self.id).always("TTL", &self.ttl).end();
         text
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.0.encode_to_vec())
+        Some(self.encode_to_vec())
     }
 }
 
@@ -129,26 +117,26 @@ impl Printable for TimeToLiveOutput {
     }
 }
 
-impl Printable for LeaseListOutput {
+impl Printable for LeaseLeasesResponse {
     fn simple(&self, _: bool) -> Vec<u8> {
-        let ids = self.0.leases.iter().map(|lease| format!("\n{:016x}", lease.id));
-        line(format!("found {} leases{}", self.0.leases.len(), ids.collect::<String>()))
+        let ids = self.leases.iter().map(|lease| format!("\n{:016x}", lease.id));
+        line(format!("found {} leases{}", self.leases.len(), ids.collect::<String>()))
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
-        let mut fields = Fields::new(self.0.header.as_ref(), hex);
-        self.0.leases.iter().for_each(|lease| fields.lease("ID", lease.id));
+        let mut fields = Fields::new(self.header.as_ref(), hex);
+        self.leases.iter().for_each(|lease| fields.lease("ID", lease.id));
         Some(fields)
     }
 
     fn json(&self, _: bool) -> String {
         let mut text = String::new();
-        with_header(&mut text, self.0.header.as_ref()).always("leases", &self.0.leases).end();
+        with_header(&mut text, self.header.as_ref()).always("leases", &self.leases).end();
         text
     }
 
     fn protobuf(&self) -> Option<Vec<u8>> {
-        Some(self.0.encode_to_vec())
+        Some(self.encode_to_vec())
     }
 }
 

@@ -19,15 +19,12 @@ use quorate_proto::etcdserverpb::ResponseHeader;
 
 use crate::failure::{Exit, Failure};
 use crate::screen::print;
-pub use auth::{AuthStatus, RoleListOutput, RoleOutput, UserListOutput, UserOutput};
-pub use cluster::{
-    AlarmListOutput, DowngradeOutput, MemberAddOutput, MemberChangeOutput, MemberListOutput, MoveLeaderOutput,
-    alarm_name,
-};
+pub use auth::{RoleOutput, UserOutput};
+pub use cluster::{DowngradeOutput, MemberChangeOutput, MoveLeaderOutput, alarm_name};
 pub use endpoints::{EndpointHash, EndpointHealth, EndpointStatus, HashOutput, HealthOutput, StatusOutput};
 pub use fields::Fields;
-pub use kv::{DeleteOutput, EventsOutput, PutOutput, RangeOutput, TxnOutput, decoded, event_name};
-pub use lease::{LeaseGrantOutput, LeaseListOutput, LeaseRenewalOutput, TimeToLiveOutput};
+pub use kv::{RangeOutput, decoded, event_name};
+pub use lease::TimeToLiveOutput;
 pub use table::Table;
 
 /// A form of output (`--write-out`).

@@ -54,7 +54,7 @@ fn keys_are_printed_as_text_or_as_hex() {
 fn a_transaction_prints_its_outcome_and_each_response() {
     let put = PutResponse { header: None, prev_kv: pair("old") };
     let responses = vec![ResponseOp { response: Some(Response::ResponsePut(put)) }];
-    let [simple, _, json] = forms(&TxnOutput(TxnResponse { header: HEADER, succeeded: true, responses }), false);
+    let [simple, _, json] = forms(&TxnResponse { header: HEADER, succeeded: true, responses }, false);
     assert_eq!(simple, "SUCCESS\n\nOK\na\nold\n");
     assert!(json.contains(r#""succeeded":true,"responses":[{"Response":{"response_put":{"prev_kv":{"key":"YQ=="#));
 }
@@ -63,7 +63,7 @@ fn a_transaction_prints_its_outcome_and_each_response() {
 fn a_watch_event_is_printed_with_the_previous_pair() {
     let deleted = Event { r#type: 1, kv: pair(""), prev_kv: pair("old") };
     let response = WatchResponse { header: HEADER, events: vec![deleted], ..WatchResponse::default() };
-    let [simple, fields, json] = forms(&EventsOutput(response), false);
+    let [simple, fields, json] = forms(&response, false);
     assert_eq!(simple, "DELETE\na\nold\na\n\n");
     assert!(fields.contains("\"Type\" : DELETE\n\"PrevKey\" : \"a\"\n"));
     assert!(json.contains(r#""Events":[{"type":1,"kv":{"key":"YQ=="#));
@@ -75,7 +75,7 @@ fn members_are_printed_with_their_ids_in_hex() {
     let urls = |port| vec![format!("http://10.0.0.1:{port}")];
     let member =
         Member { id: 16, name: "m1".into(), peer_ur_ls: urls(2380), client_ur_ls: urls(2379), is_learner: false };
-    let members = MemberListOutput(MemberListResponse { header: HEADER, members: vec![member] });
+    let members = MemberListResponse { header: HEADER, members: vec![member] };
     let [simple, _, json] = forms(&members, true);
     assert_eq!(simple, "10, started, m1, http://10.0.0.1:2380, http://10.0.0.1:2379, false\n");
     assert_eq!(
@@ -114,7 +114,7 @@ fn a_role_lists_the_ranges_that_it_may_read_and_write() {
 
 #[test]
 fn a_form_that_etcdctl_refuses_is_refused() {
-    let users = UserListOutput(AuthUserListResponse { header: None, users: vec!["ann".into()] });
+    let users = AuthUserListResponse { header: None, users: vec!["ann".into()] };
     assert_eq!(forms(&users, false), ["ann\n", "refused", r#"{"users":["ann"]}"#]);
     let refused = Printer { form: OutputForm::Table, hex: false }.print(&users).unwrap_err();
     assert_eq!(refused, Failure::Text(Exit::BadFeature, "table not supported as output format".into()));

@@ -11,11 +11,10 @@ use quorate_types::Error;
 
 use super::auth::auth_apply::APPLY;
 use super::{AVAILABLE, execute};
-use crate::cli::{Body, Command, Invocation, Section};
+use crate::cli::{Body, Command, Invocation, Section, command};
 use crate::client::with_client;
 use crate::failure::Failure;
 use crate::options::GlobalOptions;
-use crate::output::AuthStatus;
 use crate::screen::say;
 
 /// `auth`
@@ -27,29 +26,11 @@ pub static AUTH: Command = Command {
     ..Command::EMPTY
 };
 
-static DISABLE: Command = Command {
-    name: "disable",
-    usage: "[flags]",
-    short: "Disables authentication",
-    body: Body::Run(disable),
-    ..Command::EMPTY
-};
+static DISABLE: Command = command("disable", "[flags]", "Disables authentication", disable);
 
-static ENABLE: Command = Command {
-    name: "enable",
-    usage: "[flags]",
-    short: "Enables authentication",
-    body: Body::Run(enable),
-    ..Command::EMPTY
-};
+static ENABLE: Command = command("enable", "[flags]", "Enables authentication", enable);
 
-static STATUS: Command = Command {
-    name: "status",
-    usage: "[flags]",
-    short: "Returns authentication status",
-    body: Body::Run(status),
-    ..Command::EMPTY
-};
+static STATUS: Command = command("status", "[flags]", "Returns authentication status", status);
 
 /// The name of the user and of the role that may do everything.
 pub const ROOT: &str = "root";
@@ -64,7 +45,7 @@ fn no_arguments(invocation: &Invocation, command: &str) -> Result<(), Failure> {
 fn status(invocation: &Invocation) -> Result<(), Failure> {
     no_arguments(invocation, "status")?;
     execute(invocation, async |client| {
-        Ok(AuthStatus(client.read(async |link| link.auth().auth_status(AuthStatusRequest {}).await).await?))
+        Ok(client.read(async |link| link.auth().auth_status(AuthStatusRequest {}).await).await?)
     })
 }
 

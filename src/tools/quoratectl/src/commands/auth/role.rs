@@ -9,10 +9,10 @@ use quorate_proto::etcdserverpb::{
     AuthRoleRevokePermissionRequest,
 };
 
-use crate::cli::{Body, Command, Invocation, Section};
+use crate::cli::{Body, Command, Invocation, Section, command};
 use crate::commands::{AVAILABLE, execute};
 use crate::failure::Failure;
-use crate::output::{Confirmation, RoleListOutput, RoleOutput};
+use crate::output::{Confirmation, RoleOutput};
 use crate::text::prefix_end;
 
 static GRANT_PREFIX: Flag<bool> = Flag::switch("prefix", "grant a prefix permission");
@@ -38,29 +38,11 @@ pub static ROLE: Command = Command {
     ..Command::EMPTY
 };
 
-static ADD: Command = Command {
-    name: "add",
-    usage: "<role name> [flags]",
-    short: "Adds a new role",
-    body: Body::Run(add),
-    ..Command::EMPTY
-};
+static ADD: Command = command("add", "<role name> [flags]", "Adds a new role", add);
 
-static DELETE: Command = Command {
-    name: "delete",
-    usage: "<role name> [flags]",
-    short: "Deletes a role",
-    body: Body::Run(delete),
-    ..Command::EMPTY
-};
+static DELETE: Command = command("delete", "<role name> [flags]", "Deletes a role", delete);
 
-static GET: Command = Command {
-    name: "get",
-    usage: "<role name> [flags]",
-    short: "Gets detailed information of a role",
-    body: Body::Run(get),
-    ..Command::EMPTY
-};
+static GET: Command = command("get", "<role name> [flags]", "Gets detailed information of a role", get);
 
 static GRANT_PERMISSION: Command = Command {
     name: "grant-permission",
@@ -71,8 +53,7 @@ static GRANT_PERMISSION: Command = Command {
     ..Command::EMPTY
 };
 
-static LIST: Command =
-    Command { name: "list", usage: "[flags]", short: "Lists all roles", body: Body::Run(list), ..Command::EMPTY };
+static LIST: Command = command("list", "[flags]", "Lists all roles", list);
 
 static REVOKE_PERMISSION: Command = Command {
     name: "revoke-permission",
@@ -123,7 +104,7 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::arguments("role list command requires no arguments"));
     }
     execute(invocation, async |client| {
-        Ok(RoleListOutput(client.read(async |link| link.auth().role_list(AuthRoleListRequest {}).await).await?))
+        Ok(client.read(async |link| link.auth().role_list(AuthRoleListRequest {}).await).await?)
     })
 }
 

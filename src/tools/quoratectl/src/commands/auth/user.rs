@@ -7,12 +7,12 @@ use quorate_proto::etcdserverpb::{
     AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
 };
 
-use crate::cli::{Body, Command, Invocation, Section};
+use crate::cli::{Body, Command, Invocation, Section, command};
 use crate::client::with_client;
 use crate::commands::{AVAILABLE, execute};
 use crate::failure::Failure;
 use crate::options::GlobalOptions;
-use crate::output::{Confirmation, RoleOutput, UserListOutput, UserOutput};
+use crate::output::{Confirmation, RoleOutput, UserOutput};
 use crate::password::{ask_for_new, read_line};
 use crate::screen::{print, say};
 
@@ -38,58 +38,29 @@ pub static USER: Command = Command {
 };
 
 static ADD: Command = Command {
-    name: "add",
-    usage: "<user name or user:password> [options] [flags]",
-    short: "Adds a new user",
     flags: &[&ADD_INTERACTIVE.definition, &NEW_USER_PASSWORD.definition, &NO_PASSWORD.definition],
-    body: Body::Run(add),
-    ..Command::EMPTY
+    ..command("add", "<user name or user:password> [options] [flags]", "Adds a new user", add)
 };
 
-static DELETE: Command = Command {
-    name: "delete",
-    usage: "<user name> [flags]",
-    short: "Deletes a user",
-    body: Body::Run(delete),
-    ..Command::EMPTY
-};
+static DELETE: Command = command("delete", "<user name> [flags]", "Deletes a user", delete);
 
 static GET: Command = Command {
-    name: "get",
-    usage: "<user name> [options] [flags]",
-    short: "Gets detailed information of a user",
     flags: &[&DETAIL.definition],
-    body: Body::Run(get),
-    ..Command::EMPTY
+    ..command("get", "<user name> [options] [flags]", "Gets detailed information of a user", get)
 };
 
-static GRANT_ROLE: Command = Command {
-    name: "grant-role",
-    usage: "<user name> <role name> [flags]",
-    short: "Grants a role to a user",
-    body: Body::Run(grant_role),
-    ..Command::EMPTY
-};
+static GRANT_ROLE: Command =
+    command("grant-role", "<user name> <role name> [flags]", "Grants a role to a user", grant_role);
 
-static LIST: Command =
-    Command { name: "list", usage: "[flags]", short: "Lists all users", body: Body::Run(list), ..Command::EMPTY };
+static LIST: Command = command("list", "[flags]", "Lists all users", list);
 
 static PASSWD: Command = Command {
-    name: "passwd",
-    usage: "<user name> [options] [flags]",
-    short: "Changes password of user",
     flags: &[&CHANGE_INTERACTIVE.definition],
-    body: Body::Run(passwd),
-    ..Command::EMPTY
+    ..command("passwd", "<user name> [options] [flags]", "Changes password of user", passwd)
 };
 
-static REVOKE_ROLE: Command = Command {
-    name: "revoke-role",
-    usage: "<user name> <role name> [flags]",
-    short: "Revokes a role from a user",
-    body: Body::Run(revoke_role),
-    ..Command::EMPTY
-};
+static REVOKE_ROLE: Command =
+    command("revoke-role", "<user name> <role name> [flags]", "Revokes a role from a user", revoke_role);
 
 /// The only argument, a user's name.
 fn only_name(invocation: &Invocation, command: &str) -> Result<String, Failure> {
@@ -164,7 +135,7 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
         return Err(Failure::arguments("user list command requires no arguments"));
     }
     execute(invocation, async |client| {
-        Ok(UserListOutput(client.read(async |link| link.auth().user_list(AuthUserListRequest {}).await).await?))
+        Ok(client.read(async |link| link.auth().user_list(AuthUserListRequest {}).await).await?)
     })
 }
 

@@ -6,7 +6,7 @@ use quorate_command_line::flag::Flag;
 use quorate_runtime::select;
 
 use super::{compact, defragment, delete_keys, load, require_empty, workload};
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::with_client;
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
@@ -33,12 +33,8 @@ static PREFIX: Flag<String> =
 
 /// `check perf`
 pub static PERF: Command = Command {
-    name: "perf",
-    usage: "[options] [flags]",
-    short: "Check the performance of the etcd cluster",
     flags: &[&AUTO_COMPACT.definition, &AUTO_DEFRAG.definition, &LOAD.definition, &PREFIX.definition],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("perf", "[options] [flags]", "Check the performance of the etcd cluster", run)
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {

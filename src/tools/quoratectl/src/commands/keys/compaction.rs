@@ -3,7 +3,7 @@
 use quorate_command_line::flag::Flag;
 use quorate_proto::etcdserverpb::CompactionRequest;
 
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::with_client;
 use crate::failure::Failure;
 use crate::options::GlobalOptions;
@@ -15,12 +15,8 @@ static PHYSICAL: Flag<bool> =
 
 /// `compaction`
 pub static COMPACTION: Command = Command {
-    name: "compaction",
-    usage: "[options] <revision> [flags]",
-    short: "Compacts the event history in etcd",
     flags: &[&PHYSICAL.definition],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("compaction", "[options] <revision> [flags]", "Compacts the event history in etcd", run)
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {

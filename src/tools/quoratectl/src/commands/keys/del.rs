@@ -11,7 +11,6 @@ use crate::cli::{Body, Command, Invocation};
 use crate::commands::execute;
 use crate::commands::keys::get;
 use crate::failure::Failure;
-use crate::output::DeleteOutput;
 use crate::text::quoted;
 
 static FROM_KEY: Flag<bool> =
@@ -36,7 +35,7 @@ pub static DEL: Command = Command {
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     let request = request(&invocation.flags, &invocation.arguments)?;
     execute(invocation, async |client| {
-        Ok(DeleteOutput(client.write(async |link| link.kv().delete_range(request.clone()).await).await?))
+        Ok(client.write(async |link| link.kv().delete_range(request.clone()).await).await?)
     })
 }
 

@@ -16,7 +16,7 @@ use quorate_types::usage::{Amount, LimitedPrefix, Usage, UsageQuery, UsageTally}
 use quorate_types::{Error, HumanBytes, escaped_key};
 use serde_json::{Value, json};
 
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::{GrpcClient, with_runtime};
 use crate::commands::endpoint::status_of;
 use crate::commands::recovery::IDENTITY;
@@ -33,9 +33,6 @@ static LIMIT: Flag<u64> = Flag::uint("limit", "15", "number of prefixes to show"
 
 /// `du`
 pub static DU: Command = Command {
-    name: "du",
-    usage: "[prefix] [flags]",
-    short: "Shows the space usage of the database by key prefix",
     long: "Shows the largest key prefixes. For each prefix it prints the number of keys,
 the size of the live data, and the size of the history that a compaction would
 remove. The command needs the root role, and prints no values.
@@ -44,8 +41,7 @@ If the server is etcd, the command downloads a snapshot into $TMPDIR, and
 leaves no file behind.
 ",
     flags: &[&DEPTH.definition, &FROM.definition, &IDENTITY.definition, &LIMIT.definition],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("du", "[prefix] [flags]", "Shows the space usage of the database by key prefix", run)
 };
 
 const NEEDS_ROOT: &str = "du needs the role root: give --user=root, or count the keys that you may read with `get PREFIX --prefix --count-only -w fields`";

@@ -6,7 +6,7 @@ use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use quorate_types::Quoted;
 use tonic::{Response, Status, Streaming};
 
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::{GrpcLink, with_client};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
@@ -37,9 +37,6 @@ static STREAM: Flag<bool> = Flag::switch("stream", "Use the RangeStream RPC");
 
 /// `get`
 pub static GET: Command = Command {
-    name: "get",
-    usage: "[options] <key> [range_end] [flags]",
-    short: "Gets the key or a range of keys",
     flags: &[
         &CONSISTENCY.definition,
         &COUNT_ONLY.definition,
@@ -57,8 +54,7 @@ pub static GET: Command = Command {
         &SORT_BY.definition,
         &STREAM.definition,
     ],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("get", "[options] <key> [range_end] [flags]", "Gets the key or a range of keys", run)
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {

@@ -12,7 +12,7 @@ use quorate_proto::mvccpb::Event;
 use quorate_proto::mvccpb::event::EventType;
 use quorate_runtime::select;
 
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::{CallError, GrpcClient, with_runtime};
 use crate::failure::Failure;
 use crate::options::{GlobalOptions, LoginMethod, TlsOptions};
@@ -52,9 +52,6 @@ static REV: Flag<i64> = Flag::int("rev", "0", "Specify the kv revision to start 
 
 /// `make-mirror`
 pub static MAKE_MIRROR: Command = Command {
-    name: "make-mirror",
-    usage: "[options] <destination> [flags]",
-    short: "Makes a mirror at the destination etcd cluster",
     flags: &[
         &DEST_CACERT.definition,
         &DEST_CERT.definition,
@@ -68,8 +65,7 @@ pub static MAKE_MIRROR: Command = Command {
         &PREFIX.definition,
         &REV.definition,
     ],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("make-mirror", "[options] <destination> [flags]", "Makes a mirror at the destination etcd cluster", run)
 };
 
 /// How many keys are read at a time.

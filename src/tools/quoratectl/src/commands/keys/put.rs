@@ -10,7 +10,6 @@ use crate::cli::{Body, Command, Invocation};
 use crate::client::GrpcLink;
 use crate::commands::execute;
 use crate::failure::Failure;
-use crate::output::PutOutput;
 use crate::text::parse_int;
 
 static IGNORE_LEASE: Flag<bool> = Flag::switch("ignore-lease", "updates the key using its current lease");
@@ -49,7 +48,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         link.check_size(&request)?;
         link.kv().put(request.clone()).await
     };
-    execute(invocation, async |client| Ok(PutOutput(client.write(call).await?)))
+    execute(invocation, async |client| Ok(client.write(call).await?))
 }
 
 /// The request for these flags and arguments. If the arguments have no value, `otherwise` supplies the value.

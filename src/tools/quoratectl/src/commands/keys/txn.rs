@@ -13,12 +13,11 @@ use quorate_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetU
 use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{Compare, RequestOp, TxnRequest};
 
-use crate::cli::{Body, Command, Invocation, Section};
+use crate::cli::{Body, Command, Invocation, Section, command};
 use crate::client::{GrpcLink, with_client};
 use crate::commands::keys::{del, get, put};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
-use crate::output::TxnOutput;
 use crate::screen::say;
 use crate::text::{parse_int, quoted, unquote};
 
@@ -26,9 +25,6 @@ static INTERACTIVE: Flag<bool> = Flag::switch("interactive", "Input transaction 
 
 /// `txn`
 pub static TXN: Command = Command {
-    name: "txn",
-    usage: "[options] [flags]",
-    short: "Txn processes all the requests in one transaction",
     long: "Txn reads a transaction from standard input and processes all its requests at once.
 
 It has three parts, each of which ends with an empty line:
@@ -46,8 +42,7 @@ It has three parts, each of which ends with an empty line:
 A comparison has one of the targets version, create, mod, value and lease, and one of the operators =, !=, < and >.
 ",
     flags: &[&INTERACTIVE.definition],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("txn", "[options] [flags]", "Txn processes all the requests in one transaction", run)
 };
 
 /// The commands that a transaction may contain.
@@ -79,7 +74,7 @@ fn run(invocation: &Invocation) -> Result<(), Failure> {
         link.kv().txn(transaction.clone()).await
     };
     let response = with_client(&options, async |client| Ok(client.write(call).await?))?;
-    options.printer.print(&TxnOutput(response))
+    options.printer.print(&response)
 }
 
 fn invalid(text: String) -> Failure {

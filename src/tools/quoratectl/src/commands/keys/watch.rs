@@ -23,7 +23,7 @@ use crate::client::with_client;
 use crate::commands::keys::txn;
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
-use crate::output::{EventsOutput, Printer, decoded, event_name};
+use crate::output::{Printer, decoded, event_name};
 use crate::screen::say;
 use crate::text::{prefix_end, quoted};
 use crate::watcher::Watcher;
@@ -156,7 +156,7 @@ async fn follow(
         } else if response.events.is_empty() {
             say!("progress notify: {}", response.header.unwrap_or_default().revision);
         }
-        printer.print(&EventsOutput(response.clone()))?;
+        printer.print(&response)?;
         run_command(rt, command, &response).await?;
         if response.canceled {
             return Ok(());

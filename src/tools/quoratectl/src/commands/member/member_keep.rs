@@ -8,7 +8,7 @@ use quorate_proto::etcdserverpb::{Member, MemberListRequest, MemberRemoveRequest
 use quorate_runtime::Rt;
 use quorate_types::GoDuration;
 
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::{GrpcClient, with_runtime};
 use crate::commands::endpoint::status_of;
 use crate::failure::Failure;
@@ -23,15 +23,11 @@ static WAIT: Flag<GoDuration> = Flag::duration("wait", "1m0s", "how long to retr
 
 /// `member keep`
 pub static KEEP: Command = Command {
-    name: "keep",
-    usage: "<memberName>... [flags]",
-    short: "Removes all members except the named ones",
     long: "Removes all members except the named ones, one at a time. Separate the names with spaces or commas. At least one named
 member must be a voter. Nothing is removed until every name belongs to a healthy member.
 ",
     flags: &[&WAIT.definition],
-    body: Body::Run(keep),
-    ..Command::EMPTY
+    ..command("keep", "<memberName>... [flags]", "Removes all members except the named ones", keep)
 };
 
 /// Why an attempt has failed.

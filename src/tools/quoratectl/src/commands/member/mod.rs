@@ -13,11 +13,11 @@ use quorate_types::Url;
 use super::keys::get;
 use super::member::member_keep::KEEP;
 use super::{AVAILABLE, execute};
-use crate::cli::{Body, Command, Invocation, Section};
+use crate::cli::{Body, Command, Invocation, Section, command};
 use crate::client::with_client;
 use crate::failure::Failure;
 use crate::options::{GlobalOptions, is_v3_chosen};
-use crate::output::{MemberAddOutput, MemberChangeOutput, MemberListOutput, OutputForm};
+use crate::output::{MemberChangeOutput, OutputForm};
 use crate::screen::print;
 use crate::text::{parse_id, shell_quoted};
 
@@ -37,50 +37,28 @@ pub static MEMBER: Command = Command {
 };
 
 static ADD: Command = Command {
-    name: "add",
-    usage: "<memberName> [options] [flags]",
-    short: "Adds a member into the cluster",
     flags: &[&LEARNER.definition, &NEW_URLS.definition],
-    body: Body::Run(add),
-    ..Command::EMPTY
+    ..command("add", "<memberName> [options] [flags]", "Adds a member into the cluster", add)
 };
 
 static LIST: Command = Command {
-    name: "list",
-    usage: "[flags]",
-    short: "Lists all members in the cluster",
     long: "When --write-out is set to simple, this command prints out comma-separated member lists for each endpoint.
 The items in the lists are ID, Status, Name, Peer Addrs, Client Addrs, Is Learner.
 ",
     flags: &[&CONSISTENCY.definition],
-    body: Body::Run(list),
-    ..Command::EMPTY
+    ..command("list", "[flags]", "Lists all members in the cluster", list)
 };
 
 static PROMOTE: Command = Command {
-    name: "promote",
-    usage: "<memberID> [flags]",
-    short: "Promotes a non-voting member in the cluster",
     long: "Promotes a non-voting learner member to a voting one in the cluster.\n",
-    body: Body::Run(promote),
-    ..Command::EMPTY
+    ..command("promote", "<memberID> [flags]", "Promotes a non-voting member in the cluster", promote)
 };
 
-static REMOVE: Command = Command {
-    name: "remove",
-    usage: "<memberID> [flags]",
-    short: "Removes a member from the cluster",
-    body: Body::Run(remove),
-    ..Command::EMPTY
-};
+static REMOVE: Command = command("remove", "<memberID> [flags]", "Removes a member from the cluster", remove);
 
 static UPDATE: Command = Command {
-    name: "update",
-    usage: "<memberID> [options] [flags]",
-    short: "Updates a member in the cluster",
     flags: &[&CHANGED_URLS.definition],
-    body: Body::Run(update),
-    ..Command::EMPTY
+    ..command("update", "<memberID> [options] [flags]", "Updates a member in the cluster", update)
 };
 
 fn add(invocation: &Invocation) -> Result<(), Failure> {
@@ -98,7 +76,7 @@ fn add(invocation: &Invocation) -> Result<(), Failure> {
     let response = with_client(&options, async |client| {
         Ok(client.write(async |link| link.cluster().member_add(request.clone()).await).await?)
     })?;
-    options.printer.print(&MemberAddOutput(response.clone()))?;
+    options.printer.print(&response)?;
     if options.printer.form == OutputForm::Simple {
         let new = response.member.unwrap_or_default().id;
         let peers = response.members.iter().flat_map(|member| {
@@ -152,7 +130,7 @@ fn list(invocation: &Invocation) -> Result<(), Failure> {
     let linearizable = !get::is_serializable(&invocation.flag(&CONSISTENCY))?;
     execute(invocation, async |client| {
         let request = MemberListRequest { linearizable };
-        Ok(MemberListOutput(client.read(async |link| link.cluster().member_list(request).await).await?))
+        Ok(client.read(async |link| link.cluster().member_list(request).await).await?)
     })
 }
 

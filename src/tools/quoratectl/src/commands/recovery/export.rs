@@ -18,7 +18,7 @@ use serde_json::json;
 
 use super::progress::Meter;
 use super::{FROM, IDENTITY, Request, SERIES};
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::{GrpcClient, with_runtime};
 use crate::commands::snapshot::part_file::{PartFile, could_not};
 use crate::failure::{Exit, Failure};
@@ -32,9 +32,6 @@ static PREFIX: Flag<String> = Flag::text("prefix", "", "export the keys that beg
 
 /// `export`
 pub static EXPORT: Command = Command {
-    name: "export",
-    usage: "--prefix <prefix> <file> [flags]",
-    short: "Writes the keys of a prefix to a file",
     long: "Writes the keys of a prefix, with their leases, to a file that import reads. All
 keys are of one revision. They come from the cluster, or with --from from a
 snapshot or an archive (a continuous backup).
@@ -51,8 +48,7 @@ file but an earlier export.",
         &REV.definition,
         &SERIES.definition,
     ],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("export", "--prefix <prefix> <file> [flags]", "Writes the keys of a prefix to a file", run)
 };
 
 /// Where the keys are from.

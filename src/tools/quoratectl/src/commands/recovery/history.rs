@@ -15,7 +15,7 @@ use quorate_undelete::{Change, Live, Origin, Past, Span};
 use serde_json::json;
 
 use super::{FROM, IDENTITY, PREFIX, Request, SERIES, SOURCE, cell, columns, revisions, whole_seconds};
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::{GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};
 use crate::screen::say;
@@ -25,9 +25,6 @@ static REV: Flag<i64> = Flag::int("rev", "0", "show changes up to this revision"
 
 /// `history`
 pub static HISTORY: Command = Command {
-    name: "history",
-    usage: "<key> | --prefix <prefix> [flags]",
-    short: "Shows the change history of keys",
     long: "Shows the most recent changes of keys, back to the last compaction. With
 --from, the command reads a snapshot file or an archive (a continuous backup)
 instead of the cluster. An archive also records the time and the user of each
@@ -40,8 +37,7 @@ change.",
         &REV.definition,
         &SERIES.definition,
     ],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("history", "<key> | --prefix <prefix> [flags]", "Shows the change history of keys", run)
 };
 
 /// The newest changes that were found.

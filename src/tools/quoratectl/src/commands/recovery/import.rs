@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::progress::Meter;
 use super::room::{hides_quotas, lack_of_room};
 use super::{DRY_RUN, Request, YES, cell};
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::{GrpcClient, with_client};
 use crate::failure::{Exit, Failure};
 use crate::screen::{self, say};
@@ -45,9 +45,6 @@ const RESTART_CLIENTS: &str = "restart all clients of these keys, or their watch
 
 /// `import`
 pub static IMPORT: Command = Command {
-    name: "import",
-    usage: "<file> [flags]",
-    short: "Writes the keys of an exported file into the cluster",
     long: "Writes the keys of a file from export into the cluster, with their leases. With
 --replace, the prefix has exactly the file's keys afterwards. Without it, the
 command only adds keys, and changes nothing if a key has another value. If the
@@ -67,8 +64,7 @@ it is interrupted, run it again.",
         &TAKE_LEASED.definition,
         &YES.definition,
     ],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("import", "<file> [flags]", "Writes the keys of an exported file into the cluster", run)
 };
 
 /// An import with its plan.

@@ -14,7 +14,7 @@ use super::report::{Done, UndeleteReport};
 use super::room::lack_of_room;
 use super::source::{Choice, Finder};
 use super::{DRY_RUN, FROM, IDENTITY, LIST, NAMESPACE, PREFIX, Request, SERIES, YES};
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::{GrpcClient, with_client};
 use crate::failure::Failure;
 use crate::screen::{self, say};
@@ -36,9 +36,6 @@ const PARTIAL: &str = "-partial";
 
 /// `undelete`
 pub static UNDELETE: Command = Command {
-    name: "undelete",
-    usage: "<key> | --prefix <prefix> | --namespace <name> [flags]",
-    short: "Recovers deleted keys",
     long: "Recovers the keys of the most recent deletion by writing them again, and lists
 the other deletions. With --rev or --at, it recovers the keys that existed at
 that revision or time and are missing now. The values come from the cluster's
@@ -66,8 +63,7 @@ missing.",
         &SERIES.definition,
         &YES.definition,
     ],
-    body: Body::Run(run),
-    ..Command::EMPTY
+    ..command("undelete", "<key> | --prefix <prefix> | --namespace <name> [flags]", "Recovers deleted keys", run)
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {

@@ -21,7 +21,7 @@ use tonic::metadata::MetadataValue;
 use self::part_file::PartFile;
 use super::AVAILABLE;
 use super::endpoint::status_of;
-use crate::cli::{Body, Command, Invocation, Section};
+use crate::cli::{Body, Command, Invocation, Section, command};
 use crate::client::{GrpcClient, GrpcLink, status_text, with_client};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
@@ -61,13 +61,9 @@ pub static SNAPSHOT: Command = Command {
 };
 
 static SAVE: Command = Command {
-    name: "save",
-    usage: "<filename> [flags]",
-    short: "Stores an etcd node backend snapshot to a given file",
     examples: EXAMPLES,
     flags: &[&KEEP_LAST.definition, &RECIPIENTS.definition, &RESCUE.definition],
-    body: Body::Run(save),
-    ..Command::EMPTY
+    ..command("save", "<filename> [flags]", "Stores an etcd node backend snapshot to a given file", save)
 };
 
 fn interrupted(text: impl Into<String>) -> Failure {

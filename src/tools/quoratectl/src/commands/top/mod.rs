@@ -18,7 +18,7 @@ use quorate_types::{GoDuration, Quoted};
 
 use self::members::{Members, Question};
 use self::summary::{Order, Summary};
-use crate::cli::{Body, Command, Invocation};
+use crate::cli::{Command, Invocation, command};
 use crate::client::with_runtime;
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
@@ -41,9 +41,6 @@ const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// `top`
 pub static TOP: Command = Command {
-    name: "top",
-    usage: "[PREFIX] [flags]",
-    short: "Shows the busiest clients and the hot keys",
     long: "Shows requests, bytes, watchers and time for the whole cluster, grouped by key
 prefix, client and user. Kubernetes keys are also grouped by resource and
 namespace. With a PREFIX, only requests for keys under that prefix are counted.
@@ -54,8 +51,7 @@ Without a terminal, or with --write-out json, the command behaves as with
 ",
     examples: "  {program} top\n  {program} top --once --sort bytes /registry/pods/",
     flags: &[&DEPTH.definition, &INTERVAL.definition, &LIMIT.definition, &ONCE.definition, &SORT.definition],
-    body: Body::Run(top),
-    ..Command::EMPTY
+    ..command("top", "[PREFIX] [flags]", "Shows the busiest clients and the hot keys", top)
 };
 
 fn top(invocation: &Invocation) -> Result<(), Failure> {

@@ -44,10 +44,18 @@ pub struct Command {
     pub body: Body,
 }
 
+/// The function of a command.
+pub type Run = fn(&Call) -> Result<(), Failure>;
+
+/// A command that calls `run`, and has no flags of its own.
+pub const fn command(name: &'static str, arguments: &'static str, about: &'static str, run: Run) -> Command {
+    Command { name, arguments, about, body: Body::Run(run), ..Command::EMPTY }
+}
+
 /// What a command does.
 pub enum Body {
     /// The command runs this function.
-    Run(fn(&Call) -> Result<(), Failure>),
+    Run(Run),
     /// The command only has subcommands.
     Group(&'static [&'static Command]),
 }

@@ -3,27 +3,17 @@
 use super::{no_arguments, with_admin};
 use crate::failure::Failure;
 use crate::screen::say;
-use crate::v2::cli::{Body, Call, Command};
+use crate::v2::cli::{Body, Call, Command, command};
 
 /// `auth`
 pub static AUTH: Command =
     Command { name: "auth", about: "overall auth controls", body: Body::Group(&[&ENABLE, &DISABLE]), ..Command::EMPTY };
 
-static ENABLE: Command = Command {
-    name: "enable",
-    about: "enable auth access controls",
-    arguments: " ",
-    body: Body::Run(|call| switch(call, "PUT", "Authentication Enabled")),
-    ..Command::EMPTY
-};
+static ENABLE: Command =
+    command("enable", " ", "enable auth access controls", |call| switch(call, "PUT", "Authentication Enabled"));
 
-static DISABLE: Command = Command {
-    name: "disable",
-    about: "disable auth access controls",
-    arguments: " ",
-    body: Body::Run(|call| switch(call, "DELETE", "Authentication Disabled")),
-    ..Command::EMPTY
-};
+static DISABLE: Command =
+    command("disable", " ", "disable auth access controls", |call| switch(call, "DELETE", "Authentication Disabled"));
 
 fn switch(call: &Call, method: &'static str, done: &str) -> Result<(), Failure> {
     no_arguments(call)?;

@@ -8,7 +8,7 @@ use quorate_command_line::files::BackupRequest;
 use crate::client::with_runtime;
 use crate::failure::Failure;
 use crate::v2::cli::flag::Flag;
-use crate::v2::cli::{Body, Call, Command};
+use crate::v2::cli::{Call, Command, command};
 use crate::v2::failure::V2Exit;
 
 static DATA_DIR: Flag = Flag::text(&["data-dir"], "Path to the etcd data dir");
@@ -19,12 +19,8 @@ static WITH_V3: Flag = Flag::switch(&["with-v3"], "Backup v3 backend data");
 
 /// `backup`
 pub static BACKUP: Command = Command {
-    name: "backup",
-    about: "backup an etcd directory",
-    arguments: " ",
     flags: &[&DATA_DIR, &WAL_DIR, &BACKUP_DIR, &BACKUP_WAL_DIR, &WITH_V3],
-    body: Body::Run(backup),
-    ..Command::EMPTY
+    ..command("backup", " ", "backup an etcd directory", backup)
 };
 
 fn backup(call: &Call) -> Result<(), Failure> {

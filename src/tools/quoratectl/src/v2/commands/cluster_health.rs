@@ -8,7 +8,7 @@ use crate::client::with_runtime;
 use crate::failure::Failure;
 use crate::screen::say;
 use crate::v2::cli::flag::Flag;
-use crate::v2::cli::{Body, Call, Command};
+use crate::v2::cli::{Call, Command, command};
 use crate::v2::client::V2HttpClient;
 use crate::v2::client::members::Member;
 use crate::v2::failure::{V2Exit, reported};
@@ -17,14 +17,8 @@ use crate::v2::options::V2GlobalOptions;
 static FOREVER: Flag = Flag::switch(&["forever", "f"], "forever check the health every 10 second until CTRL+C");
 
 /// `cluster-health`
-pub static CLUSTER_HEALTH: Command = Command {
-    name: "cluster-health",
-    about: "check the health of the etcd cluster",
-    arguments: " ",
-    flags: &[&FOREVER],
-    body: Body::Run(check),
-    ..Command::EMPTY
-};
+pub static CLUSTER_HEALTH: Command =
+    Command { flags: &[&FOREVER], ..command("cluster-health", " ", "check the health of the etcd cluster", check) };
 
 const PAUSE: Duration = Duration::from_secs(10);
 

@@ -2,19 +2,15 @@
 
 use super::{TTL, checked, key, with_client};
 use crate::failure::Failure;
-use crate::v2::cli::{Body, Call, Command};
+use crate::v2::cli::{Body, Call, Command, command};
 use crate::v2::client::keys::{KeyCondition, request};
 use crate::v2::options::V2OutputForm;
 use crate::v2::output::show;
 
 /// `mkdir`
 pub static MKDIR: Command = Command {
-    name: "mkdir",
-    about: "make a new directory",
-    arguments: "<key>",
     flags: &[&TTL],
-    body: Body::Run(|call| write(call, KeyCondition::Missing)),
-    ..Command::EMPTY
+    ..command("mkdir", "<key>", "make a new directory", |call| write(call, KeyCondition::Missing))
 };
 
 /// `setdir`
@@ -29,12 +25,8 @@ pub static SETDIR: Command = Command {
 
 /// `updatedir`
 pub static UPDATEDIR: Command = Command {
-    name: "updatedir",
-    about: "update an existing directory",
-    arguments: "<key> <value>",
     flags: &[&TTL],
-    body: Body::Run(|call| write(call, KeyCondition::Exists)),
-    ..Command::EMPTY
+    ..command("updatedir", "<key> <value>", "update an existing directory", |call| write(call, KeyCondition::Exists))
 };
 
 fn write(call: &Call, before: KeyCondition) -> Result<(), Failure> {

@@ -7,7 +7,7 @@ use crate::child;
 use crate::client::with_runtime;
 use crate::failure::Failure;
 use crate::v2::cli::flag::Flag;
-use crate::v2::cli::{Body, Call, Command};
+use crate::v2::cli::{Call, Command, command};
 use crate::v2::client::V2HttpClient;
 use crate::v2::failure::{V2Exit, failed, plain};
 use crate::v2::options::V2GlobalOptions;
@@ -16,12 +16,8 @@ static RECURSIVE: Flag = Flag::switch(&["recursive", "r"], "watch all values for
 
 /// `exec-watch`
 pub static EXEC_WATCH: Command = Command {
-    name: "exec-watch",
-    about: "watch a key for changes and exec an executable",
-    arguments: "<key> <command> [args...]",
     flags: &[&AFTER_INDEX, &RECURSIVE],
-    body: Body::Run(exec_watch),
-    ..Command::EMPTY
+    ..command("exec-watch", "<key> <command> [args...]", "watch a key for changes and exec an executable", exec_watch)
 };
 
 fn exec_watch(call: &Call) -> Result<(), Failure> {

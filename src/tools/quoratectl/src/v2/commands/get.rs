@@ -4,7 +4,7 @@ use super::{checked, key, with_client};
 use crate::failure::Failure;
 use crate::screen::print;
 use crate::v2::cli::flag::Flag;
-use crate::v2::cli::{Body, Call, Command};
+use crate::v2::cli::{Call, Command, command};
 use crate::v2::client::keys::{Event, Node, request};
 use crate::v2::client::request::Request;
 use crate::v2::failure::plain;
@@ -17,24 +17,12 @@ static RECURSIVE: Flag = Flag::switch(&["recursive", "r"], "returns all key name
 static SLASHES: Flag = Flag::switch(&["p"], "append slash (/) to directories");
 
 /// `get`
-pub static GET: Command = Command {
-    name: "get",
-    about: "retrieve the value of a key",
-    arguments: "<key>",
-    flags: &[&SORT, &QUORUM],
-    body: Body::Run(get),
-    ..Command::EMPTY
-};
+pub static GET: Command =
+    Command { flags: &[&SORT, &QUORUM], ..command("get", "<key>", "retrieve the value of a key", get) };
 
 /// `ls`
-pub static LS: Command = Command {
-    name: "ls",
-    about: "retrieve a directory",
-    arguments: "[key]",
-    flags: &[&SORT, &RECURSIVE, &SLASHES, &QUORUM],
-    body: Body::Run(ls),
-    ..Command::EMPTY
-};
+pub static LS: Command =
+    Command { flags: &[&SORT, &RECURSIVE, &SLASHES, &QUORUM], ..command("ls", "[key]", "retrieve a directory", ls) };
 
 fn with_flags(request: Request, call: &Call) -> Request {
     let recursive = call.flags.switch(&RECURSIVE);

@@ -19,7 +19,7 @@ use crate::client::with_runtime;
 use crate::failure::Failure;
 use crate::screen::say;
 use crate::v2::cli::flag::Flag;
-use crate::v2::cli::{Body, Call, Command};
+use crate::v2::cli::{Call, Command, command};
 use crate::v2::client::V2HttpClient;
 use crate::v2::client::keys::request;
 use crate::v2::failure::{V2Exit, failed};
@@ -30,14 +30,8 @@ static HIDDEN: Flag = Flag::texts(&["hidden"], "Hidden key spaces to import from
 static CLIENTS: Flag = Flag { default: "10", ..Flag::int(&["c"], "Number of concurrent clients to import the data") };
 
 /// `import`
-pub static IMPORT: Command = Command {
-    name: "import",
-    about: "import a snapshot to a cluster",
-    arguments: " ",
-    flags: &[&SNAP, &HIDDEN, &CLIENTS],
-    body: Body::Run(import),
-    ..Command::EMPTY
-};
+pub static IMPORT: Command =
+    Command { flags: &[&SNAP, &HIDDEN, &CLIENTS], ..command("import", " ", "import a snapshot to a cluster", import) };
 
 /// The shortest time to live of an imported key. A key that would expire earlier gets this time, so that its owner can
 /// renew it at the new cluster.

@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::output::json::quoted;
 use crate::screen::{print, say};
 use crate::text::shell_quoted;
-use crate::v2::cli::{Body, Call, Command};
+use crate::v2::cli::{Body, Call, Command, command};
 use crate::v2::client::error::V2CallError;
 use crate::v2::client::json::read;
 use crate::v2::client::members::{MEMBERS, Member, expect};
@@ -22,37 +22,14 @@ pub static MEMBER: Command = Command {
     ..Command::EMPTY
 };
 
-static LIST: Command = Command {
-    name: "list",
-    about: "enumerate existing cluster members",
-    arguments: " ",
-    body: Body::Run(list),
-    ..Command::EMPTY
-};
+static LIST: Command = command("list", " ", "enumerate existing cluster members", list);
 
-static ADD: Command = Command {
-    name: "add",
-    about: "add a new member to the etcd cluster",
-    arguments: "<name> <peerURL>",
-    body: Body::Run(add),
-    ..Command::EMPTY
-};
+static ADD: Command = command("add", "<name> <peerURL>", "add a new member to the etcd cluster", add);
 
-static REMOVE: Command = Command {
-    name: "remove",
-    about: "remove an existing member from the etcd cluster",
-    arguments: "<memberID>",
-    body: Body::Run(remove),
-    ..Command::EMPTY
-};
+static REMOVE: Command = command("remove", "<memberID>", "remove an existing member from the etcd cluster", remove);
 
-static UPDATE: Command = Command {
-    name: "update",
-    about: "update an existing member in the etcd cluster",
-    arguments: "<memberID> <peerURLs>",
-    body: Body::Run(update),
-    ..Command::EMPTY
-};
+static UPDATE: Command =
+    command("update", "<memberID> <peerURLs>", "update an existing member in the etcd cluster", update);
 
 fn list(call: &Call) -> Result<(), Failure> {
     no_arguments(call)?;

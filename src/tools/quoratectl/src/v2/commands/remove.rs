@@ -3,7 +3,7 @@
 use super::{checked, key, with_client};
 use crate::failure::Failure;
 use crate::v2::cli::flag::Flag;
-use crate::v2::cli::{Body, Call, Command};
+use crate::v2::cli::{Body, Call, Command, command};
 use crate::v2::client::keys::request;
 use crate::v2::client::request::Request;
 use crate::v2::options::V2OutputForm;
@@ -16,12 +16,8 @@ static WITH_INDEX: Flag = Flag::int(&["with-index"], "previous index");
 
 /// `rm`
 pub static RM: Command = Command {
-    name: "rm",
-    about: "remove a key or a directory",
-    arguments: "<key>",
     flags: &[&DIR, &RECURSIVE, &WITH_VALUE, &WITH_INDEX],
-    body: Body::Run(rm),
-    ..Command::EMPTY
+    ..command("rm", "<key>", "remove a key or a directory", rm)
 };
 
 /// `rmdir`

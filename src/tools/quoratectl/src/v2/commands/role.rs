@@ -4,7 +4,7 @@ use super::{no_arguments, only_argument, with_admin};
 use crate::failure::Failure;
 use crate::screen::{print, say};
 use crate::v2::cli::flag::Flag;
-use crate::v2::cli::{Body, Call, Command};
+use crate::v2::cli::{Body, Call, Command, command};
 use crate::v2::client::V2HttpClient;
 use crate::v2::client::auth::{AuthChange, Paths, Role};
 use crate::v2::client::error::V2CallError;
@@ -28,81 +28,49 @@ pub static ROLE: Command = Command {
     ..Command::EMPTY
 };
 
-static ADD: Command = Command {
-    name: "add",
-    about: "add a new role for the etcd cluster",
-    arguments: "<role> ",
-    body: Body::Run(|call| {
-        with_role(call, async |mut client, name| {
-            if client.role(&name).await.is_ok() {
-                return Err(V2CallError::Response(format!("Role {name} already exists")));
-            }
-            client.add_role(&name).await?;
-            say!("Role {name} created");
-            Ok(())
-        })
-    }),
-    ..Command::EMPTY
-};
+static ADD: Command = command("add", "<role> ", "add a new role for the etcd cluster", |call| {
+    with_role(call, async |mut client, name| {
+        if client.role(&name).await.is_ok() {
+            return Err(V2CallError::Response(format!("Role {name} already exists")));
+        }
+        client.add_role(&name).await?;
+        say!("Role {name} created");
+        Ok(())
+    })
+});
 
-static GET: Command = Command {
-    name: "get",
-    about: "get details for a role",
-    arguments: "<role>",
-    body: Body::Run(|call| {
-        with_role(call, async |mut client, name| {
-            print(text(&client.role(&name).await?).as_bytes());
-            Ok(())
-        })
-    }),
-    ..Command::EMPTY
-};
+static GET: Command = command("get", "<role>", "get details for a role", |call| {
+    with_role(call, async |mut client, name| {
+        print(text(&client.role(&name).await?).as_bytes());
+        Ok(())
+    })
+});
 
-static LIST: Command = Command {
-    name: "list",
-    about: "list all roles",
-    arguments: " ",
-    body: Body::Run(|call| {
-        no_arguments(call)?;
-        with_admin(call, async |mut client| {
-            client.print_endpoints();
-            client.roles().await?.iter().for_each(|role| say!("{role}"));
-            Ok(())
-        })
-    }),
-    ..Command::EMPTY
-};
+static LIST: Command = command("list", " ", "list all roles", |call| {
+    no_arguments(call)?;
+    with_admin(call, async |mut client| {
+        client.print_endpoints();
+        client.roles().await?.iter().for_each(|role| say!("{role}"));
+        Ok(())
+    })
+});
 
-static REMOVE: Command = Command {
-    name: "remove",
-    about: "remove a role from the etcd cluster",
-    arguments: "<role>",
-    body: Body::Run(|call| {
-        with_role(call, async |mut client, name| {
-            client.remove_role(&name).await?;
-            say!("Role {name} removed");
-            Ok(())
-        })
-    }),
-    ..Command::EMPTY
-};
+static REMOVE: Command = command("remove", "<role>", "remove a role from the etcd cluster", |call| {
+    with_role(call, async |mut client, name| {
+        client.remove_role(&name).await?;
+        say!("Role {name} removed");
+        Ok(())
+    })
+});
 
 static GRANT: Command = Command {
-    name: "grant",
-    about: "grant path matches to an etcd role",
-    arguments: "<role>",
     flags: &[&GRANTED_PATH, &GRANT_READ, &GRANT_WRITE, &GRANT_BOTH],
-    body: Body::Run(|call| change(call, AuthChange::Grant)),
-    ..Command::EMPTY
+    ..command("grant", "<role>", "grant path matches to an etcd role", |call| change(call, AuthChange::Grant))
 };
 
 static REVOKE: Command = Command {
-    name: "revoke",
-    about: "revoke path matches for an etcd role",
-    arguments: "<role>",
     flags: &[&REVOKED_PATH, &REVOKE_READ, &REVOKE_WRITE, &REVOKE_BOTH],
-    body: Body::Run(|call| change(call, AuthChange::Revoke)),
-    ..Command::EMPTY
+    ..command("revoke", "<role>", "revoke path matches for an etcd role", |call| change(call, AuthChange::Revoke))
 };
 
 /// Runs `work` with a client and the name of a role.

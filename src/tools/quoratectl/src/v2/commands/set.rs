@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::{TTL, checked, key, with_client};
 use crate::failure::Failure;
 use crate::v2::cli::flag::Flag;
-use crate::v2::cli::{Body, Call, Command};
+use crate::v2::cli::{Body, Call, Command, command};
 use crate::v2::client::keys::{KeyCondition, request};
 use crate::v2::client::request::Request;
 use crate::v2::failure::{V2Exit, failed};
@@ -36,23 +36,13 @@ pub static SET: Command = Command {
 
 /// `update`
 pub static UPDATE: Command = Command {
-    name: "update",
-    about: "update an existing key with a given value",
-    arguments: "<key> <value>",
     flags: &[&TTL],
-    body: Body::Run(update),
-    ..Command::EMPTY
+    ..command("update", "<key> <value>", "update an existing key with a given value", update)
 };
 
 /// `mk`
-pub static MK: Command = Command {
-    name: "mk",
-    about: "make a new key with a given value",
-    arguments: "<key> <value>",
-    flags: &[&IN_ORDER, &TTL],
-    body: Body::Run(mk),
-    ..Command::EMPTY
-};
+pub static MK: Command =
+    Command { flags: &[&IN_ORDER, &TTL], ..command("mk", "<key> <value>", "make a new key with a given value", mk) };
 
 fn set(call: &Call) -> Result<(), Failure> {
     super::check_conditions(call, &SWAP_VALUE, &SWAP_INDEX)?;

@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::password;
 use crate::screen::say;
 use crate::v2::cli::flag::Flag;
-use crate::v2::cli::{Body, Call, Command};
+use crate::v2::cli::{Body, Call, Command, command};
 use crate::v2::client::V2HttpClient;
 use crate::v2::client::auth::AuthChange;
 use crate::v2::client::error::V2CallError;
@@ -22,91 +22,53 @@ pub static USER: Command = Command {
     ..Command::EMPTY
 };
 
-static ADD: Command = Command {
-    name: "add",
-    about: "add a new user for the etcd cluster",
-    arguments: "<user>",
-    body: Body::Run(|call| {
-        set_password(call, |user| with_password(user, NEW_PASSWORD), |name, _| Ok(format!("User {name} created")))
-    }),
-    ..Command::EMPTY
-};
+static ADD: Command = command("add", "<user>", "add a new user for the etcd cluster", |call| {
+    set_password(call, |user| with_password(user, NEW_PASSWORD), |name, _| Ok(format!("User {name} created")))
+});
 
-static GET: Command = Command {
-    name: "get",
-    about: "get details for a user",
-    arguments: "<user>",
-    body: Body::Run(|call| {
-        with_user(call, async |mut client, name| {
-            let user = client.user(&name).await?;
-            // etcdctl prints an empty name for each role first. Scripts may count on the spaces.
-            say!("User: {}\nRoles: {}{}", user.user, " ".repeat(user.roles.len()), user.roles.join(" "));
-            Ok(())
-        })
-    }),
-    ..Command::EMPTY
-};
+static GET: Command = command("get", "<user>", "get details for a user", |call| {
+    with_user(call, async |mut client, name| {
+        let user = client.user(&name).await?;
+        // etcdctl prints an empty name for each role first. Scripts may count on the spaces.
+        say!("User: {}\nRoles: {}{}", user.user, " ".repeat(user.roles.len()), user.roles.join(" "));
+        Ok(())
+    })
+});
 
-static LIST: Command = Command {
-    name: "list",
-    about: "list all current users",
-    arguments: "<user>",
-    body: Body::Run(|call| {
-        no_arguments(call)?;
-        with_admin(call, async |mut client| {
-            client.print_endpoints();
-            client.users().await?.iter().for_each(|user| say!("{user}"));
-            Ok(())
-        })
-    }),
-    ..Command::EMPTY
-};
+static LIST: Command = command("list", "<user>", "list all current users", |call| {
+    no_arguments(call)?;
+    with_admin(call, async |mut client| {
+        client.print_endpoints();
+        client.users().await?.iter().for_each(|user| say!("{user}"));
+        Ok(())
+    })
+});
 
-static REMOVE: Command = Command {
-    name: "remove",
-    about: "remove a user for the etcd cluster",
-    arguments: "<user>",
-    body: Body::Run(|call| {
-        with_user(call, async |mut client, name| {
-            client.remove_user(&name).await?;
-            say!("User {name} removed");
-            Ok(())
-        })
-    }),
-    ..Command::EMPTY
-};
+static REMOVE: Command = command("remove", "<user>", "remove a user for the etcd cluster", |call| {
+    with_user(call, async |mut client, name| {
+        client.remove_user(&name).await?;
+        say!("User {name} removed");
+        Ok(())
+    })
+});
 
 static GRANT: Command = Command {
-    name: "grant",
-    about: "grant roles to an etcd user",
-    arguments: "<user>",
     flags: &[&ROLES],
-    body: Body::Run(|call| change(call, AuthChange::Grant)),
-    ..Command::EMPTY
+    ..command("grant", "<user>", "grant roles to an etcd user", |call| change(call, AuthChange::Grant))
 };
 
 static REVOKE: Command = Command {
-    name: "revoke",
-    about: "revoke roles for an etcd user",
-    arguments: "<user>",
     flags: &[&ROLES],
-    body: Body::Run(|call| change(call, AuthChange::Revoke)),
-    ..Command::EMPTY
+    ..command("revoke", "<user>", "revoke roles for an etcd user", |call| change(call, AuthChange::Revoke))
 };
 
-static PASSWD: Command = Command {
-    name: "passwd",
-    about: "change password for a user",
-    arguments: "<user>",
-    body: Body::Run(|call| {
-        let ask = |user: &str| Ok((user.to_owned(), password::ask(NEW_PASSWORD)?));
-        set_password(call, ask, |name, is_new| match is_new {
-            false => Ok("Password updated".into()),
-            true => Err(format!("There was no user {name}: a new one was created with this password")),
-        })
-    }),
-    ..Command::EMPTY
-};
+static PASSWD: Command = command("passwd", "<user>", "change password for a user", |call| {
+    let ask = |user: &str| Ok((user.to_owned(), password::ask(NEW_PASSWORD)?));
+    set_password(call, ask, |name, is_new| match is_new {
+        false => Ok("Password updated".into()),
+        true => Err(format!("There was no user {name}: a new one was created with this password")),
+    })
+});
 
 const NEW_PASSWORD: &str = "New password: ";
 

@@ -11,7 +11,7 @@ use super::{checked, key, with_client};
 use crate::failure::Failure;
 use crate::screen::say;
 use crate::v2::cli::flag::Flag;
-use crate::v2::cli::{Body, Call, Command};
+use crate::v2::cli::{Call, Command, command};
 use crate::v2::client::V2HttpClient;
 use crate::v2::client::keys::Event;
 use crate::v2::failure::plain;
@@ -25,12 +25,8 @@ static RECURSIVE: Flag = Flag::switch(&["recursive", "r"], "returns all values f
 
 /// `watch`
 pub static WATCH: Command = Command {
-    name: "watch",
-    about: "watch a key for changes",
-    arguments: "<key>",
     flags: &[&FOREVER, &AFTER_INDEX, &RECURSIVE],
-    body: Body::Run(watch),
-    ..Command::EMPTY
+    ..command("watch", "<key>", "watch a key for changes", watch)
 };
 
 fn watch(call: &Call) -> Result<(), Failure> {
