@@ -13,9 +13,8 @@ use quorate_sim_world::process::whose;
 use quorate_sim_world::release::{Decision, Minor};
 use quorate_sim_world::{clock, lock};
 use tracing::field::{Field, Visit};
-use tracing::span;
 use tracing::subscriber::{DefaultGuard, Interest};
-use tracing::{Dispatch, Event, Level, Metadata, Subscriber};
+use tracing::{Dispatch, Event, Level, Metadata, Subscriber, span};
 
 use crate::cluster::Cluster;
 use crate::log_files::{DAEMON, LogFiles, Logs};

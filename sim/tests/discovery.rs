@@ -12,9 +12,8 @@ use quorate_runtime::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use quorate_sim::cluster::discovery::DiscoveryMachine;
 use quorate_sim::cluster::settings::defaults;
 use quorate_sim::cluster::{Cluster, Depth, Limits, client_runtime};
-use quorate_sim_world::clock;
 use quorate_sim_world::disk::Death;
-use quorate_sim_world::{World, in_world};
+use quorate_sim_world::{World, clock, in_world};
 
 const SEEDS: u64 = 20;
 

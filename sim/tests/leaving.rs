@@ -11,9 +11,8 @@ use quorate_proto::etcdserverpb::{MemberRemoveRequest, PutRequest};
 use quorate_runtime::Rt;
 use quorate_sim::cluster::settings::defaults;
 use quorate_sim::cluster::{Cluster, Depth, Limits, MemberMachine, client_runtime};
-use quorate_sim_world::clock;
 use quorate_sim_world::disk::Death;
-use quorate_sim_world::{World, in_world};
+use quorate_sim_world::{World, clock, in_world};
 
 /// Waits up to ten simulated seconds until `is_true`. Returns false if that does not happen.
 async fn comes(mut is_true: impl FnMut() -> bool) -> bool {

@@ -25,8 +25,7 @@ use quorate_sim::cluster::settings::defaults;
 use quorate_sim::cluster::{Cluster, Depth, Limits, client_runtime};
 use quorate_sim_world::clock::{self, SimTime};
 use quorate_sim_world::disk::Death;
-use quorate_sim_world::net::MachineId;
-use quorate_sim_world::net::member_ip;
+use quorate_sim_world::net::{MachineId, member_ip};
 use quorate_sim_world::rng::Rng;
 use quorate_sim_world::{World, in_world};
 

@@ -11,8 +11,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_sim::cluster::settings::defaults;
 use quorate_sim::cluster::tools::{Chore, Vintage};
 use quorate_sim::cluster::{Cluster, Depth, Limits, MemberMachine};
-use quorate_sim_world::disk::Death;
-use quorate_sim_world::disk::Layout;
+use quorate_sim_world::disk::{Death, Layout};
 use quorate_sim_world::{clock, in_world};
 
 /// Waits until the member serves, or a fuse has cut the power.

@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_archive::{Archive, Location, Owner};
-use quorate_member::Member;
-use quorate_member::MemberConfig;
 use quorate_member::offline::StoppedMember;
+use quorate_member::{Member, MemberConfig};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_all;
 use quorate_sim_world::World;

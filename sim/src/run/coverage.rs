@@ -5,8 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use super::report::FaultAndWorkload;
-use crate::faults;
-use crate::workloads;
+use crate::{faults, workloads};
 use quorate_sim_oracle::history::CallSpan;
 use quorate_sim_world::clock::SimTime;
 

@@ -8,8 +8,7 @@ use quorate_sim_world::clock::SimTime;
 
 use super::Scenario;
 use super::read::{LineWords, ScenarioError};
-use super::values::count;
-use super::values::{read_time as time, written_time as span};
+use super::values::{count, read_time as time, written_time as span};
 
 /// The checker name of the violation that is reported if a run breaks its budget.
 pub const BUDGET: &str = "budget";

@@ -1,9 +1,8 @@
 //! Finds the scenarios of a directory, and counts how many of the failures in its `CATALOGUE.md` they cover.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use super::Scenario;
 

@@ -3,8 +3,7 @@
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;
 
-use super::values::count;
-use super::values::{TIMES, quoted_if_needed, written_time as span};
+use super::values::{TIMES, count, quoted_if_needed, written_time as span};
 use super::{Load, NOBODY, Scenario};
 use crate::cluster::Depth;
 use crate::timeline::{Deed, TimelineLine, When};

@@ -1,8 +1,7 @@
 //! Requests that change users and roles, and the users that all clients share.
 
-use quorate_proto::authpb;
 use quorate_proto::authpb::permission::Type as PermissionType;
-use quorate_proto::etcdserverpb as pb;
+use quorate_proto::{authpb, etcdserverpb as pb};
 
 use super::access::{KeyRange, ROOT};
 use super::auth::AuthRequest;

@@ -10,8 +10,7 @@ use quorate_sim::run::{Options, page};
 
 use super::arguments::{amount, jobs, number_of};
 use super::output::{path, path_of, write, write_page};
-use super::what_if;
-use super::{Ending, exit_code};
+use super::{Ending, exit_code, what_if};
 use crate::import::Draft;
 use crate::import::cure::Trials;
 use crate::real::{self, Worlds};

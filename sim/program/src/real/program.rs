@@ -7,8 +7,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use quorate_sim::cluster::settings::Setting;
-use quorate_sim_world::net::MachineId;
-use quorate_sim_world::net::{machine_name, machine_number};
+use quorate_sim_world::net::{MachineId, machine_name, machine_number};
 use quorate_sim_world::units::Span;
 
 /// The variable that switches a seeded bug on.

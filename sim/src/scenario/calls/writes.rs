@@ -1,10 +1,9 @@
 //! A client's puts, leases and locks.
 
 use bytes::Bytes;
-use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::compare::CompareResult;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
-use quorate_proto::v3lockpb;
+use quorate_proto::{etcdserverpb as pb, v3lockpb};
 use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
 use quorate_sim_oracle::history::lock::{LockCallResponse, LockRequest};
 use quorate_sim_oracle::history::{KvRequest, KvResponse, Outcome, queue};

@@ -27,10 +27,8 @@ mod pending;
 mod process;
 mod volume;
 
-pub use process::ProcessDisk;
+pub use process::{Layout, ProcessDisk};
 pub use volume::VolumeImage;
-
-pub use process::Layout;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

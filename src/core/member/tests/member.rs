@@ -1,7 +1,7 @@
 //! Tests a member on real files: bootstrapping, stopping, restarting, and each reason to refuse a start.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use quorate_member::{Member, MemberConfig, StartError, StopReason};
@@ -10,6 +10,12 @@ use quorate_runtime::Rt;
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_store::Response;
 use quorate_types::{Error, Revision};
+
+/// Runs `test` on the real runtime, with a temporary directory.
+fn in_new_dir<F: Future<Output = ()>>(test: impl FnOnce(Rt, PathBuf) -> F) {
+    let dir = tempfile::tempdir().unwrap();
+    TokioRuntime::run(1, |rt| test(rt, dir.path().to_path_buf()));
+}
 
 fn config(dir: &Path) -> MemberConfig {
     MemberConfig::single("m1", &dir.join("m1.etcd"), "http://127.0.0.1:2380", "http://127.0.0.1:2379")
@@ -56,9 +62,7 @@ async fn refusal(rt: &Rt, config: MemberConfig) -> String {
 
 #[test]
 fn keys_and_ids_are_the_same_after_a_restart() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().to_path_buf();
-    TokioRuntime::run(1, |rt| async move {
+    in_new_dir(|rt, path| async move {
         let member = start(&rt, config(&path)).await.unwrap();
         let response = member.propose(Box::new(put("a", "1"))).await.unwrap();
         let Response::Put(response) = response else { panic!("a put gets a put response") };
@@ -84,9 +88,7 @@ fn keys_and_ids_are_the_same_after_a_restart() {
 
 #[test]
 fn a_member_stops_before_an_unsupported_entry_at_every_start() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().to_path_buf();
-    TokioRuntime::run(1, |rt| async move {
+    in_new_dir(|rt, path| async move {
         let member = start(&rt, config(&path)).await.unwrap();
         // The three become one batch, because no other task runs between them.
         // The second is like a request of a later version: parsing drops its unknown field.
@@ -123,9 +125,7 @@ fn a_member_stops_before_an_unsupported_entry_at_every_start() {
 
 #[test]
 fn the_log_begins_with_the_entries_that_etcd_writes() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().to_path_buf();
-    TokioRuntime::run(1, |rt| async move {
+    in_new_dir(|rt, path| async move {
         let member = start(&rt, config(&path)).await.unwrap();
         stop(&member).await;
         let log = quorate_raft::wal::read_all(&rt, &config(&path).wal_path()).unwrap();
@@ -145,9 +145,7 @@ fn the_log_begins_with_the_entries_that_etcd_writes() {
 
 #[test]
 fn a_directory_serves_one_member_at_a_time() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().to_path_buf();
-    TokioRuntime::run(1, |rt| async move {
+    in_new_dir(|rt, path| async move {
         let member = start(&rt, config(&path)).await.unwrap();
         assert!(refusal(&rt, config(&path)).await.contains("is locked by another process"));
         assert_eq!(count(&member).await, 0);
@@ -183,9 +181,7 @@ fn etcds_directory_is_refused_and_untouched() {
 
 #[test]
 fn a_directory_with_only_the_log_or_only_the_database_is_refused() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().to_path_buf();
-    TokioRuntime::run(1, |rt| async move {
+    in_new_dir(|rt, path| async move {
         let member = start(&rt, config(&path)).await.unwrap();
         member.propose(Box::new(put("a", "1"))).await.unwrap();
         stop(&member).await;
@@ -207,9 +203,7 @@ fn a_directory_with_only_the_log_or_only_the_database_is_refused() {
 
 #[test]
 fn an_interrupted_bootstrap_is_finished_by_the_next_start() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().to_path_buf();
-    TokioRuntime::run(1, |rt| async move {
+    in_new_dir(|rt, path| async move {
         let member = start(&rt, config(&path)).await.unwrap();
         stop(&member).await;
         let ids = (member.id(), member.cluster_id());
@@ -230,9 +224,7 @@ fn an_interrupted_bootstrap_is_finished_by_the_next_start() {
 
 #[test]
 fn unfinished_snapshots_are_removed_by_the_next_start() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().to_path_buf();
-    TokioRuntime::run(1, |rt| async move {
+    in_new_dir(|rt, path| async move {
         let member = start(&rt, config(&path)).await.unwrap();
         member.propose(Box::new(put("a", "1"))).await.unwrap();
         stop(&member).await;
@@ -251,9 +243,7 @@ fn unfinished_snapshots_are_removed_by_the_next_start() {
 
 #[test]
 fn flags_that_contradict_each_other_are_refused_in_etcds_words() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().to_path_buf();
-    TokioRuntime::run(1, |rt| async move {
+    in_new_dir(|rt, path| async move {
         let stranger = MemberConfig { name: "m9".to_owned(), ..config(&path) };
         assert_eq!(
             refusal(&rt, stranger).await,
@@ -269,9 +259,7 @@ fn flags_that_contradict_each_other_are_refused_in_etcds_words() {
 
 #[test]
 fn a_request_that_is_too_large_changes_nothing() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().to_path_buf();
-    TokioRuntime::run(1, |rt| async move {
+    in_new_dir(|rt, path| async move {
         let member = start(&rt, MemberConfig { max_request_bytes: 64, ..config(&path) }).await.unwrap();
         let before = member.raft_status().committed;
         let mut large = put("a", "1");

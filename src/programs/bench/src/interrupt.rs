@@ -3,11 +3,10 @@
 //! The signal only sets a flag. Loops call [`check`], and its error ends the program through the normal return path. So
 //! every value is dropped, and the servers under measurement are stopped.
 
-use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{io, thread};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
 

@@ -1,8 +1,7 @@
 //! The TLS client of the load generator.
 
-use std::fmt;
 use std::sync::Arc;
-use std::thread;
+use std::{fmt, thread};
 
 use anyhow::anyhow;
 use quorate_runtime::net::TlsClient;

@@ -4,9 +4,8 @@
 use prometheus::{IntGaugeVec, Opts, Registry};
 
 use crate::flags::value::FeatureGate;
-use crate::go_runtime;
 use crate::process::ProcessMetrics;
-use crate::version;
+use crate::{go_runtime, version};
 
 /// Creates a registry with these metrics.
 pub fn registry(gates: &[(FeatureGate, bool)]) -> prometheus::Result<Registry> {

@@ -8,10 +8,10 @@ use http::request::Parts;
 use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::Message as _;
-use quorate_http_server::Method;
 use quorate_http_server::grpc::nested::{self, Nesting};
 use quorate_http_server::pages::access::Access;
 use quorate_http_server::pages::query;
+use quorate_http_server::{Method, grpc};
 use quorate_proto::etcdserverpb::{TxnRequest, TxnResponse};
 
 use crate::calls::{deadline, login};
@@ -21,7 +21,6 @@ use crate::pages::clean_path;
 use crate::services::check;
 pub use crate::v2::fuzzing::{v2_account, v2_keys, v2_member};
 use crate::{gateway, top};
-use quorate_http_server::grpc;
 
 /// Much less than a member's limit, so that short inputs reach it.
 pub(crate) const ELEMENTS_MAX: usize = 2000;

@@ -10,8 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use quorate_client::{Connection, Pings};
-use quorate_client::{Endpoint, Secure};
+use quorate_client::{Connection, Endpoint, Pings, Secure};
 use quorate_runtime::clock::timeout;
 use quorate_runtime::net::{Address, BoxStream};
 use quorate_runtime::sync::{Notify, watch};

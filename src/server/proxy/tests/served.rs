@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_api::ApiOptions;
-use quorate_client::Connection;
-use quorate_client::Endpoint;
+use quorate_client::{Connection, Endpoint};
 use quorate_http_server::server::{ServerOptions, serve_each};
 use quorate_member::{Member, MemberConfig};
 use quorate_proto::etcdserverpb::PutRequest;

@@ -17,8 +17,7 @@ use quorate_runtime::clock::timeout;
 use quorate_runtime::net::Address;
 use quorate_runtime::{BoxFuture, Rt};
 use quorate_runtime_tokio::TokioRuntime;
-use quorate_types::TimeLimits;
-use quorate_types::Url;
+use quorate_types::{TimeLimits, Url};
 
 use super::served::{PATIENCE, open_port};
 

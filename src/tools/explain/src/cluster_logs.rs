@@ -4,11 +4,10 @@ use crate::causes::{self, Harm, Incident, Stall, Trouble, Verdict};
 use crate::event::{Calendar, Event, Failure, Id, Kind, Micros, Note, SECOND};
 use crate::leaders::{self, Election};
 use crate::member::{Down, Exit, Member, Proof, Standing};
-use crate::order;
 use crate::read::heap::Heap;
 use crate::read::{Error, LogFile, Reader};
 use crate::window::Window;
-use crate::{clocks, clones, identity, lives};
+use crate::{clocks, clones, identity, lives, order};
 
 /// What happened to one cluster. Members are named by their index in [`ClusterLogs::members`].
 #[derive(Clone, Debug)]

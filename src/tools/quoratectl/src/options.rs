@@ -12,9 +12,8 @@ use quorate_types::{GoDuration, Quoted};
 
 use crate::cli::Invocation;
 use crate::failure::{Exit, Failure};
-use crate::log;
 use crate::output::{OutputForm, Printer};
-use crate::password;
+use crate::{log, password};
 
 macro_rules! global {
     ($($name:ident: $type:ty = $value:expr;)*) => {

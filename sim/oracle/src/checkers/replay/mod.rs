@@ -29,9 +29,8 @@ pub(super) use self::hidden::write_of;
 use self::order::ChangeOrder;
 use super::{Evidence, judges};
 use crate::history::election::ElectionCall;
-use crate::history::lease;
 use crate::history::lock::LockCall;
-use crate::history::{KvRequest, KvResponse, Operation, Outcome, RevisionDiff};
+use crate::history::{KvRequest, KvResponse, Operation, Outcome, RevisionDiff, lease};
 use crate::model::{KeyChanges, Model};
 use quorate_sim_world::clock::SimTime;
 

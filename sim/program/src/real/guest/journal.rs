@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
-use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
-use quorate_proto::{v3electionpb, v3lockpb};
+use quorate_proto::{etcdserverpb as pb, v3electionpb, v3lockpb};
 use quorate_sim_oracle::history::revision_of;
 use quorate_sim_oracle::history::shown::cut;
 use quorate_sim_world::net::MachineId;

@@ -1,10 +1,9 @@
 //! How a server is started, and the directories and addresses that follow from that.
 
-use std::fs;
-use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::{fs, io};
 
 use anyhow::Context as _;
 use rcgen::{CertificateParams, KeyPair};

@@ -27,8 +27,7 @@ use quorate_member::{AutoRepair, ClusterState, MemberConfig, REQUEST_BYTES_MAX, 
 use quorate_raft::transport::{PEER_LIMIT_MIN, PeerLimits};
 use quorate_runtime::net::ListenOptions;
 use quorate_traces::{RATE_MAX, TraceOptions};
-use quorate_types::{AutoCompaction, Url};
-use quorate_types::{GoDuration, Quoted, io_error_text};
+use quorate_types::{AutoCompaction, GoDuration, Quoted, Url, io_error_text};
 
 use self::proxy::ProxyConfig;
 use crate::flags::table::{self, Support};

@@ -24,8 +24,7 @@ use std::fmt::Write as _;
 use clap::builder::ValueParser;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Command};
-use quorate_types::Url;
-use quorate_types::{GoDuration, Quoted};
+use quorate_types::{GoDuration, Quoted, Url};
 
 use go_rules::EarlyEnd;
 use table::{Flag, GROUPS, HIDDEN_HEADING};

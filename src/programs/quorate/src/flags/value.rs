@@ -4,9 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use quorate_types::Url;
 use quorate_types::number::{parse_bool, parse_int, parse_uint};
-use quorate_types::{GoDuration, Quoted};
+use quorate_types::{GoDuration, Quoted, Url};
 
 /// A feature gate of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,14 +8,12 @@
 //! A separate thread removes and compresses old files. That can take seconds for a hundred megabytes, and must not
 //! delay log lines. If the process ends meanwhile, the next start finishes the work.
 
-use std::fmt;
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
-use std::thread;
 use std::time::Duration;
+use std::{fmt, io, thread};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;

@@ -64,6 +64,5 @@ fn a_member_with_copies_of_its_files_has_not_erased() {
         fs::remove_dir(dir.path().join(copy)).unwrap();
     }
     assert!(printed(erase()).contains("has erased"));
-    daemon.signal("-TERM");
-    assert_eq!(daemon.wait().1.iter().filter(|line| line["msg"] == "starting defragment").count(), 2);
+    assert_eq!(daemon.terminate().1.iter().filter(|line| line["msg"] == "starting defragment").count(), 2);
 }

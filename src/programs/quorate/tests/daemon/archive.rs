@@ -27,8 +27,7 @@ fn utl(dir: &Path, line: &str) -> ProcessOutput {
 }
 
 fn stop(daemon: Daemon) {
-    daemon.signal("-TERM");
-    assert_eq!(daemon.wait().0, Err(15), "it ends by the signal");
+    assert_eq!(daemon.terminate().0, Err(15), "it ends by the signal");
 }
 
 pub fn until(what: &str, holds: impl Fn() -> bool) {

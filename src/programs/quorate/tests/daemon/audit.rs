@@ -57,8 +57,7 @@ fn the_audit_log_tells_who_did_what_and_shows_no_secret() {
     send(&address, "GET", "/v2/keys/other", "");
     printed(ask("--user=root:SECRET del j"));
     printed(ask("--user=root:SECRET snapshot save copy.db"));
-    daemon.signal("-TERM");
-    drop(daemon.wait());
+    drop(daemon.terminate());
 
     let path = dir.path().join("audit.log");
     let text = std::fs::read_to_string(&path).unwrap();
@@ -129,8 +128,7 @@ fn a_flood_of_refusals_is_bounded_and_counted_and_costs_nobody_else_a_line() {
     let root = "Authorization: Basic cm9vdDp4\r\n";
     send_with(&address, "PUT", "/config/local/log", root, r#"{"level":"info"}"#);
     let daemon = reading.join().unwrap();
-    daemon.signal("-TERM");
-    let log = daemon.wait().1;
+    let log = daemon.terminate().1;
 
     let text = fs::read_to_string(dir.path().join("audit.log")).unwrap();
     let lines = Vec::from_iter(text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap()));

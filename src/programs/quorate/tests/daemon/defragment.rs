@@ -14,8 +14,7 @@ fn start(dir: &Path, threshold: u32) -> Daemon {
 }
 
 fn end(daemon: Daemon) -> Vec<Value> {
-    daemon.signal("-TERM");
-    daemon.wait().1
+    daemon.terminate().1
 }
 
 fn file_bytes(dir: &Path) -> u64 {

@@ -61,18 +61,15 @@ fn three_members_find_each_other_by_url_and_the_token_is_used_up() {
     let peers = proxy.wait_for("proxy using peer URLS")["peer-urls"].clone();
     assert_eq!(peers.as_array().map(Vec::len), Some(3), "{peers}");
     proxy.wait_for("v2 proxy started listening on client requests");
-    proxy.signal("-TERM");
-    assert_eq!(proxy.wait().0, Err(SIGTERM));
+    assert_eq!(proxy.terminate().0, Err(SIGTERM));
     assert!(!dir.path().join("data-4/member").exists());
 
     // With its data, a member needs no discovery.
-    first.signal("-TERM");
-    assert_eq!(first.wait().0, Err(SIGTERM));
+    assert_eq!(first.terminate().0, Err(SIGTERM));
     let mut first = Daemon::start(&mut member(dir.path(), "1", &[&url]));
     first.wait_for("discovery token is ignored since cluster already initialized; valid logs are found");
     serving(&mut first);
-    first.signal("-TERM");
-    assert_eq!(first.wait().0, Err(SIGTERM));
+    assert_eq!(first.terminate().0, Err(SIGTERM));
     // Without its data, the member must not bootstrap the cluster again.
     std::fs::remove_dir_all(dir.path().join("data-1")).unwrap();
     let said = run(&mut member(dir.path(), "1", &[&url]));

@@ -121,6 +121,12 @@ impl Daemon {
         assert!(status.success());
     }
 
+    /// Sends SIGTERM, and then does what [`Self::wait`] does.
+    pub fn terminate(self) -> (Result<i32, i32>, Vec<Value>) {
+        self.signal("-TERM");
+        self.wait()
+    }
+
     /// Reads the log to its end. Returns the exit status, or as an error the signal that killed the process.
     pub fn wait(mut self) -> (Result<i32, i32>, Vec<Value>) {
         for line in self.lines.by_ref() {
@@ -155,6 +161,13 @@ pub const FREE_PORTS: [&str; 5] = [
 /// Starts a member in `dir` on free ports.
 pub fn start(dir: &std::path::Path) -> Daemon {
     Daemon::start(quorate(dir).args(FREE_PORTS))
+}
+
+/// Starts a member like [`start`], and waits until it serves clients. Returns it with its address.
+pub fn start_serving(dir: &std::path::Path) -> (Daemon, String) {
+    let mut daemon = start(dir);
+    let address = serving(&mut daemon);
+    (daemon, address)
 }
 
 /// Waits until the daemon serves clients, and returns its address.

@@ -69,8 +69,7 @@ fn proxies_tell_that_they_are_ready_and_die_of_their_signal() {
         let mut message = [0; 100];
         let bytes = socket.recv(&mut message).unwrap();
         assert_eq!(message[..bytes].trim_ascii(), b"READY=1");
-        proxy.signal("-TERM");
-        assert_eq!(proxy.wait().0, Err(15), "{arguments:?}");
+        assert_eq!(proxy.terminate().0, Err(15), "{arguments:?}");
     }
 }
 
@@ -141,7 +140,6 @@ fn the_directory_of_a_proxy_starts_the_proxy_without_its_flag() {
         ["--data-dir=data", "--listen-client-urls=http://127.0.0.1:0", "--advertise-client-urls=http://127.0.0.1:0"];
     let mut proxy = Daemon::start(quorate(dir.path()).args(flags));
     proxy.wait_for("v2 proxy started listening on client requests");
-    proxy.signal("-TERM");
-    assert_eq!(proxy.wait().0, Err(15));
+    assert_eq!(proxy.terminate().0, Err(15));
     assert!(!dir.path().join("data/member").exists());
 }

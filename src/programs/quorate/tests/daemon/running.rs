@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::process::{
-    Daemon, FREE_PORTS, PATIENCE, get, quorate, run, send, send_for_bytes, send_with, serving, start,
+    Daemon, FREE_PORTS, PATIENCE, get, quorate, run, send, send_for_bytes, send_with, serving, start, start_serving,
 };
 
 const SIGINT: i32 = 2;
@@ -114,8 +114,7 @@ fn a_member_serves_notifies_its_supervisor_and_dies_of_the_signal() {
     let mode = |path: &str| fs::metadata(dir.path().join(path)).unwrap().permissions().mode() & 0o777;
     assert_eq!((mode("data"), mode("data/member"), mode("data/member/wal")), (0o700, 0o700, 0o700));
 
-    daemon.signal("-TERM");
-    let (how, log) = daemon.wait();
+    let (how, log) = daemon.terminate();
     assert_eq!(how, Err(SIGTERM), "{log:#?}");
     assert_healthy(&log);
     let messages: Vec<&str> = log.iter().map(|line| line["msg"].as_str().unwrap()).collect();
@@ -156,8 +155,7 @@ fn a_restarted_member_keeps_its_data_and_ignores_the_bootstrap_flags() {
     again.wait_for("server has already been initialized");
     assert_eq!(again.wait_for("now serving peer/client/metrics")["local-member-id"], id);
     serving(&mut again);
-    again.signal("-TERM");
-    let (how, log) = again.wait();
+    let (how, log) = again.terminate();
     assert_eq!(how, Err(SIGTERM));
     assert_healthy(&log);
 }
@@ -181,15 +179,13 @@ fn a_second_process_on_the_directory_serves_when_the_first_has_ended() {
     // A daemon that waits for the lock can be stopped.
     let mut third = Daemon::start(quorate(dir.path()).args(FREE_PORTS));
     waiting(&mut third);
-    third.signal("-TERM");
-    assert_eq!(third.wait().0, Err(SIGTERM));
+    assert_eq!(third.terminate().0, Err(SIGTERM));
 
     first.signal("-TERM");
     assert_healthy(&first.wait().1);
     assert_eq!(second.wait_for("now serving peer/client/metrics")["local-member-id"], id);
     serving(&mut second);
-    second.signal("-TERM");
-    assert_eq!(second.wait().0, Err(SIGTERM));
+    assert_eq!(second.terminate().0, Err(SIGTERM));
 }
 
 #[test]
@@ -211,8 +207,7 @@ fn the_log_can_go_to_a_file() {
     let dir = tempfile::tempdir().unwrap();
     let mut daemon = Daemon::start(quorate(dir.path()).args(FREE_PORTS).arg("--log-outputs=log.json,stderr"));
     serving(&mut daemon);
-    daemon.signal("-TERM");
-    let (_, log) = daemon.wait();
+    let (_, log) = daemon.terminate();
     let file = fs::read_to_string(dir.path().join("log.json")).unwrap();
     assert_eq!(file.lines().map(super::process::parse).collect::<Vec<_>>(), log);
 }
@@ -230,8 +225,7 @@ fn the_first_of_three_members_waits_and_can_be_forced_into_a_cluster_of_its_own(
     let mut missing: Vec<_> = waits["missing-peer-urls"].as_array().unwrap().iter().filter_map(Value::as_str).collect();
     missing.sort_unstable();
     assert_eq!(missing, ["unix://n2", "unix://n3"]);
-    first.signal("-TERM");
-    let (how, log) = first.wait();
+    let (how, log) = first.terminate();
     assert_eq!(how, Err(SIGTERM));
     assert_healthy(&log);
     assert!(log.iter().all(|line| line["msg"] != "ready to serve client requests"));
@@ -241,8 +235,7 @@ fn the_first_of_three_members_waits_and_can_be_forced_into_a_cluster_of_its_own(
     serving(&mut alone);
     let members: Value = serde_json::from_str(&get(&peer, "/members").1).unwrap();
     assert_eq!((members.as_array().unwrap().len(), &members[0]["name"]), (1, &"n1".into()));
-    alone.signal("-TERM");
-    let (how, log) = alone.wait();
+    let (how, log) = alone.terminate();
     assert_eq!(how, Err(SIGTERM));
     assert_healthy(&log);
     let forced = log.iter().find(|line| line["msg"] == "forcing restart member").unwrap();
@@ -288,8 +281,7 @@ fn a_cluster_without_running_members_cannot_be_joined() {
 #[test]
 fn an_operator_can_read_variables_and_metrics_and_change_the_log_level() {
     let dir = tempfile::tempdir().unwrap();
-    let mut daemon = start(dir.path());
-    let client = serving(&mut daemon);
+    let (mut daemon, client) = start_serving(dir.path());
 
     let variables: Value = serde_json::from_str(&get(&client, "/debug/vars").1).unwrap();
     assert!(variables["cmdline"].as_array().unwrap().iter().any(|word| word == "--name=n1"), "{variables}");
@@ -345,8 +337,7 @@ fn a_configuration_file_replaces_flags_and_variables() {
     let started = daemon.wait_for("starting an etcd server");
     assert_eq!((&started["name"], &started["max-txn-ops"]), (&"from-file".into(), &7.into()));
     serving(&mut daemon);
-    daemon.signal("-TERM");
-    assert_eq!(daemon.wait().0, Err(SIGTERM));
+    assert_eq!(daemon.terminate().0, Err(SIGTERM));
 }
 
 #[test]
@@ -463,8 +454,7 @@ fn a_log_is_rotated_only_when_it_is_full() {
         ["--log-outputs=new/log.json,stderr", "--enable-log-rotation", r#"--log-rotation-config-json={"MaxSize": 1}"#];
     let mut daemon = Daemon::start(quorate(dir.path()).args(FREE_PORTS).args(flags));
     serving(&mut daemon);
-    daemon.signal("-TERM");
-    let (_, log) = daemon.wait();
+    let (_, log) = daemon.terminate();
     let file = fs::read_to_string(dir.path().join("new/log.json")).unwrap();
     assert_eq!(file.lines().map(super::process::parse).collect::<Vec<_>>(), log);
 }

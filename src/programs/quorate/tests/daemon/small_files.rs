@@ -21,8 +21,7 @@ fn serve(dir: &Path, flags: &[&str]) -> String {
         assert!(began_at.elapsed() < PATIENCE, "the archive was not noted");
         std::thread::sleep(Duration::from_millis(20));
     }
-    daemon.signal("-TERM");
-    drop(daemon.wait());
+    drop(daemon.terminate());
     line["history"].as_str().unwrap().split(' ').nth(1).unwrap().to_owned()
 }
 

@@ -10,9 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::disk::{self, File, OpenMode};
-use quorate_runtime::spawn;
 use quorate_runtime::sync::OwnedSemaphorePermit;
-use quorate_runtime::{mark, select, tunable};
+use quorate_runtime::{mark, select, spawn, tunable};
 use tonic::Status;
 
 use crate::limits::hold::{Hold, Holds, Rank};

@@ -9,10 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_member::{Permit, Queue, Ticket};
-use quorate_runtime::clock;
 use quorate_runtime::net::Address;
 use quorate_runtime::sync::watch;
-use quorate_runtime::{Rt, mark, tunable};
+use quorate_runtime::{Rt, clock, mark, tunable};
 
 /// A response takes a permit for each time that it has this size. A smaller response needs no turn.
 const PERMIT_BYTES: usize = 2 << 20;

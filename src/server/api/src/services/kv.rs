@@ -39,9 +39,8 @@ use crate::limits::memory_budget::{Reservation, Reserved};
 use crate::limits::stream_pieces::Pieces;
 use crate::limits::turns::{self, Client, Turn};
 use crate::limits::unread::Listed;
-use crate::services::Handled;
-use crate::services::check;
 use crate::services::timed_read::TimedRead;
+use crate::services::{Handled, check};
 use crate::state::Api;
 
 /// How many keys the first piece of a streamed range has.

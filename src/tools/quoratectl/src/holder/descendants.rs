@@ -3,8 +3,7 @@
 //! A process group would not do. A program in a group of its own loses the terminal, and shells and daemons leave their
 //! group. A process cannot leave the tree below a *subreaper*, which adopts the orphans.
 
-use std::fs;
-use std::io;
+use std::{fs, io};
 
 use rustix::process::{Pid, Signal, getpid, kill_process, set_child_subreaper};
 

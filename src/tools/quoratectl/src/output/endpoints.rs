@@ -83,10 +83,6 @@ impl Printable for HealthOutput {
         to_json(&self.0)
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        None
-    }
-
     fn table(&self) -> Option<Table> {
         let row = |health: &EndpointHealth| {
             let EndpointHealth { endpoint, is_healthy, took, error } = health.clone();
@@ -158,10 +154,6 @@ impl Printable for StatusOutput {
         to_json(&self.0)
     }
 
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        None
-    }
-
     fn table(&self) -> Option<Table> {
         let headings = &[
             "ENDPOINT",
@@ -213,10 +205,6 @@ impl Printable for HashOutput {
 
     fn json(&self, _: bool) -> String {
         to_json(&self.0)
-    }
-
-    fn protobuf(&self) -> Option<Vec<u8>> {
-        None
     }
 
     fn table(&self) -> Option<Table> {

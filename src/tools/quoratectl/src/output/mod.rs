@@ -70,7 +70,9 @@ pub trait Printable {
     fn json(&self, hex: bool) -> String;
 
     /// The encoded message.
-    fn protobuf(&self) -> Option<Vec<u8>>;
+    fn protobuf(&self) -> Option<Vec<u8>> {
+        None
+    }
 
     /// A table.
     fn table(&self) -> Option<Table> {

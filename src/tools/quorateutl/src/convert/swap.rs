@@ -21,10 +21,9 @@
 //! | `member`, `snap` or `wal` is a link or a mount point | everything | a line with the new owner, and the path of the log |
 
 use std::ffi::OsStr;
-use std::fmt;
-use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{self, Path, PathBuf};
+use std::{fmt, io};
 
 use quorate_member::offline::{FORCING_NEW_CLUSTER, UNFINISHED};
 use quorate_runtime::{Rt, bug};

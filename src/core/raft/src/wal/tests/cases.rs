@@ -19,8 +19,7 @@ fn tail_path(disk: &TestDisk) -> std::path::PathBuf {
 
 #[test]
 fn entries_are_recovered_with_the_same_bytes() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     let entries = vec![
         entry(1, 1, "a"),
         // etcd 3.4 writes fields that are zero. etcd 3.7, and the empty entry of Raft, leave them out. Recovery must
@@ -74,8 +73,7 @@ fn the_first_segment_gets_its_zeros_as_it_is_used() {
 
 #[test]
 fn each_cost_is_reported_once() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     let header_bytes = wal.end().offset_bytes;
     let told = |cost: WriteCost| (cost.written_bytes, cost.writes, cost.syncs);
     assert_eq!(told(wal.take_cost()), (header_bytes, 0, 0));
@@ -111,8 +109,7 @@ fn a_log_with_unsafe_no_fsync_never_syncs() {
 
 #[test]
 fn a_later_leader_overwrites_the_tail() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=5);
     append(&mut wal, 2, 3..=3);
     drop(wal);
@@ -124,8 +121,7 @@ fn a_later_leader_overwrites_the_tail() {
 
 #[test]
 fn segments_are_cut_chained_and_released() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     for index in 1..=200 {
         append(&mut wal, 1, index..=index);
     }
@@ -155,8 +151,7 @@ fn segments_are_cut_chained_and_released() {
 
 #[test]
 fn the_log_goes_on_if_the_next_segment_is_prepared_late_or_not_at_all() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     disk.hold_reports(true);
     for index in 1..=100 {
         append(&mut wal, 1, index..=index);
@@ -212,8 +207,7 @@ fn only_entries_beyond_the_allocated_space_lack_room() {
 
 #[test]
 fn a_torn_batch_is_cut_off_without_a_copy_on_a_full_disk() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=3);
     let end = wal.end();
     append(&mut wal, 1, 4..=4);
@@ -227,8 +221,7 @@ fn a_torn_batch_is_cut_off_without_a_copy_on_a_full_disk() {
 
 #[test]
 fn a_batch_larger_than_a_segment_gets_one_of_its_own() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=1);
     for index in [2, 3] {
         let entries = vec![entry(index, 1, vec![7; 100_000])];
@@ -243,8 +236,7 @@ fn a_batch_larger_than_a_segment_gets_one_of_its_own() {
 #[test]
 fn after_a_failed_change_every_call_fails_with_the_first_error() {
     for changes in 0..2 {
-        let disk = TestDisk::default();
-        let mut wal = create(&disk, small());
+        let (disk, mut wal) = small_log();
         disk.fail_after(changes);
         let batch = Batch { hard_state: Some(hard_state(1, 1, 0)), entries: vec![entry(1, 1, "x")], sync: true };
         let first = wal.append(&batch).unwrap_err().to_string();
@@ -261,16 +253,14 @@ fn after_a_failed_change_every_call_fails_with_the_first_error() {
 #[test]
 #[should_panic(expected = "entry 3 does not follow 1")]
 fn a_gap_is_not_written() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=1);
     append(&mut wal, 1, 3..=3);
 }
 
 #[test]
 fn an_entry_that_could_not_be_read_back_is_refused_and_changes_nothing() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     let changes = disk.changes();
     let entries = vec![entry(1, 1, vec![0; (1 << 30) - OVERHEAD_BYTES_MAX])];
     let refused = wal.append(&Batch { hard_state: Some(hard_state(1, 1, 0)), entries, sync: true });
@@ -281,8 +271,7 @@ fn an_entry_that_could_not_be_read_back_is_refused_and_changes_nothing() {
 
 #[test]
 fn a_log_is_open_in_one_process_and_a_directory_has_one_log() {
-    let disk = TestDisk::default();
-    let wal = create(&disk, small());
+    let (disk, wal) = small_log();
     assert!(matches!(open(&disk, small()), Err(WalError::Locked { .. })));
     drop(wal);
     assert!(matches!(Wal::create(disk.rt(), dir(), metadata(), small()), Err(WalError::Exists { .. })));
@@ -293,8 +282,7 @@ fn a_log_is_open_in_one_process_and_a_directory_has_one_log() {
 
 #[test]
 fn a_torn_batch_is_copied_aside_and_cut_off() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=3);
     let end = wal.end();
     append(&mut wal, 1, 4..=4);
@@ -322,8 +310,7 @@ fn a_torn_batch_is_copied_aside_and_cut_off() {
 
 #[test]
 fn after_a_lost_state_record_the_member_is_in_the_term_of_its_last_entry() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=1);
     append(&mut wal, 5, 2..=2);
     let end = wal.end();
@@ -341,8 +328,7 @@ fn damage_before_a_later_batch_is_refused_and_nothing_overwritten() {
         Batch { hard_state: Some(hard_state(2, 9, 3)), ..Batch::default() },
         Batch { entries: vec![entry(4, 1, "later")], ..Batch::default() },
     ] {
-        let disk = TestDisk::default();
-        let mut wal = create(&disk, small());
+        let (disk, mut wal) = small_log();
         append(&mut wal, 1, 1..=3);
         let end = wal.end();
         wal.append(&later).unwrap();
@@ -362,8 +348,7 @@ fn damage_before_a_later_batch_is_refused_and_nothing_overwritten() {
 
 #[test]
 fn zeros_where_durable_batches_were_are_damage() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=1);
     let start = wal.end().offset_bytes as usize;
     append(&mut wal, 1, 2..=20);
@@ -381,8 +366,7 @@ fn zeros_where_durable_batches_were_are_damage() {
 
 #[test]
 fn a_log_that_ends_before_the_last_entry_in_the_database_is_damaged() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=3);
     drop(wal);
     let short = Wal::open(disk.rt(), dir(), SnapshotPosition::START, LogIndex(4), small());
@@ -431,8 +415,7 @@ fn anything_wrong_in_a_segment_that_is_not_the_last_is_damage() {
 
 #[test]
 fn segments_of_another_member_are_refused() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=3);
     drop(wal);
     // An intact chain with two kinds of metadata. Only a tool can write it.
@@ -448,8 +431,7 @@ fn segments_of_another_member_are_refused() {
 
 #[test]
 fn a_log_opens_only_at_a_snapshot_record_with_the_right_term() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=5);
     wal.record_snapshot(snapshot_record(4, 1)).unwrap();
     drop(wal);
@@ -464,8 +446,7 @@ fn a_log_opens_only_at_a_snapshot_record_with_the_right_term() {
 
 #[test]
 fn a_snapshot_from_a_leader_replaces_the_log() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=9);
     wal.record_snapshot(snapshot_record(7, 3)).unwrap();
     append(&mut wal, 3, 8..=8);
@@ -476,8 +457,7 @@ fn a_snapshot_from_a_leader_replaces_the_log() {
     assert_eq!(recovered.entries.iter().map(|entry| (entry.index(), entry.term())).collect::<Vec<_>>(), [(8, 3)]);
     assert!(matches!(open(SnapshotPosition::START), Err(WalError::IndexGap { .. })), "7 is not what was there before");
 
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=2);
     wal.record_snapshot(snapshot_record(100, 3)).unwrap();
     append(&mut wal, 3, 101..=102);
@@ -493,8 +473,7 @@ fn a_snapshot_from_a_leader_replaces_the_log() {
 
 #[test]
 fn a_log_continues_if_a_recorded_snapshot_was_never_installed() {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=9);
     wal.record_snapshot(snapshot_record(50, 3)).unwrap();
     drop(wal);

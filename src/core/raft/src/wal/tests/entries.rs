@@ -19,8 +19,7 @@ fn wanted(model: &[raftpb::Entry], low: u64, high: u64) -> EntryRange {
 }
 
 fn ten_and_reader() -> (TestDisk, Wal, EntryReader) {
-    let disk = TestDisk::default();
-    let mut wal = create(&disk, small());
+    let (disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=10);
     let reader = EntryReader::new(disk.rt(), dir());
     (disk, wal, reader)
@@ -83,8 +82,7 @@ fn actions() -> impl Strategy<Value = Vec<ReadAction>> {
 proptest! {
     #[test]
     fn entries_are_read_back_as_they_were_appended(actions in actions()) {
-        let disk = TestDisk::default();
-        let mut wal = create(&disk, small());
+        let (disk, mut wal) = small_log();
         let mut reader = EntryReader::new(disk.rt(), dir());
         let (mut model, mut term, mut next) = (Vec::<raftpb::Entry>::new(), 1, 1);
         for action in actions {

@@ -33,6 +33,13 @@ fn create(disk: &TestDisk, options: WalOptions) -> Wal {
     Wal::create(disk.rt(), dir(), metadata(), options).expect("a new log")
 }
 
+/// A new disk, and a new log with small segments on it.
+fn small_log() -> (TestDisk, Wal) {
+    let disk = TestDisk::default();
+    let wal = create(&disk, small());
+    (disk, wal)
+}
+
 fn open(disk: &TestDisk, options: WalOptions) -> Result<(Wal, Recovered), WalError> {
     Wal::open(disk.rt(), dir(), SnapshotPosition::START, LogIndex(0), options)
 }

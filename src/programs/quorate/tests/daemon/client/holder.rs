@@ -1,6 +1,5 @@
 //! Tests that `lock` and `elect` have one holder at a time, and end no holder without need.
 
-use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::process::CommandExt as _;
@@ -8,8 +7,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use super::{ctl, printed};
 use crate::process::{Daemon, PATIENCE, run, serving, start};

@@ -23,8 +23,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
-use futures_util::stream;
+use futures_util::{FutureExt as _, stream};
 use quorate_http_server::grpc;
 use quorate_member::{ReadLength, WatchStream};
 use quorate_proto::etcdserverpb::watch_create_request::FilterType;

@@ -3,9 +3,8 @@
 //! The key comes from the arguments or from `ETCDCTL_WATCH_KEY`. With `-i`, each line of standard input creates a
 //! watch, and all of them run at the same time.
 
-use std::env;
 use std::io::{self, BufRead};
-use std::thread;
+use std::{env, thread};
 
 use bytes::Bytes;
 use futures_util::StreamExt;

@@ -1,9 +1,8 @@
 //! Converts a member whose log has a directory of its own, also after a crash at each of the steps.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::{fs, io};
 
 use quorate_member::offline::{UNFINISHED, claim};
 use quorate_member::{DataDirError, MemberConfig};
