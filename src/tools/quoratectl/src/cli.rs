@@ -46,6 +46,11 @@ impl Invocation {
         self.flags.get(flag)
     }
 
+    /// Fails with the message `otherwise` unless there are exactly `count` arguments.
+    pub fn require_arguments(&self, count: usize, otherwise: &str) -> Result<(), Failure> {
+        if self.arguments.len() == count { Ok(()) } else { Err(Failure::arguments(otherwise)) }
+    }
+
     /// An argument as text. Invalid UTF-8 is replaced.
     pub fn text(&self, position: usize) -> String {
         self.arguments.get(position).map(|word| String::from_utf8_lossy(word).into_owned()).unwrap_or_default()

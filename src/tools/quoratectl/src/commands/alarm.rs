@@ -28,16 +28,12 @@ pub async fn alarms(client: &GrpcClient) -> Result<AlarmResponse, CallError> {
 }
 
 fn list(invocation: &Invocation) -> Result<(), Failure> {
-    if !invocation.arguments.is_empty() {
-        return Err(Failure::arguments("alarm list command accepts no arguments"));
-    }
+    invocation.require_arguments(0, "alarm list command accepts no arguments")?;
     execute(invocation, async |client| Ok(alarms(&client).await?))
 }
 
 fn disarm(invocation: &Invocation) -> Result<(), Failure> {
-    if !invocation.arguments.is_empty() {
-        return Err(Failure::arguments("alarm disarm command accepts no arguments"));
-    }
+    invocation.require_arguments(0, "alarm disarm command accepts no arguments")?;
     execute(invocation, async |client| {
         let mut disarmed = AlarmResponse::default();
         for alarm in alarms(&client).await?.alarms {

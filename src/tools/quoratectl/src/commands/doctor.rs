@@ -46,9 +46,7 @@ critical problem.
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
-    if !invocation.arguments.is_empty() {
-        return Err(Failure::arguments("doctor takes no arguments: name the members with --endpoints"));
-    }
+    invocation.require_arguments(0, "doctor takes no arguments: name the members with --endpoints")?;
     let ignored = invocation.flag(&IGNORE);
     if let Some(unknown) = ignored.iter().find(|kind| !KINDS.contains(&kind.as_str())) {
         let nearest = KINDS.iter().min_by_key(|kind| strsim::levenshtein(kind, unknown)).expect("there are kinds");

@@ -50,17 +50,13 @@ static TIME_TO_LIVE: Command = Command {
 
 /// The only argument, a lease's id in hex.
 fn only_id(invocation: &Invocation, otherwise: &str) -> Result<i64, Failure> {
-    if invocation.arguments.len() != 1 {
-        return Err(Failure::arguments(otherwise));
-    }
+    invocation.require_arguments(1, otherwise)?;
     parse_int(&invocation.text(0), 16)
         .map_err(|reason| Failure::arguments(format!("bad lease ID arg ({reason}), expecting ID in Hex")))
 }
 
 fn grant(invocation: &Invocation) -> Result<(), Failure> {
-    if invocation.arguments.len() != 1 {
-        return Err(Failure::arguments("lease grant command needs TTL argument"));
-    }
+    invocation.require_arguments(1, "lease grant command needs TTL argument")?;
     let ttl = parse_int(&invocation.text(0), 10);
     let ttl = ttl.map_err(|reason| Failure::arguments(format!("bad TTL ({reason})")))?;
     execute(invocation, async |client| {

@@ -166,9 +166,7 @@ impl ClusterCalls for UsersCalls<'_> {
 }
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
-    if !invocation.arguments.is_empty() {
-        return Err(Failure::arguments("reclaim takes no arguments: --keep says how many revisions stay"));
-    }
+    invocation.require_arguments(0, "reclaim takes no arguments: --keep says how many revisions stay")?;
     let options = GlobalOptions::read(invocation)?;
     let is_json = layout::wants_json(&options)?;
     let tell = |text: &str| print(if is_json { String::new() } else { paragraph("", text) }.as_bytes());

@@ -100,9 +100,7 @@ fn get(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 fn list(invocation: &Invocation) -> Result<(), Failure> {
-    if !invocation.arguments.is_empty() {
-        return Err(Failure::arguments("role list command requires no arguments"));
-    }
+    invocation.require_arguments(0, "role list command requires no arguments")?;
     execute(invocation, async |client| {
         Ok(client.read(async |link| link.auth().role_list(AuthRoleListRequest {}).await).await?)
     })

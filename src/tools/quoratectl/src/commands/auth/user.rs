@@ -131,9 +131,7 @@ fn get(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 fn list(invocation: &Invocation) -> Result<(), Failure> {
-    if !invocation.arguments.is_empty() {
-        return Err(Failure::arguments("user list command requires no arguments"));
-    }
+    invocation.require_arguments(0, "user list command requires no arguments")?;
     execute(invocation, async |client| {
         Ok(client.read(async |link| link.auth().user_list(AuthUserListRequest {}).await).await?)
     })
@@ -150,9 +148,7 @@ fn passwd(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 fn grant_role(invocation: &Invocation) -> Result<(), Failure> {
-    if invocation.arguments.len() != 2 {
-        return Err(Failure::arguments("user grant command requires user name and role name as its argument"));
-    }
+    invocation.require_arguments(2, "user grant command requires user name and role name as its argument")?;
     let request = AuthUserGrantRoleRequest { user: invocation.text(0), role: invocation.text(1) };
     execute(invocation, async |client| {
         let granted = client.write(async |link| link.auth().user_grant_role(request.clone()).await).await?;
@@ -164,9 +160,7 @@ fn grant_role(invocation: &Invocation) -> Result<(), Failure> {
 }
 
 fn revoke_role(invocation: &Invocation) -> Result<(), Failure> {
-    if invocation.arguments.len() != 2 {
-        return Err(Failure::arguments("user revoke-role requires user name and role name as its argument"));
-    }
+    invocation.require_arguments(2, "user revoke-role requires user name and role name as its argument")?;
     let request = AuthUserRevokeRoleRequest { name: invocation.text(0), role: invocation.text(1) };
     execute(invocation, async |client| {
         let revoked = client.write(async |link| link.auth().user_revoke_role(request.clone()).await).await?;

@@ -20,9 +20,7 @@ pub static COMPACTION: Command = Command {
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
-    if invocation.arguments.len() != 1 {
-        return Err(Failure::arguments("compaction command needs 1 argument"));
-    }
+    invocation.require_arguments(1, "compaction command needs 1 argument")?;
     let revision = parse_int(&invocation.text(0), 10).map_err(Failure::error)?;
     let request = CompactionRequest { revision, physical: invocation.flag(&PHYSICAL) };
     with_client(&GlobalOptions::read(invocation)?, async |client| {

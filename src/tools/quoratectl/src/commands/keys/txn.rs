@@ -52,9 +52,7 @@ static REQUESTS: Command = Command {
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
-    if !invocation.arguments.is_empty() {
-        return Err(Failure::arguments("txn command does not accept argument"));
-    }
+    invocation.require_arguments(0, "txn command does not accept argument")?;
     let options = GlobalOptions::read(invocation)?;
     let prompt = |text: &str| {
         if invocation.flag(&INTERACTIVE) {

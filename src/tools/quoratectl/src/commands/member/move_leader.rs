@@ -20,9 +20,7 @@ pub static MOVE_LEADER: Command = Command {
 };
 
 fn run(invocation: &Invocation) -> Result<(), Failure> {
-    if invocation.arguments.len() != 1 {
-        return Err(Failure::arguments("move-leader command needs 1 argument"));
-    }
+    invocation.require_arguments(1, "move-leader command needs 1 argument")?;
     let to = parse_id(&invocation.text(0)).map_err(Failure::arguments)?;
     let options = GlobalOptions::read(invocation)?;
     let moved = with_runtime(async |rt| {
