@@ -1,6 +1,5 @@
 //! The fault `clocks`: the clocks of members are wrong. They run too fast or too slow, the wall clock jumps by hours in
-//! either direction, and the monotonic clock leaps forward. The module `run` starts the fault if the plan of the run
-//! includes it.
+//! either direction, and the monotonic clock leaps forward.
 //!
 //! Its budget, that is what it may break and what must still hold: rates up to ±20 %, any wall time, forward leaps of
 //! up to a minute. No guarantee may depend on time. Only timeouts may come early or late.

@@ -1,6 +1,5 @@
 //! The fault `crash_in_call`: the power fails inside a disk call of a member. This may be in the middle of a log write,
 //! between the steps of a database commit, while a log segment is made, or during the recovery from an earlier crash.
-//! The module `run` starts the fault if the plan of the run includes it.
 //!
 //! Its budget, that is what it may break and what must still hold: the same as for a power failure at any other time.
 //! The call is chosen by counting calls, not by time, so calls that take no simulated time are hit too. A second crash

@@ -1,5 +1,4 @@
-//! The fault `disk_errors`: for a while, reads, writes or syncs of a member's disk return EIO. The module `run` starts
-//! the fault if the plan of the run includes it.
+//! The fault `disk_errors`: for a while, reads, writes or syncs of a member's disk return EIO.
 //!
 //! Its budget, that is what it may break and what must still hold: any call may fail. After a failed sync, the data
 //! that it should have made durable may be lost for good. The member may stop; then its supervisor starts it again,

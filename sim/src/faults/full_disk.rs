@@ -1,5 +1,4 @@
-//! The fault `full_disk`: the disk of a member fills up, and after a while there is room again. The module `run` starts
-//! the fault if the plan of the run includes it.
+//! The fault `full_disk`: the disk of a member fills up, and after a while there is room again.
 //!
 //! Its budget, that is what it may break and what must still hold: the disk has little free space, for as long as an
 //! operator would take to notice. Meanwhile the member may raise its alarm, so that the cluster refuses requests that

@@ -1,6 +1,5 @@
 //! The fault `kill`: a member's process is killed, or its machine loses power, at any time and without warning, also
-//! all members at once. After a while they are started again. The module `run` starts the fault if the plan of the run
-//! includes it.
+//! all members at once. After a while they are started again.
 //!
 //! Its budget, that is what it may break and what must still hold: a killed process loses nothing that it has written.
 //! A power failure may lose any part of what was not synced. Afterwards the member must start, and every acknowledged

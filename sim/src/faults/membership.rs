@@ -1,6 +1,5 @@
 //! The fault `membership`: an operator adds voters and learners, promotes learners, removes members, changes their peer
-//! URLs, and replaces members whose disks are thrown away. The module `run` starts the fault if the plan of the run
-//! includes it.
+//! URLs, and replaces members whose disks are thrown away.
 //!
 //! Its budget, that is what it may break and what must still hold: one change at a time. The operator looks at the list
 //! of members before and after each change, and goes on although responses get lost. A machine whose member was removed

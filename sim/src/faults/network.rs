@@ -1,5 +1,5 @@
 //! The fault `network`: for a while all connections have long latencies, lose segments, break, and pass on reads and
-//! writes in small pieces. The module `run` starts the fault if the plan of the run includes it.
+//! writes in small pieces.
 //!
 //! Its budget, that is what it may break and what must still hold: the bytes of one connection arrive in order, or the
 //! connection breaks. It may break at any time. An operation that was under way then has an unknown outcome; nothing

@@ -1,5 +1,4 @@
 //! The fault `partition`: links between one member and other machines are cut for a while, in one direction or in both.
-//! The module `run` starts the fault if the plan of the run includes it.
 //!
 //! Its budget, that is what it may break and what must still hold: any subset of the member's links. Data that waits at
 //! a cut link arrives later. A client that is cut off from its member times out.

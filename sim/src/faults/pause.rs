@@ -1,5 +1,5 @@
 //! The fault `pause`: a member's process stands still for a while, as after SIGSTOP or during a long stall of its host,
-//! and then goes on. The module `run` starts the fault if the plan of the run includes it.
+//! and then goes on.
 //!
 //! Its budget, that is what it may break and what must still hold: a pause of any length. The machine's clocks go on
 //! meanwhile. Clients may time out; nothing else may happen.

@@ -1,6 +1,5 @@
 //! The fault `quorum_lost`: all members but one are lost for ever, with their disks. An operator starts the survivor
-//! with `--force-new-cluster`, and it goes on alone. The module `run` starts the fault if the plan of the run includes
-//! it.
+//! with `--force-new-cluster`, and it goes on alone.
 //!
 //! Its budget: at most once a run, if there are at least three members, and a sound one to survive. Before each try the
 //! simulator reads from the survivor's disk which entries are committed. The survivor must keep these, and the checkers do not

@@ -1,5 +1,5 @@
-//! The fault `slow_disk`: for a while, each call to a member's disk takes many times as long as usual; or only its reads
-//! are slow; or the volume of its database hangs. The module `run` starts the fault if the plan of the run includes it.
+//! The fault `slow_disk`: for a while, each call to a member's disk takes many times as long as usual; or only its
+//! reads are slow; or the volume of its database hangs.
 //!
 //! Its budget, that is what it may break and what must still hold: delays only. They fill queues, and a crash is more
 //! likely to find bytes that are not synced yet.

@@ -8,7 +8,7 @@ use crate::cluster::Depth;
 use crate::scenario::Scenario;
 
 /// The options of a run. The seed decides everything that they do not set.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Options {
     /// The seed, which decides everything that the other options leave open.
     pub seed: u64,
@@ -68,25 +68,7 @@ impl Eq for OtherWorld {}
 impl Options {
     /// The default options for a seed.
     pub fn new(seed: u64) -> Self {
-        Self {
-            seed,
-            seconds: None,
-            operations: None,
-            members: None,
-            clients: None,
-            calls_per_second: None,
-            depth: None,
-            fault: None,
-            membership: false,
-            loses_data: false,
-            unsafe_no_fsync: false,
-            flip_value: None,
-            keep_trace: false,
-            keep_logs: false,
-            world: None,
-            bug: None,
-            scenario: None,
-        }
+        Self { seed, ..Self::default() }
     }
 
     /// The options that play `scenario` with `seed`.
@@ -107,43 +89,20 @@ impl Options {
             let bug = self.bug.map_or_else(String::new, |bug| format!(" --bug {bug}"));
             return format!("{program} scenario {} --seed {}{bug}", shell_words::quote(&scenario.path), self.seed);
         }
-        let mut command = format!("{program} run --seed {}", self.seed);
-        if let Some(seconds) = self.seconds {
-            command += &format!(" --seconds {seconds}");
-        }
-        if let Some(operations) = self.operations {
-            command += &format!(" --operations {operations}");
-        }
-        if let Some(members) = self.members {
-            command += &format!(" --members {members}");
-        }
-        if let Some(clients) = self.clients {
-            command += &format!(" --clients {clients}");
-        }
-        if let Some(calls_per_second) = self.calls_per_second {
-            command += &format!(" --rate {calls_per_second}");
-        }
-        if let Some(depth) = self.depth {
-            command += &format!(" --depth {depth}");
-        }
-        if let Some(fault) = self.fault {
-            command += &format!(" --fault {fault}");
-        }
-        if self.membership {
-            command += " --membership";
-        }
-        if self.loses_data {
-            command += " --lost-data";
-        }
-        if self.unsafe_no_fsync {
-            command += " --unsafe-no-fsync";
-        }
-        if let Some(flip_value) = self.flip_value {
-            command += &format!(" --flip-value {flip_value}");
-        }
-        if let Some(bug) = self.bug {
-            command += &format!(" --bug {bug}");
-        }
-        command
+        let flags = [
+            self.seconds.map(|seconds| format!(" --seconds {seconds}")),
+            self.operations.map(|operations| format!(" --operations {operations}")),
+            self.members.map(|members| format!(" --members {members}")),
+            self.clients.map(|clients| format!(" --clients {clients}")),
+            self.calls_per_second.map(|rate| format!(" --rate {rate}")),
+            self.depth.map(|depth| format!(" --depth {depth}")),
+            self.fault.map(|fault| format!(" --fault {fault}")),
+            self.membership.then(|| " --membership".to_owned()),
+            self.loses_data.then(|| " --lost-data".to_owned()),
+            self.unsafe_no_fsync.then(|| " --unsafe-no-fsync".to_owned()),
+            self.flip_value.map(|number| format!(" --flip-value {number}")),
+            self.bug.map(|bug| format!(" --bug {bug}")),
+        ];
+        format!("{program} run --seed {}{}", self.seed, String::from_iter(flags.into_iter().flatten()))
     }
 }

@@ -11,12 +11,13 @@ use quorate_http_server::Method;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_sim_oracle::history::lease::LeaseRequest;
+use quorate_sim_world::clock;
 use quorate_sim_world::rng::Rng;
 use serde_json::json;
 use tonic::Code;
 
 use super::bench::Bench;
-use super::verdict::{Refusal, Verdict, patiently, wait, within};
+use super::verdict::{Refusal, Verdict, patiently, wait};
 use super::wire::{decoded, described, encoded};
 use crate::preset::CLIENT;
 
@@ -75,7 +76,7 @@ pub async fn run(bench: Bench) -> Verdict {
             Method::Lock | Method::Campaign | Method::Observe | Method::Watch
                 if !request.has_field_by_name("create_request") =>
             {
-                within(Duration::from_millis(200), call.next()).await.unwrap_or(Ok(None))
+                clock::within(Duration::from_millis(200), call.next()).await.unwrap_or(Ok(None))
             }
             _ => patiently(call.next()).await?,
         };

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::bench::{Bench, until};
 use super::proofs;
-use super::verdict::{Verdict, demand, patiently, same, took, wait, within};
+use super::verdict::{Verdict, demand, patiently, same, took, wait};
 use super::wire::{Ask, Door, Tester, base64};
 
 pub async fn run(mut bench: Bench) -> Verdict {
@@ -75,7 +75,7 @@ async fn fall_out_of_touch(bench: &mut Bench, leader: usize, follower: usize) ->
         tester.ask(Method::Put, &json!({"key": base64("b")})).await?;
     }
     tester.ask(Method::Put, &key).await?;
-    let ended = within(Duration::from_secs(9), async { while watcher.more().await.is_ok() {} }).await;
+    let ended = clock::within(Duration::from_secs(9), async { while watcher.more().await.is_ok() {} }).await;
     demand(ended.is_some(), "a watch stays open at a follower that is not heard")?;
 
     others().for_each(|other| world.net.cut(other, own));
@@ -89,13 +89,16 @@ async fn fall_out_of_touch(bench: &mut Bench, leader: usize, follower: usize) ->
     let local = json!({"key": base64("c"), "serializable": true});
     alone.with("hasleader", "true").refuses(Method::Range, &local, Error::NoLeader).await?;
     let mut held = alone.begin(Method::Range, &local).await?;
-    demand(within(Duration::from_secs(8), held.next()).await.is_none(), "a member that is not ready serves a read")?;
+    demand(
+        clock::within(Duration::from_secs(8), held.next()).await.is_none(),
+        "a member that is not ready serves a read",
+    )?;
     let of_go = bench.tester(follower).with("client-api-version", "3.7");
-    let put = within(Duration::from_secs(3), of_go.ask(Method::Put, &key)).await;
+    let put = clock::within(Duration::from_secs(3), of_go.ask(Method::Put, &key)).await;
     let is_sent_on = put.is_some_and(|put| put.is_err_and(|why| why.contains("no connection available")));
     demand(is_sent_on, "a Go client's put waits at a member that has restarted in a partition")?;
     let watching = async { of_go.begin(Method::Watch, &watch).await?.more().await };
-    let ended = within(Duration::from_secs(9), watching).await;
+    let ended = clock::within(Duration::from_secs(9), watching).await;
     demand(ended.is_some_and(|it| it.is_err()), "a watch waits at a member that has restarted in a partition")?;
     world.net.heal_all();
     patiently(async { while bench.status(follower).await.is_ok_and(|status| status.leader == 0) {} }).await?;
@@ -198,7 +201,11 @@ async fn lose_the_quorum(bench: &mut Bench, last: usize, other: usize) -> Verdic
         same("the end of a stream that needs a leader", stream.next().await, Err(Error::NoLeader.into()))?;
         took("the end of that stream", began, 1750..=3100)?;
     }
-    same("the end of a stream that needs no leader", within(Duration::from_millis(1100), patient.next()).await, None)?;
+    same(
+        "the end of a stream that needs no leader",
+        clock::within(Duration::from_millis(1100), patient.next()).await,
+        None,
+    )?;
     // As in etcd, a write that was never proposed ends with the error of its context.
     for (mut call, error) in calls.into_iter().zip([Error::ContextDeadlineExceeded, Error::Timeout, Error::Timeout]) {
         same("the response without a leader", call.next().await, Err(error.into()))?;

@@ -10,7 +10,7 @@ use quorate_sim_world::net::CLIENT_PORT;
 use serde_json::{Value, json};
 
 use super::bench::Bench;
-use super::verdict::{Verdict, demand, same, took, wait, within};
+use super::verdict::{Verdict, demand, same, took, wait};
 use super::wire::{Ask, Call, Door, Tester, base64};
 use crate::actions::Action;
 
@@ -94,7 +94,11 @@ async fn keep_streams_without_a_proof(bench: &mut Bench) -> Verdict {
     }
     renewals.send(super::wire::encoded(&renewal)).await?;
     renewals.more().await?;
-    same("the end of a watch of v2 keys", within(Duration::from_millis(100), v2_watch.line()).await.is_some(), false)?;
+    same(
+        "the end of a watch of v2 keys",
+        clock::within(Duration::from_millis(100), v2_watch.line()).await.is_some(),
+        false,
+    )?;
     plain.ask(Method::Unlock, &json!({"key": base64(owner.key)})).await?;
     waiter.more().await?;
     Ok(observer.more().await.map(drop)?)

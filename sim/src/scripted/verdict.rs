@@ -73,18 +73,9 @@ pub fn has_some(log: Log<'_>, words: &str) -> Verdict {
     demand(lines_with(log, words) > 0, &format!("no line of the log has {words:?}"))
 }
 
-/// The result of `work`, or `None` if it takes longer than `limit`.
-pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
-    quorate_runtime::select! {
-        biased;
-        result = work => Some(result),
-        () = clock::sleep(limit) => None,
-    }
-}
-
 /// The result of `work`, which must not hang.
 pub async fn patiently<T>(work: impl Future<Output = T>) -> Verdict<T> {
-    within(PATIENCE, work).await.ok_or_else(|| format!("nothing came for {PATIENCE:?}"))
+    clock::within(PATIENCE, work).await.ok_or_else(|| format!("nothing came for {PATIENCE:?}"))
 }
 
 /// Lets `ms` milliseconds pass.

@@ -1,6 +1,5 @@
 //! The workload `alarms`: clients raise NOSPACE alarms, list them and take them back. Their other calls are puts, which
-//! must fail while an alarm stands. The checker `alarms` judges the calls. `workloads::ALL` lists the workload for
-//! plans and scenarios.
+//! must fail while an alarm stands. The checker `alarms` judges the calls.
 //!
 //! The alarms name members that do not exist ([`ACCUSED`]), because a real member may raise and take back its own alarm
 //! by itself. At the end each client takes back all of these alarms, whichever client raised them. It repeats this

@@ -1,6 +1,5 @@
 //! The workload `auth`: an operator adds and deletes users and roles, grants and revokes them, and changes passwords,
 //! while users with narrow rights make both permitted and forbidden calls. The checker `rights` judges the calls.
-//! `workloads::ALL` lists the workload for plans and scenarios.
 //!
 //! One client plays both parts: it calls as `root` for the changes, and then as one of the users that it has made. Now
 //! and then it uses the token of a user who was deleted or has a new password, or turns authentication off for a

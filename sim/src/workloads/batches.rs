@@ -1,6 +1,5 @@
 //! The workload `batches`: a transaction puts values under several keys, all with the same unique prefix (its mark),
 //! and other calls read all keys at once. A read must see all puts of a transaction or none (checker `whole_txns`).
-//! `workloads::ALL` lists the workload for plans and scenarios.
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::request_op::Request as Op;

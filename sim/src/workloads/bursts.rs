@@ -16,10 +16,10 @@ use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::kv_client::KvClient;
 use quorate_sim_oracle::history::{KvRequest, KvResponse};
+use quorate_sim_world::clock;
 use quorate_sim_world::rng::Rng;
 
 use super::calling::connection::Connection;
-use super::client::within;
 use super::{SimClient, Workload, watch};
 use crate::cluster::Depth;
 
@@ -81,7 +81,8 @@ struct WatchedConnection {
 impl WatchedConnection {
     async fn new(client: &mut SimClient, number: u64) -> Option<Self> {
         let connection = client.connection_to_any().await?;
-        let stream = within(client.options.timeout, WatchStream::open(&connection.signed(), false)).await?.ok()?;
+        let stream =
+            clock::within(client.options.timeout, WatchStream::open(&connection.signed(), false)).await?.ok()?;
         let mut watches = watch::OpenStream::new(client, stream, number);
         let everything = pb::WatchCreateRequest { range_end: Bytes::from_static(b"\0"), ..Default::default() };
         watches.ask(client, everything);
@@ -104,7 +105,7 @@ impl Bursts {
         }
         let calls = calls.into_iter().map(async |(ticket, range, patience)| {
             let mut kv = KvClient::with_origin(connection.clone(), connection.origin());
-            let response = within(patience, kv.range(range)).await;
+            let response = clock::within(patience, kv.range(range)).await;
             (ticket, response.map(|response| response.map(|response| KvResponse::Range(response.into_inner()))))
         });
         for (ticket, result) in join_all(calls).await {

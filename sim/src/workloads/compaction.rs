@@ -1,6 +1,6 @@
 //! The workload `compaction`: clients compact, logically and physically, while others read at old revisions. Before a
 //! compaction the client records the changes of the revisions that it will hide (see [`super::tap`]). The checker
-//! `linearizable` judges the calls. `workloads::ALL` lists the workload for plans and scenarios.
+//! `linearizable` judges the calls.
 //!
 //! Some compactions come right after the client has opened a watch at an older revision. If the member is slow, the
 //! watch is still reading the revisions that are being compacted.

@@ -1,6 +1,5 @@
 //! The workload `elections`: clients campaign with a lease, proclaim new values as leaders, and resign or let the lease
-//! end. Others ask for the leader or observe the election. The checker `elections` judges the calls. `workloads::ALL`
-//! lists the workload for plans and scenarios.
+//! end. Others ask for the leader or observe the election. The checker `elections` judges the calls.
 
 use std::time::Duration;
 
@@ -11,9 +10,9 @@ use quorate_proto::v3electionpb::{CampaignRequest, LeaderKey, LeaderRequest, Pro
 use quorate_sim_oracle::history::Outcome;
 use quorate_sim_oracle::history::election::{ElectionRequest, ElectionResponse};
 use quorate_sim_oracle::history::lease::LeaseRequest;
+use quorate_sim_world::clock;
 use quorate_sim_world::rng::Rng;
 
-use super::client::within;
 use super::{SimClient, Workload};
 
 /// Campaigns in elections, asks for their leaders and observes them.
@@ -114,7 +113,7 @@ impl Elections {
             }
         };
         // The observation ends with the member's process, or after the time `patience`.
-        within(patience, listening).await;
+        clock::within(patience, listening).await;
     }
 
     fn patience(&self, client: &mut SimClient) -> Duration {

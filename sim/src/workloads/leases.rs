@@ -1,6 +1,5 @@
 //! The workload `leases`: clients grant leases of a few seconds, attach keys to them, renew them or let them end,
-//! revoke them, and ask about them. The checker `leases` judges the calls. `workloads::ALL` lists the workload for
-//! plans and scenarios.
+//! revoke them, and ask about them. The checker `leases` judges the calls.
 //!
 //! A client has a few leases of its own. Now and then it names another client's lease, or one that never existed. It
 //! renews leases with single calls, and on streams with several renewals under way.

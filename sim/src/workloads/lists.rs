@@ -1,5 +1,5 @@
 //! The workload `lists`: clients append to lists that only grow (Elle's list-append). The checker `append_cycles`
-//! judges the calls. `workloads::ALL` lists the workload for plans and scenarios.
+//! judges the calls.
 //!
 //! A client first reads some lists. Then, in one transaction, it appends an element to some of them and reads the
 //! others. The transaction takes effect only if no other client has appended to the written lists since the first read.

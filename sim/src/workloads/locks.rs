@@ -1,5 +1,5 @@
 //! The workload `locks`: clients wait for locks, write as owners, and unlock or lose the lock with their lease. The
-//! checker `locks` judges the calls. `workloads::ALL` lists the workload for plans and scenarios.
+//! checker `locks` judges the calls.
 //!
 //! A client queues with a lease of its own. Each write of an owner is a transaction that requires the owner's key in
 //! the queue of the lock, as etcd advises. Clients also misbehave: they let leases end, release locks that they no

@@ -23,7 +23,6 @@ use sha2::{Digest as _, Sha256};
 use tonic::Status;
 
 use super::calling::connection::Connection;
-use super::client::within;
 use super::{SimClient, Workload};
 use crate::cluster::Depth;
 
@@ -101,7 +100,7 @@ impl Maintenance {
         let is_current = client.rng.percent(50);
         let ticket = client.begin(KvRequest::Range(pb::RangeRequest { serializable: !is_current, ..everything() }));
         let saving = self.receive(client, &connection, is_current);
-        let file = match within(PATIENCE, saving).await {
+        let file = match clock::within(PATIENCE, saving).await {
             Some(Ok(file)) => file,
             failed => {
                 if let Some(Err(status)) = failed {
@@ -173,7 +172,7 @@ async fn insist(client: &mut SimClient) {
             let (client, address, connection) = (&*client, &address, &connection);
             let repeat = || async move {
                 let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
-                while let Some(Ok(_)) = within(PATIENCE, maintenance.defragment(pb::DefragmentRequest {})).await
+                while let Some(Ok(_)) = clock::within(PATIENCE, maintenance.defragment(pb::DefragmentRequest {})).await
                     && client.is_far_behind(address)
                 {}
             };
@@ -190,7 +189,7 @@ async fn ask(client: &mut SimClient, call: impl AsyncFnOnce(&mut MaintenanceClie
     if let Some(connection) = client.connection_to_any().await {
         let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
         // The call may fail, because members die meanwhile.
-        if let Some(Err(status)) = within(PATIENCE, call(&mut maintenance)).await {
+        if let Some(Err(status)) = clock::within(PATIENCE, call(&mut maintenance)).await {
             client.heard(&status);
         }
     }

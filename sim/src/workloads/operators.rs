@@ -1,6 +1,6 @@
 //! The workload `operators`: operators and their dashboards ask all members for status, hash and the list of members.
 //! Now and then an operator moves the leadership, or asks whether the cluster could be downgraded. The checkers
-//! `operators` and `members` judge the responses. `workloads::ALL` lists the workload for plans and scenarios.
+//! `operators` and `members` judge the responses.
 
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;

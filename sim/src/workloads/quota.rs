@@ -1,7 +1,6 @@
 //! The workload `quota`: the plan of a run with this workload sets a quota that is soon used up, and then all writes
 //! are refused. The clients act as operators who see the alarm and make room as etcd's documentation says: they
-//! compact, defragment each member, and take the alarms back. `workloads::ALL` lists the workload for plans and
-//! scenarios.
+//! compact, defragment each member, and take the alarms back.
 //!
 //! Half of the clients only delete and compact, because Quorate needs no more. So does `run` after the faults have ended
 //! ([`keep_room`]). If the alarm does not go then, the cluster refuses all writes, and the run fails.
@@ -18,7 +17,6 @@ use quorate_sim_world::clock;
 use quorate_sim_world::rng::Rng;
 
 use super::alarms::ACCUSED;
-use super::client::within;
 use super::{SimClient, Workload, tap, v2};
 
 /// The name of the workload in [`super::ALL`].
@@ -94,7 +92,7 @@ async fn make_room(client: &mut SimClient, is_as_for_etcd: bool) -> bool {
     for address in client.addresses().into_iter().filter(|_| is_as_for_etcd) {
         let Some(connection) = client.connection_to(address).await else { continue };
         let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
-        if let Some(Err(status)) = within(PATIENCE, maintenance.defragment(pb::DefragmentRequest {})).await {
+        if let Some(Err(status)) = clock::within(PATIENCE, maintenance.defragment(pb::DefragmentRequest {})).await {
             client.heard(&status);
         }
     }

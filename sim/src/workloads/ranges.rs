@@ -1,6 +1,6 @@
 //! The workload `ranges`: clients read ranges of every shape. They choose random bounds, revisions (kept, compacted and
 //! future ones), limits, orders and filters, ask for keys or counts only, and read some ranges as streams. The checker
-//! `linearizable` judges the responses. `workloads::ALL` lists the workload for plans and scenarios.
+//! `linearizable` judges the responses.
 
 use quorate_sim_oracle::history::KvRequest;
 use quorate_sim_world::rng::Rng;

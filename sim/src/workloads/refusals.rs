@@ -1,6 +1,5 @@
 //! The workload `refusals`: clients make requests that a member must refuse with etcd's code and message. Such a
-//! request must not change anything. The checker `linearizable` judges the calls. `workloads::ALL` lists the workload
-//! for plans and scenarios.
+//! request must not change anything. The checker `linearizable` judges the calls.
 
 use bytes::Bytes;
 use quorate_proto::etcdserverpb as pb;

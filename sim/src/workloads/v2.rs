@@ -1,5 +1,4 @@
 //! The workload `v2`: clients use files and directories as clients of etcd 2 do. The checker `v2` judges the calls.
-//! `workloads::ALL` lists the workload for plans and scenarios.
 //!
 //! They write with and without comparisons, let keys expire and renew them, read through the log and from a member's
 //! own state, and watch: once or as a stream, from an index that they know, and sometimes without reading for a while.

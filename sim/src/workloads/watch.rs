@@ -1,7 +1,7 @@
 //! The workload `watch`: clients have many watches on one stream. The watches use all options, and start now, in the
 //! past or in the future. If the stream breaks, a client resumes its watches on another member, right after the last
-//! revision that it received. The checker `watch` judges the events. `workloads::ALL` lists the workload for plans and
-//! scenarios. Other workloads record their watches with its `OpenStream`.
+//! revision that it received. The checker `watch` judges the events. Other workloads record their watches with its
+//! `OpenStream`.
 //!
 //! At times a client is slow and stops reading for a while. Clients also make bad requests: they ask for ids that are
 //! in use, for invalid ranges and for compacted revisions, and cancel watches that do not exist.

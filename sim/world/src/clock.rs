@@ -138,6 +138,15 @@ pub async fn by<T>(deadline: SimTime, work: impl Future<Output = T>) -> Option<T
     }
 }
 
+/// The result of `work`, or `None` if it takes longer than `limit`.
+pub async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+    quorate_runtime::select! {
+        biased;
+        result = work => Some(result),
+        () = sleep(limit) => None,
+    }
+}
+
 /// The waker that a timer calls. It wakes the task that waits at that moment, if there is one, so an abandoned sleep
 /// wakes nothing.
 #[derive(Default)]

@@ -21,7 +21,7 @@ use super::lineages::Lineages;
 use crate::cluster::{REMOVED, settings};
 use crate::recovery::tools;
 use crate::scripted::bench::Bench;
-use crate::scripted::verdict::{Verdict, demand, wait, within};
+use crate::scripted::verdict::{Verdict, demand, wait};
 use crate::scripted::wire::{Tester, base64};
 
 /// The hosts of the cluster, and the one of the cluster nearby.
@@ -312,7 +312,7 @@ impl Site {
             return Some(client);
         }
         let pb::AuthenticateResponse { token, .. } =
-            within(Duration::from_millis(500), client.call(Method::Authenticate, &login)).await?.ok()?;
+            clock::within(Duration::from_millis(500), client.call(Method::Authenticate, &login)).await?.ok()?;
         Some(client.with("token", &token))
     }
 
@@ -322,7 +322,9 @@ impl Site {
             json!({"key": base64("w"), "range_end": base64("x"), "sort_target": "CREATE", "sort_order": "ASCEND"});
         let txn = json!({"success": [{"request_put": {"key": base64(ledger::key(write))}}, {"request_range": all}]});
         let response: pb::TxnResponse =
-            within(Duration::from_millis(500), self.client(host, USER).await?.call(Method::Txn, &txn)).await?.ok()?;
+            clock::within(Duration::from_millis(500), self.client(host, USER).await?.call(Method::Txn, &txn))
+                .await?
+                .ok()?;
         let Some(pb::response_op::Response::ResponseRange(all)) = &response.responses.last()?.response else {
             return None;
         };

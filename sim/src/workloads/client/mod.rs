@@ -191,7 +191,7 @@ impl SimClient {
 
     /// True if the client has a link, or gets one within its timeout.
     pub(crate) async fn is_linked(&mut self) -> bool {
-        within(self.options.timeout, self.reach()).await.is_some()
+        clock::within(self.options.timeout, self.reach()).await.is_some()
     }
 
     /// True if the client can call as its user. Logs in first if it must.
@@ -210,7 +210,7 @@ impl SimClient {
     async fn log_in_over(&mut self, mut link: MemberLink) -> bool {
         let request = self.login.request();
         let ticket = self.recorder.begin(self.number, request.clone());
-        let result = within(self.options.timeout, link.auth(request)).await;
+        let result = clock::within(self.options.timeout, link.auth(request)).await;
         let outcome = self.end_call(ticket, result);
         let is_done = self.login.on_response(match &outcome {
             Outcome::Served(response) => Ok(response),
@@ -225,7 +225,7 @@ impl SimClient {
         let mut link = self.connect().await;
         let access = self.begin_access(request.needs(), false);
         let ticket = self.recorder.begin(self.number, request.clone());
-        let result = within(self.options.timeout, link.auth(request)).await;
+        let result = clock::within(self.options.timeout, link.auth(request)).await;
         let outcome = self.end_call(ticket, result);
         self.end_access(access, &outcome, |_| 0);
         outcome
@@ -373,8 +373,10 @@ impl SimClient {
         let access = self.begin_access(request.needs(), is_local);
         let ticket = self.recorder.begin(self.number, request.clone());
         let result = match &mut link {
-            MemberLink::Grpc(connection, _) if self.packs => within(patience, packed::kv(connection, request)).await,
-            link => within(patience, link.call(request, self.options.is_rude.then_some(patience))).await,
+            MemberLink::Grpc(connection, _) if self.packs => {
+                clock::within(patience, packed::kv(connection, request)).await
+            }
+            link => clock::within(patience, link.call(request, self.options.is_rude.then_some(patience))).await,
         };
         let outcome = self.finish(ticket, result);
         self.end_access(access, &outcome, |response| match response {
@@ -396,7 +398,7 @@ impl SimClient {
         let machine = Arc::clone(self.stage.cluster.machine(self.linked_to));
         let compacted = || machine.member().map(|member| (machine.starts(), member.view().compact_revision()));
         let before = compacted();
-        let result = within(self.options.timeout, link.stream(range)).await;
+        let result = clock::within(self.options.timeout, link.stream(range)).await;
         let is_overtaken = matches!(&result, Some(Err(status)) if status.message() == link::OVERTAKEN);
         if is_overtaken && before.is_some() && before == compacted() {
             self.stage
@@ -423,7 +425,7 @@ impl SimClient {
         let mut link = self.connect().await;
         let mut access = self.begin_access(request.needs(), !matches!(request, LeaseRequest::Revoke(_)));
         let ticket = self.recorder.begin(self.number, request.clone());
-        let result = within(patience, link.lease(request)).await;
+        let result = clock::within(patience, link.lease(request)).await;
         let outcome = self.end_call(ticket, result);
         if let Outcome::Served(response) = &outcome {
             access.needs.extend(response.shown_keys().map(|key| Need::Read(KeyRange::single(key))));
@@ -439,7 +441,7 @@ impl SimClient {
     pub async fn lock(&mut self, request: LockRequest, patience: Duration) -> Outcome<LockCallResponse> {
         let mut link = self.connect().await;
         let ticket = self.recorder.begin(self.number, request.clone());
-        let result = within(patience, link.lock(request)).await;
+        let result = clock::within(patience, link.lock(request)).await;
         self.end_call(ticket, result)
     }
 
@@ -447,7 +449,7 @@ impl SimClient {
     pub(crate) async fn elect(&mut self, request: ElectionRequest, patience: Duration) -> Outcome<ElectionResponse> {
         let mut link = self.connect().await;
         let ticket = self.recorder.begin(self.number, request.clone());
-        let result = within(patience, link.elect(request)).await;
+        let result = clock::within(patience, link.elect(request)).await;
         self.end_call(ticket, result)
     }
 
@@ -456,7 +458,7 @@ impl SimClient {
         let mut link = self.connect().await;
         let access = self.begin_access_without_revision(access::needs_of_alarm(&request));
         let ticket = self.recorder.begin(self.number, request);
-        let result = within(self.options.timeout, link.alarm(request)).await;
+        let result = clock::within(self.options.timeout, link.alarm(request)).await;
         let outcome = self.end_call(ticket, result);
         self.end_access(access, &outcome, |_| 0);
         outcome
@@ -476,7 +478,7 @@ impl SimClient {
         self.recorder.calls_v2_at(self.number, to.machine, is_up_to_date);
         let (net, from) = (Arc::clone(&self.stage.world.net), client_machine(self.number));
         let calling = v2::call(&net, from, &to, request, limit, reads_slowly);
-        let result = within(limit + self.options.timeout, calling).await;
+        let result = clock::within(limit + self.options.timeout, calling).await;
         self.end_call(ticket, result)
     }
 
@@ -487,7 +489,7 @@ impl SimClient {
         let asked = AddressedRequest { machine: machine.machine, request: request.clone() };
         let access = self.begin_access_without_revision(access::needs_of_operator(&request));
         let ticket = self.recorder.begin(self.number, asked);
-        let result = within(self.options.timeout, link.operate(&machine, request)).await;
+        let result = clock::within(self.options.timeout, link.operate(&machine, request)).await;
         let outcome = self.end_call(ticket, result);
         self.end_access(access, &outcome, |_| 0);
         outcome
@@ -538,7 +540,7 @@ impl SimClient {
     /// The connection to the client's member. `None` if the member does not respond in time.
     pub(super) async fn connection(&mut self) -> Option<Connection> {
         let link = self.connect().await;
-        let connection = within(self.options.timeout, link.connection(&self.rt)).await.flatten();
+        let connection = clock::within(self.options.timeout, link.connection(&self.rt)).await.flatten();
         if connection.is_none() {
             self.link = None;
         }
@@ -554,7 +556,7 @@ impl SimClient {
 
     /// Opens another connection, to the member at `address`. The client's own connection stays as it is.
     pub(super) async fn connection_to(&self, address: Address) -> Option<Connection> {
-        within(self.options.timeout, link::connect(&self.rt, address, self.ends_late, &self.token)).await?.ok()
+        clock::within(self.options.timeout, link::connect(&self.rt, address, self.ends_late, &self.token)).await?.ok()
     }
 
     /// How calls travel in this run.
@@ -650,7 +652,7 @@ impl SimClient {
                 self.ends_late,
                 &self.token,
             );
-            self.link = within(self.options.timeout, opening).await.flatten();
+            self.link = clock::within(self.options.timeout, opening).await.flatten();
             if self.link.is_none() {
                 if self.is_free_to_go {
                     self.pinned = None;
@@ -671,13 +673,4 @@ const ENDS_LATE_PERCENT: u64 = 40;
 /// The name of key number `number`.
 pub fn key_name(number: u64) -> Bytes {
     format!("k{number:03}").into()
-}
-
-/// The result of `work`, or `None` if it takes longer than `limit`.
-pub(super) async fn within<T>(limit: Duration, work: impl Future<Output = T>) -> Option<T> {
-    quorate_runtime::select! {
-        biased;
-        result = work => Some(result),
-        () = clock::sleep(limit) => None,
-    }
 }

@@ -7,8 +7,9 @@ use quorate_client::{KeepAliveStream, WatchStream};
 use quorate_proto::etcdserverpb as pb;
 use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
 use quorate_sim_oracle::history::{Outcome, Ticket};
+use quorate_sim_world::clock;
 
-use super::{SimClient, Watched, within};
+use super::{SimClient, Watched};
 use crate::workloads::calling::fields;
 use crate::workloads::watch::OpenStream;
 
@@ -23,7 +24,7 @@ impl SimClient {
             let stream = WatchStream::open(&connection.signed(), require_leader).await.ok()?;
             Some((connection, stream))
         };
-        match within(self.options.timeout, opening).await.flatten() {
+        match clock::within(self.options.timeout, opening).await.flatten() {
             Some((connection, stream)) => {
                 self.watched = Some(Watched { _connection: connection, to, process });
                 Some(stream)
@@ -62,7 +63,7 @@ impl SimClient {
     pub(crate) async fn watches_with_leader(&mut self) -> bool {
         let Some(mut stream) = self.watch_stream(true).await else { return false };
         stream.create(pb::WatchCreateRequest { key: self.key(), ..Default::default() });
-        let Some(Ok(Some(response))) = within(self.options.timeout, stream.next()).await else { return false };
+        let Some(Ok(Some(response))) = clock::within(self.options.timeout, stream.next()).await else { return false };
         if response.canceled {
             self.hear(&response.cancel_reason);
         }
@@ -76,7 +77,7 @@ impl SimClient {
             let connection = link.connection(&self.rt).await?;
             KeepAliveStream::open(&connection.signed()).await.ok()
         };
-        let stream = within(self.options.timeout, opening).await.flatten();
+        let stream = clock::within(self.options.timeout, opening).await.flatten();
         if stream.is_none() {
             self.link = None;
         }
@@ -101,7 +102,7 @@ impl SimClient {
         ticket: Ticket<LeaseRequest>,
         is_broken: bool,
     ) -> Outcome<LeaseResponse> {
-        let result = if is_broken { None } else { within(self.options.timeout, stream.next()).await };
+        let result = if is_broken { None } else { clock::within(self.options.timeout, stream.next()).await };
         let ended = || tonic::Status::unavailable("the stream ended without a response");
         let response = result
             .map(|response| response.and_then(|response| response.ok_or_else(ended)).map(LeaseResponse::KeepAlive));
