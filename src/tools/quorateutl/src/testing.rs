@@ -64,6 +64,16 @@ pub fn run<T, F: Future<Output = T>>(test: impl FnOnce(Rt) -> F) -> T {
     TokioRuntime::run(1, test)
 }
 
+/// Runs `test` on the data directory of a member with the default history.
+pub fn with_member<F: Future<Output = ()>>(test: impl FnOnce(Rt, PathBuf) -> F) {
+    let work = tempfile::tempdir().unwrap();
+    let dir = work.path().join("data");
+    run(|rt| async move {
+        write_member(&rt, &dir, MemberHistory::default()).await;
+        test(rt, dir).await;
+    });
+}
+
 /// Writes the data directory of a member with this history.
 pub async fn write_member(rt: &Rt, data_dir: &Path, history: MemberHistory) {
     let config = MemberConfig {

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode};
 
-use crate::disks::with_disk::WithDisk;
+use crate::disks::with_disk::with_disk;
 use crate::failure::{Failure, Outcome};
 
 /// A directory that only `rt` sees. Its files are freed when this is dropped; those that are open stay usable.
@@ -36,7 +36,7 @@ impl Scratch {
         rt.create_dir_all(parent).map_err(Failure::io("mkdir", parent))?;
         let disk = ScratchDisk { below: rt.clone(), dir: path.clone(), files: files.clone() };
         disk.nameless_file().map_err(Failure::io("create", &path))?;
-        Ok(Self { rt: Arc::new(WithDisk { inner: rt.clone(), disk }), path, files })
+        Ok(Self { rt: with_disk(rt, disk), path, files })
     }
 
     /// Takes its space from the directory for temporary files.

@@ -13,14 +13,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{Disk, File, FileLock, Metadata, OpenMode, parent_dir};
 
-use crate::disks::with_disk::WithDisk;
+use crate::disks::with_disk::with_disk;
 
 /// Changed bytes are kept in pieces of this size.
 const PAGE_BYTES: u64 = 4096;
 
 /// Returns a runtime that reads the real files of `rt` and changes none of them.
 pub fn read_only(rt: &Rt) -> Rt {
-    Arc::new(WithDisk { inner: rt.clone(), disk: OverlayDisk { below: rt.clone(), names: Mutex::default() } })
+    with_disk(rt, OverlayDisk { below: rt.clone(), names: Mutex::default() })
 }
 
 struct OverlayDisk {

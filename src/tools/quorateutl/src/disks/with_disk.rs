@@ -13,15 +13,38 @@ use quorate_runtime::random::Random;
 use quorate_runtime::spawn::{Spawn, Worker};
 use quorate_runtime::{BoxFuture, Rt};
 
-/// The runtime `inner`, with files from `disk`.
-pub struct WithDisk<D> {
+use crate::disks::hooks::DiskHooks;
+
+/// The runtime `inner`, with files from `disk`. `hooks` are told what is done to them.
+pub struct WithDisk {
     pub inner: Rt,
-    pub disk: D,
+    pub disk: Arc<dyn Disk + Send + Sync>,
+    pub hooks: Option<Box<dyn DiskHooks>>,
 }
 
-impl<D: Disk> Disk for WithDisk<D> {
+/// Returns `rt` with files from `disk`.
+pub fn with_disk(rt: &Rt, disk: impl Disk + Send + Sync + 'static) -> Rt {
+    Arc::new(WithDisk { inner: rt.clone(), disk: Arc::new(disk), hooks: None })
+}
+
+impl WithDisk {
+    /// Makes a call that creates `path` if it is missing.
+    fn creating<T>(&self, path: &Path, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+        let Some(hooks) = &self.hooks else { return call() };
+        let existed = self.disk.exists(path)?;
+        let result = call()?;
+        if !existed {
+            hooks.created(path)?;
+        }
+        Ok(result)
+    }
+}
+
+impl Disk for WithDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn File>> {
-        self.disk.open(path, mode)
+        let file = self.creating(path, || self.disk.open(path, mode))?;
+        let Some(hooks) = &self.hooks else { return Ok(file) };
+        Ok(hooks.opened(path, file))
     }
 
     // A pipe is on no disk.
@@ -38,14 +61,20 @@ impl<D: Disk> Disk for WithDisk<D> {
     }
 
     fn create_dir_all(&self, path: &Path) -> io::Result<()> {
-        self.disk.create_dir_all(path)
+        if self.hooks.is_none() {
+            return self.disk.create_dir_all(path);
+        }
+        let dirs: Vec<&Path> = path.ancestors().filter(|dir| !dir.as_os_str().is_empty()).collect();
+        dirs.into_iter().rev().try_for_each(|dir| self.creating(dir, || self.disk.create_dir_all(dir)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.hooks.iter().try_for_each(|hooks| hooks.changes_name())?;
         self.disk.rename(from, to)
     }
 
     fn remove_file(&self, path: &Path) -> io::Result<()> {
+        self.hooks.iter().try_for_each(|hooks| hooks.changes_name())?;
         self.disk.remove_file(path)
     }
 
@@ -74,11 +103,11 @@ impl<D: Disk> Disk for WithDisk<D> {
     }
 
     fn symlink(&self, target: &Path, path: &Path) -> io::Result<()> {
-        self.disk.symlink(target, path)
+        self.creating(path, || self.disk.symlink(target, path))
     }
 
     fn hard_link(&self, existing: &Path, path: &Path) -> io::Result<()> {
-        self.disk.hard_link(existing, path)
+        self.creating(path, || self.disk.hard_link(existing, path))
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
@@ -94,11 +123,11 @@ impl<D: Disk> Disk for WithDisk<D> {
     }
 
     fn lock_exclusive(&self, path: &Path) -> io::Result<Box<dyn FileLock>> {
-        self.disk.lock_exclusive(path)
+        self.creating(path, || self.disk.lock_exclusive(path))
     }
 }
 
-impl<D> Clock for WithDisk<D> {
+impl Clock for WithDisk {
     fn mono_now(&self) -> MonoTime {
         self.inner.mono_now()
     }
@@ -112,7 +141,7 @@ impl<D> Clock for WithDisk<D> {
     }
 }
 
-impl<D> Spawn for WithDisk<D> {
+impl Spawn for WithDisk {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         self.inner.spawn(task);
     }
@@ -126,13 +155,13 @@ impl<D> Spawn for WithDisk<D> {
     }
 }
 
-impl<D> Random for WithDisk<D> {
+impl Random for WithDisk {
     fn fill_random(&self, buffer: &mut [u8]) {
         self.inner.fill_random(buffer);
     }
 }
 
-impl<D> Net for WithDisk<D> {
+impl Net for WithDisk {
     fn listen(&self, address: Address, options: ListenOptions) -> BoxFuture<'_, io::Result<Box<dyn Listener>>> {
         self.inner.listen(address, options)
     }

@@ -7,14 +7,11 @@ use quorate_member::offline::StoppedMember;
 
 use super::{ConvertOptions, Owner, convert, convert_to, kept, options};
 use crate::migrate::Release;
-use crate::testing::{MemberHistory, edit_bucket, run, write_member};
+use crate::testing::{edit_bucket, with_member};
 
 #[test]
 fn the_members_are_those_of_the_v2_store_and_are_printed() {
-    let work = tempfile::tempdir().unwrap();
-    let dir = work.path().join("data");
-    run(|rt| async move {
-        write_member(&rt, &dir, MemberHistory::default()).await;
+    with_member(|rt, dir| async move {
         let id = kept(&rt, &dir).id;
         convert_to(&rt, &dir, Owner::Etcd).await.unwrap();
         edit_bucket(&rt, &dir.join("member/snap/db"), "members", |members| {
@@ -38,10 +35,7 @@ fn the_members_are_those_of_the_v2_store_and_are_printed() {
 
 #[test]
 fn the_way_back_can_lower_the_version_of_the_cluster() {
-    let work = tempfile::tempdir().unwrap();
-    let dir = work.path().join("data");
-    run(|rt| async move {
-        write_member(&rt, &dir, MemberHistory::default()).await;
+    with_member(|rt, dir| async move {
         let back = ConvertOptions { target: Some(Release(3, 5)), ..options(&dir, None, Owner::Etcd) };
         convert(&rt, &back, &|_line| Ok(())).await.unwrap();
         let database = dir.join("member/snap/db");
@@ -53,10 +47,7 @@ fn the_way_back_can_lower_the_version_of_the_cluster() {
 #[test]
 fn the_directory_of_a_later_etcd_is_refused_and_untouched() {
     for (bucket, key) in [("cluster", "clusterVersion"), ("meta", "storageVersion")] {
-        let work = tempfile::tempdir().unwrap();
-        let dir = work.path().join("data");
-        run(|rt| async move {
-            write_member(&rt, &dir, MemberHistory::default()).await;
+        with_member(|rt, dir| async move {
             convert_to(&rt, &dir, Owner::Etcd).await.unwrap();
             edit_bucket(&rt, &dir.join("member/snap/db"), bucket, |pairs| {
                 drop(pairs.insert(key.into(), "3.8.0".into()))

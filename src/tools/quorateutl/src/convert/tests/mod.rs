@@ -25,7 +25,7 @@ use crate::directory::ownership;
 use crate::directory::stopped::Owner;
 use crate::disks::overlay;
 use crate::failure::Outcome;
-use crate::testing::{MemberHistory, copy_dir, files_in, run, write_member};
+use crate::testing::{MemberHistory, copy_dir, files_in, run, with_member, write_member};
 
 /// Everything that a conversion must keep.
 #[derive(Debug, PartialEq)]
@@ -89,10 +89,7 @@ fn under_gardener_a_directory_is_converted_only_for_etcd() {
 
 #[test]
 fn identity_data_and_the_end_of_the_log_survive_both_ways() {
-    let work = tempfile::tempdir().unwrap();
-    let dir = work.path().join("data");
-    run(|rt| async move {
-        write_member(&rt, &dir, MemberHistory::default()).await;
+    with_member(|rt, dir| async move {
         let (before, files) = (kept(&rt, &dir), files_in(&dir.join("member")));
         assert_eq!(before.entries.len(), 10);
         convert_to(&rt, &dir, Owner::Etcd).await.unwrap();
@@ -203,10 +200,7 @@ fn a_snapshot_that_etcd_has_received_and_not_installed_is_the_database() {
 
 #[test]
 fn the_new_files_have_the_owner_of_the_old_ones() {
-    let work = tempfile::tempdir().unwrap();
-    let dir = work.path().join("data");
-    run(|rt| async move {
-        write_member(&rt, &dir, MemberHistory::default()).await;
+    with_member(|rt, dir| async move {
         // Only root can give files away.
         let is_root = fs::metadata("/proc/self").unwrap().uid() == 0;
         let owner = if is_root { 1234 } else { fs::metadata(&dir).unwrap().uid() };

@@ -12,7 +12,7 @@ use super::{Owner, convert, convert_for_start, kept_with_log, options};
 use crate::convert::Original;
 use crate::disks::hooks::{DiskHooks, with_hooks};
 use crate::failure::Outcome;
-use crate::testing::{MemberHistory, copy_dir, run, write_member};
+use crate::testing::{MemberHistory, copy_dir, run, with_member, write_member};
 
 /// Writes a member into `work/data`, with its log in `work/log`.
 async fn write_with_log(rt: &Rt, work: &Path) -> (PathBuf, PathBuf) {
@@ -59,10 +59,7 @@ fn a_log_with_a_directory_of_its_own_stays_there() {
 
 #[test]
 fn the_usual_place_of_the_log_may_be_given_too() {
-    let work = tempfile::tempdir().unwrap();
-    let dir = work.path().join("data");
-    run(|rt| async move {
-        write_member(&rt, &dir, MemberHistory::default()).await;
+    with_member(|rt, dir| async move {
         let before = kept_with_log(&rt, &dir, None);
         let original = convert_both(&rt, &dir, &dir.join("member/wal"), Owner::Etcd).await.unwrap().unwrap();
         assert_eq!(original.log, None);
