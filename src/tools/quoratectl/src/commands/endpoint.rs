@@ -13,7 +13,7 @@ use crate::cli::{Body, Command, Invocation, Section, command};
 use crate::client::{CallError, GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
-use crate::output::{EndpointHash, EndpointHealth, EndpointStatus, HashOutput, HealthOutput, StatusOutput, alarm_name};
+use crate::output::{EndpointHash, EndpointHealth, EndpointStatus, alarm_name};
 
 /// Whether a command goes to all members.
 pub static CLUSTER: Flag<bool> = Flag::switch("cluster", "use all endpoints from the cluster member list");
@@ -89,7 +89,7 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
         }
         Ok(())
     })?;
-    options.printer.print(&StatusOutput(found))?;
+    options.printer.print(&found)?;
     if has_failed { Err(Failure::Printed(Exit::Error as u8)) } else { Ok(()) }
 }
 
@@ -113,7 +113,7 @@ fn hashkv(invocation: &Invocation) -> Result<(), Failure> {
         }
         Ok(())
     })?;
-    options.printer.print(&HashOutput(found))?;
+    options.printer.print(&found)?;
     failure.map_or(Ok(()), Err)
 }
 
@@ -124,7 +124,7 @@ fn health(invocation: &Invocation) -> Result<(), Failure> {
         Ok(join_all(endpoints.into_iter().map(|endpoint| health_of(&rt, &options, endpoint))).await)
     })?;
     let is_unhealthy = found.iter().any(|health| !health.error.is_empty());
-    options.printer.print(&HealthOutput(found))?;
+    options.printer.print(&found)?;
     if is_unhealthy { Err(Failure::error("unhealthy cluster")) } else { Ok(()) }
 }
 

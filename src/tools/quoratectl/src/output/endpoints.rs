@@ -19,10 +19,6 @@ pub struct EndpointHealth {
     pub error: String,
 }
 
-/// The health of all endpoints.
-#[derive(Clone, Debug)]
-pub struct HealthOutput(pub Vec<EndpointHealth>);
-
 /// The status of one endpoint.
 #[derive(Clone, Debug)]
 pub struct EndpointStatus {
@@ -31,10 +27,6 @@ pub struct EndpointStatus {
     /// Its response.
     pub response: StatusResponse,
 }
-
-/// The statuses of all endpoints that have responded.
-#[derive(Clone, Debug)]
-pub struct StatusOutput(pub Vec<EndpointStatus>);
 
 /// The hash of an endpoint's keys.
 #[derive(Clone, Debug)]
@@ -45,19 +37,15 @@ pub struct EndpointHash {
     pub response: HashKvResponse,
 }
 
-/// The hashes of all endpoints.
-#[derive(Clone, Debug)]
-pub struct HashOutput(pub Vec<EndpointHash>);
-
 fn lines(rows: &[Vec<String>]) -> Vec<u8> {
     rows.iter().map(|row| row.join(", ") + "\n").collect::<String>().into_bytes()
 }
 
-impl Printable for HealthOutput {
+impl Printable for Vec<EndpointHealth> {
     /// Unhealthy endpoints are reported on standard error.
     fn simple(&self, _: bool) -> Vec<u8> {
         let mut text = String::new();
-        for EndpointHealth { endpoint, took, error, .. } in &self.0 {
+        for EndpointHealth { endpoint, took, error, .. } in self {
             if error.is_empty() {
                 text += &format!("{endpoint} is healthy: successfully committed proposal: took = {took}\n");
             } else {
@@ -69,7 +57,7 @@ impl Printable for HealthOutput {
 
     fn fields(&self, hex: bool) -> Option<Fields> {
         let mut fields = Fields::empty(hex);
-        for health in &self.0 {
+        for health in self {
             fields.text("Endpoint", health.endpoint.as_bytes());
             fields.value("Health", health.is_healthy);
             fields.value("Took", &health.took);
@@ -80,7 +68,7 @@ impl Printable for HealthOutput {
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.0)
+        to_json(self)
     }
 
     fn table(&self) -> Option<Table> {
@@ -88,48 +76,46 @@ impl Printable for HealthOutput {
             let EndpointHealth { endpoint, is_healthy, took, error } = health.clone();
             vec![endpoint, is_healthy.to_string(), took, error]
         };
-        Some(Table { headings: &["ENDPOINT", "HEALTH", "TOOK", "ERROR"], rows: self.0.iter().map(row).collect() })
+        Some(Table { headings: &["ENDPOINT", "HEALTH", "TOOK", "ERROR"], rows: self.iter().map(row).collect() })
     }
 }
 
-impl StatusOutput {
-    fn rows(&self) -> Vec<Vec<String>> {
-        let bytes = |bytes: i64| HumanBytes(bytes.unsigned_abs()).to_string();
-        let row = |EndpointStatus { endpoint, response }: &EndpointStatus| {
-            let id = response.header.unwrap_or_default().member_id;
-            let downgrade = response.downgrade_info.clone().unwrap_or_default();
-            let unused = 100 - (response.db_size_in_use * 100).checked_div(response.db_size).unwrap_or(100);
-            vec![
-                endpoint.clone(),
-                format!("{id:x}"),
-                response.version.clone(),
-                response.storage_version.clone(),
-                bytes(response.db_size),
-                bytes(response.db_size_in_use),
-                format!("{unused}%"),
-                bytes(response.db_size_quota),
-                (response.leader == id).to_string(),
-                response.is_learner.to_string(),
-                response.raft_term.to_string(),
-                response.raft_index.to_string(),
-                response.raft_applied_index.to_string(),
-                response.errors.join(", "),
-                downgrade.target_version,
-                downgrade.enabled.to_string(),
-            ]
-        };
-        self.0.iter().map(row).collect()
-    }
+fn status_rows(found: &[EndpointStatus]) -> Vec<Vec<String>> {
+    let bytes = |bytes: i64| HumanBytes(bytes.unsigned_abs()).to_string();
+    let row = |EndpointStatus { endpoint, response }: &EndpointStatus| {
+        let id = response.header.unwrap_or_default().member_id;
+        let downgrade = response.downgrade_info.clone().unwrap_or_default();
+        let unused = 100 - (response.db_size_in_use * 100).checked_div(response.db_size).unwrap_or(100);
+        vec![
+            endpoint.clone(),
+            format!("{id:x}"),
+            response.version.clone(),
+            response.storage_version.clone(),
+            bytes(response.db_size),
+            bytes(response.db_size_in_use),
+            format!("{unused}%"),
+            bytes(response.db_size_quota),
+            (response.leader == id).to_string(),
+            response.is_learner.to_string(),
+            response.raft_term.to_string(),
+            response.raft_index.to_string(),
+            response.raft_applied_index.to_string(),
+            response.errors.join(", "),
+            downgrade.target_version,
+            downgrade.enabled.to_string(),
+        ]
+    };
+    found.iter().map(row).collect()
 }
 
-impl Printable for StatusOutput {
+impl Printable for Vec<EndpointStatus> {
     fn simple(&self, _: bool) -> Vec<u8> {
-        lines(&self.rows())
+        lines(&status_rows(self))
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
         let mut fields = Fields::empty(hex);
-        for EndpointStatus { endpoint, response } in &self.0 {
+        for EndpointStatus { endpoint, response } in self {
             let downgrade = response.downgrade_info.clone().unwrap_or_default();
             fields.header(response.header.as_ref());
             fields.text("Version", response.version.as_bytes());
@@ -151,7 +137,7 @@ impl Printable for StatusOutput {
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.0)
+        to_json(self)
     }
 
     fn table(&self) -> Option<Table> {
@@ -173,27 +159,25 @@ impl Printable for StatusOutput {
             "DOWNGRADE TARGET VERSION",
             "DOWNGRADE ENABLED",
         ];
-        Some(Table { headings, rows: self.rows() })
+        Some(Table { headings, rows: status_rows(self) })
     }
 }
 
-impl HashOutput {
-    fn rows(&self) -> Vec<Vec<String>> {
-        let row = |EndpointHash { endpoint, response }: &EndpointHash| {
-            vec![endpoint.clone(), response.hash.to_string(), response.hash_revision.to_string()]
-        };
-        self.0.iter().map(row).collect()
-    }
+fn hash_rows(found: &[EndpointHash]) -> Vec<Vec<String>> {
+    let row = |EndpointHash { endpoint, response }: &EndpointHash| {
+        vec![endpoint.clone(), response.hash.to_string(), response.hash_revision.to_string()]
+    };
+    found.iter().map(row).collect()
 }
 
-impl Printable for HashOutput {
+impl Printable for Vec<EndpointHash> {
     fn simple(&self, _: bool) -> Vec<u8> {
-        lines(&self.rows())
+        lines(&hash_rows(self))
     }
 
     fn fields(&self, hex: bool) -> Option<Fields> {
         let mut fields = Fields::empty(hex);
-        for EndpointHash { endpoint, response } in &self.0 {
+        for EndpointHash { endpoint, response } in self {
             fields.header(response.header.as_ref());
             fields.text("Endpoint", endpoint.as_bytes());
             fields.value("Hash", response.hash);
@@ -204,11 +188,11 @@ impl Printable for HashOutput {
     }
 
     fn json(&self, _: bool) -> String {
-        to_json(&self.0)
+        to_json(self)
     }
 
     fn table(&self) -> Option<Table> {
-        Some(Table { headings: &["ENDPOINT", "HASH", "HASH REVISION"], rows: self.rows() })
+        Some(Table { headings: &["ENDPOINT", "HASH", "HASH REVISION"], rows: hash_rows(self) })
     }
 }
 

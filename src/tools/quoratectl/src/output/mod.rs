@@ -21,7 +21,7 @@ use crate::failure::{Exit, Failure};
 use crate::screen::print;
 pub use auth::{RoleOutput, UserOutput};
 pub use cluster::{DowngradeOutput, MemberChangeOutput, MoveLeaderOutput, alarm_name};
-pub use endpoints::{EndpointHash, EndpointHealth, EndpointStatus, HashOutput, HealthOutput, StatusOutput};
+pub use endpoints::{EndpointHash, EndpointHealth, EndpointStatus};
 pub use fields::Fields;
 pub use kv::{RangeOutput, decoded, event_name};
 pub use lease::TimeToLiveOutput;
