@@ -182,16 +182,18 @@ pub enum StopOutcome {
 }
 
 /// Whether a machine has an initial member, a joining member, or no member.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 enum MachineRole {
     /// It has an initial member.
     Initial,
     /// Its member joins an existing cluster. Holds the peer URLs of each member, as in the response to its addition.
     Joiner(Vec<Vec<String>>),
     /// The machine has no member now.
+    #[default]
     Spare,
 }
 
+#[derive(Default)]
 struct MachineState {
     role: MachineRole,
     /// The whole configuration of each process, if a scripted test has given one.
@@ -243,8 +245,9 @@ struct Struck {
 }
 
 /// Whether the member of a machine was made a cluster of its own.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum ForcedStart {
+    #[default]
     No,
     /// The member was started with `--force-new-cluster`, and has not been ready since.
     Asked,
@@ -348,25 +351,8 @@ impl Cluster {
                 peer_url: peer_url(number),
                 state: Mutex::new(MachineState {
                     role: if number <= count { MachineRole::Initial } else { MachineRole::Spare },
-                    own_config: None,
-                    is_restored: false,
-                    backup: None,
-                    process: None,
-                    starts: 0,
-                    started_as: Vec::new(),
-                    last_words: None,
-                    knows_of_removal: false,
-                    forced: ForcedStart::No,
                     release: limits.settings.server_version,
-                    has_run: false,
-                    was_converted: false,
-                    holder: None,
-                    image: None,
-                    mishaps: Vec::new(),
-                    is_harmed: false,
-                    excused: 0,
-                    excused_end: None,
-                    committed_when_forced: None,
+                    ..MachineState::default()
                 }),
                 chores: Mutex::default(),
                 limits,

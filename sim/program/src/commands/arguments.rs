@@ -87,7 +87,6 @@ pub fn with_choices(command: Command) -> Command {
 /// The options of a run, from the arguments of [`with_choices`].
 pub fn options(matches: &ArgMatches, seed: u64) -> Options {
     Options {
-        seed,
         seconds: matches.get_one("seconds").copied(),
         operations: matches.get_one("operations").copied(),
         membership: matches.get_flag("membership"),
@@ -99,10 +98,7 @@ pub fn options(matches: &ArgMatches, seed: u64) -> Options {
         depth: matches.get_one::<String>("depth").and_then(|name| Depth::named(name)),
         flip_value: matches.get_one("flip-value").copied(),
         fault: matches.get_one::<String>("fault").and_then(|name| faults::named(name)),
-        world: None,
-        keep_trace: false,
-        keep_logs: false,
         bug: chosen_bug(matches),
-        scenario: None,
+        ..Options::new(seed)
     }
 }
