@@ -113,74 +113,47 @@ impl Body for ApiBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, h2::Error>>> {
         let this = &mut *self;
-        let (frame, next) = match std::mem::take(this) {
+        let data = |piece| Some(Ok(Frame::data(piece)));
+        let trailers = |fields| Some(Ok(Frame::trailers(fields)));
+        // An arm that returns leaves the variant as it is.
+        let (frame, next) = match this {
             ApiBody::Empty => return Poll::Ready(None),
-            ApiBody::Plain(text) => (Frame::data(text), ApiBody::Empty),
-            ApiBody::Message(message) => (Frame::data(message), ApiBody::WentWell),
-            ApiBody::LargePlain(mut response) => match response.poll_next(context) {
-                Poll::Ready(Some(Ok(piece))) => (Frame::data(piece), ApiBody::LargePlain(response)),
-                Poll::Ready(_) => return Poll::Ready(None),
-                Poll::Pending => {
-                    *this = ApiBody::LargePlain(response);
-                    return Poll::Pending;
-                }
+            ApiBody::Plain(text) => (data(std::mem::take(text)), ApiBody::Empty),
+            ApiBody::Message(message) => (data(std::mem::take(message)), ApiBody::WentWell),
+            ApiBody::LargePlain(response) => match ready!(response.poll_next(context)) {
+                Some(Ok(piece)) => return Poll::Ready(data(piece)),
+                _ => (None, ApiBody::Empty),
             },
-            ApiBody::LargeMessage(mut response) => match response.poll_next(context) {
-                Poll::Ready(Some(Ok(piece))) if response.left_bytes() == 0 => (Frame::data(piece), ApiBody::WentWell),
-                Poll::Ready(Some(Ok(piece))) => (Frame::data(piece), ApiBody::LargeMessage(response)),
-                Poll::Ready(Some(Err(failure))) => {
-                    (reset_if_dropped(Frame::trailers(trailers_of(&failure)))?, ApiBody::Empty)
-                }
-                Poll::Ready(None) => (Frame::trailers(went_well()), ApiBody::Empty),
-                Poll::Pending => {
-                    *this = ApiBody::LargeMessage(response);
-                    return Poll::Pending;
-                }
+            ApiBody::LargeMessage(response) => match ready!(response.poll_next(context)) {
+                Some(Ok(piece)) if response.left_bytes() == 0 => (data(piece), ApiBody::WentWell),
+                Some(Ok(piece)) => return Poll::Ready(data(piece)),
+                Some(Err(failure)) => (Some(reset_if_dropped(Frame::trailers(trailers_of(&failure)))), ApiBody::Empty),
+                None => (trailers(went_well()), ApiBody::Empty),
             },
-            ApiBody::LongPlain(mut text) => match text.as_mut().poll_next(context) {
-                Poll::Ready(Some(Ok(piece))) => (Frame::data(piece), ApiBody::LongPlain(text)),
-                Poll::Ready(_) => return Poll::Ready(None),
-                Poll::Pending => {
-                    *this = ApiBody::LongPlain(text);
-                    return Poll::Pending;
-                }
+            ApiBody::LongPlain(text) => match ready!(text.as_mut().poll_next(context)) {
+                Some(Ok(piece)) => return Poll::Ready(data(piece)),
+                _ => (None, ApiBody::Empty),
             },
-            ApiBody::WentWell => (Frame::trailers(went_well()), ApiBody::Empty),
-            ApiBody::Stream(mut stream) => match stream.poll_next(context) {
-                Poll::Ready(Ok(message)) => (Frame::data(message), ApiBody::Stream(stream)),
-                Poll::Ready(Err(trailers)) => (Frame::trailers(trailers), ApiBody::Empty),
-                Poll::Pending => {
-                    *this = ApiBody::Stream(stream);
-                    return Poll::Pending;
-                }
+            ApiBody::WentWell => (trailers(went_well()), ApiBody::Empty),
+            ApiBody::Stream(stream) => match ready!(stream.poll_next(context)) {
+                Ok(message) => return Poll::Ready(data(message)),
+                Err(fields) => (trailers(fields), ApiBody::Empty),
             },
-            ApiBody::Lines(mut lines) => match lines.as_mut().poll_next(context) {
-                Poll::Ready(Some(line)) => (Frame::data(line), ApiBody::Lines(lines)),
-                Poll::Ready(None) => return Poll::Ready(None),
-                Poll::Pending => {
-                    *this = ApiBody::Lines(lines);
-                    return Poll::Pending;
-                }
+            ApiBody::Lines(lines) => match ready!(lines.as_mut().poll_next(context)) {
+                Some(line) => return Poll::Ready(data(line)),
+                None => (None, ApiBody::Empty),
             },
-            ApiBody::Packed(mut packed) => match packed.poll_next(context) {
-                Poll::Ready(Some(frame)) => (frame?, ApiBody::Packed(packed)),
-                Poll::Ready(None) => return Poll::Ready(None),
-                Poll::Pending => {
-                    *this = ApiBody::Packed(packed);
-                    return Poll::Pending;
-                }
+            ApiBody::Packed(packed) => match ready!(packed.poll_next(context)) {
+                Some(Ok(frame)) => return Poll::Ready(Some(Ok(frame))),
+                end => (end, ApiBody::Empty),
             },
-            ApiBody::InPieces(mut body) => match body.poll_next(context) {
-                Poll::Ready(Some(frame)) => (reset_if_dropped(frame)?, ApiBody::InPieces(body)),
-                Poll::Ready(None) => return Poll::Ready(None),
-                Poll::Pending => {
-                    *this = ApiBody::InPieces(body);
-                    return Poll::Pending;
-                }
+            ApiBody::InPieces(body) => match ready!(body.poll_next(context)).map(reset_if_dropped) {
+                Some(Ok(frame)) => return Poll::Ready(Some(Ok(frame))),
+                end => (end, ApiBody::Empty),
             },
         };
         *this = next;
-        Poll::Ready(Some(Ok(frame)))
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {
