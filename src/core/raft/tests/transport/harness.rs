@@ -17,7 +17,7 @@ use quorate_raft::transport::{
     TransportLimits,
 };
 use quorate_runtime::clock::timeout;
-use quorate_runtime::net::{Address, BoxStream, ListenOptions};
+use quorate_runtime::net::{Address, BoxStream, ListenOptions, Listener};
 use quorate_runtime::sync::{Notify, watch};
 use quorate_runtime::{BoxFuture, Rt, select};
 use quorate_types::{ClusterId, MemberId};
@@ -139,8 +139,7 @@ impl TestMember {
     pub async fn start_with(rt: &Rt, id: u64, cluster_id: ClusterId, limits: TransportLimits) -> TestMember {
         let id = MemberId(id);
         let dir = tempfile::tempdir().unwrap();
-        let any = Address::Tcp("127.0.0.1:0".parse().unwrap());
-        let listener = rt.listen(any, ListenOptions::default()).await.unwrap();
+        let listener = listen(rt).await;
         let url = format!("http://{}", listener.local_address());
         drop(listener);
         let recorder = Arc::new(RecordingInbox::default());
@@ -279,6 +278,11 @@ pub async fn pair(rt: &Rt) -> (TestMember, TestMember) {
     one.until_read_by(&two).await;
     two.until_read_by(&one).await;
     (one, two)
+}
+
+/// Listens on a free port.
+pub async fn listen(rt: &Rt) -> Box<dyn Listener> {
+    rt.listen(Address::Tcp("127.0.0.1:0".parse().unwrap()), ListenOptions::default()).await.unwrap()
 }
 
 /// A request as etcd 3.7 sends it. Tests change parts of it.

@@ -6,7 +6,6 @@ use http::{HeaderMap, Method, StatusCode};
 use prost::Message as _;
 use quorate_proto::raftpb;
 use quorate_runtime::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use quorate_runtime::net::{Address, ListenOptions};
 use quorate_runtime::sync::watch;
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_types::{ClusterId, MemberId};
@@ -152,8 +151,7 @@ fn only_etcds_words_about_a_removed_member_mean_removal() {
         ] {
             let one = TestMember::start(&rt, 1).await;
             // Another server now has the peer's URL, and gives every request the same response.
-            let any = Address::Tcp("127.0.0.1:0".parse().unwrap());
-            let mut listener = rt.listen(any, ListenOptions::default()).await.unwrap();
+            let mut listener = listen(&rt).await;
             one.transport.add_peer(MemberId(5), vec![format!("http://{}", listener.local_address())]);
             let response = format!(
                 "HTTP/1.1 {status}\r\nX-Server-Version: 3.7.1\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{text}",

@@ -11,7 +11,6 @@ use quorate_proto::raftpb;
 use quorate_raft::transport::{PEER_LIMIT_MIN, Transport, TransportConfig, TransportLimits};
 use quorate_runtime::clock::timeout;
 use quorate_runtime::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use quorate_runtime::net::{Address, ListenOptions};
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_types::MemberId;
 
@@ -204,8 +203,7 @@ fn a_second_stream_of_a_kind_replaces_the_first() {
 fn a_stream_of_garbage_ends_and_is_dialed_again() {
     TokioRuntime::run(1, |rt| async move {
         let one = TestMember::start(&rt, 1).await;
-        let any = Address::Tcp("127.0.0.1:0".parse().unwrap());
-        let mut listener = rt.listen(any, ListenOptions::default()).await.unwrap();
+        let mut listener = listen(&rt).await;
         one.transport.add_peer(MemberId(5), vec![format!("http://{}", listener.local_address())]);
         let mut dials = Vec::new();
         while dials.len() < 6 {
@@ -231,8 +229,7 @@ fn a_stream_of_garbage_ends_and_is_dialed_again() {
 fn a_silent_stream_is_given_up_and_dialed_again() {
     TokioRuntime::run(1, |rt| async move {
         let one = TestMember::start(&rt, 1).await;
-        let any = Address::Tcp("127.0.0.1:0".parse().unwrap());
-        let mut listener = rt.listen(any, ListenOptions::default()).await.unwrap();
+        let mut listener = listen(&rt).await;
         one.transport.add_peer(MemberId(5), vec![format!("http://{}", listener.local_address())]);
         let mut held = Vec::new();
         let mut accepted_at = Vec::new();

@@ -2,11 +2,9 @@
 
 use quorate_proto::etcdserverpb::DefragmentRequest;
 use quorate_types::GoDuration;
-use quorate_types::secrets::shown_value;
 
-use super::endpoint::{CLUSTER, endpoints};
+use super::endpoint::{CLUSTER, for_each_endpoint};
 use crate::cli::{Command, Invocation, command};
-use crate::client::{GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
 use crate::screen::say;
@@ -20,23 +18,18 @@ pub static DEFRAG: Command = Command {
 fn run(invocation: &Invocation) -> Result<(), Failure> {
     let options = GlobalOptions::read(invocation)?;
     let mut has_failed = false;
-    with_runtime(async |rt| {
-        for endpoint in endpoints(&rt, &options).await? {
-            let client = GrpcClient::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
-            let endpoint = shown_value("", &endpoint);
-            let started = rt.mono_now();
-            let done = client.write(async |link| link.maintenance().defragment(DefragmentRequest {}).await).await;
-            let took = GoDuration::from(rt.mono_now().since(started));
-            match done {
-                Ok(_) => say!("Finished defragmenting etcd member[{endpoint}]. took {took}"),
-                Err(error) => {
-                    has_failed = true;
-                    let text = error.text();
-                    eprintln!("Failed to defragment etcd member[{endpoint}]. took {took}. ({text})");
-                }
+    for_each_endpoint(&options, async |rt, client, endpoint| {
+        let started = rt.mono_now();
+        let done = client.write(async |link| link.maintenance().defragment(DefragmentRequest {}).await).await;
+        let took = GoDuration::from(rt.mono_now().since(started));
+        match done {
+            Ok(_) => say!("Finished defragmenting etcd member[{endpoint}]. took {took}"),
+            Err(error) => {
+                has_failed = true;
+                let text = error.text();
+                eprintln!("Failed to defragment etcd member[{endpoint}]. took {took}. ({text})");
             }
         }
-        Ok(())
     })?;
     if has_failed { Err(Failure::Printed(Exit::Error as u8)) } else { Ok(()) }
 }

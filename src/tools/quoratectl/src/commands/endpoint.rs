@@ -66,6 +66,20 @@ pub async fn endpoints(rt: &Rt, options: &GlobalOptions) -> Result<Vec<String>, 
     Ok(members.members.into_iter().flat_map(|member| member.client_ur_ls).collect())
 }
 
+/// Runs `work` for each of the [`endpoints`] in turn, with a client for it and its name as it is shown.
+pub fn for_each_endpoint(
+    options: &GlobalOptions,
+    mut work: impl AsyncFnMut(&Rt, GrpcClient, String),
+) -> Result<(), Failure> {
+    with_runtime(async |rt| {
+        for endpoint in endpoints(&rt, options).await? {
+            let client = GrpcClient::start(&rt, options, std::slice::from_ref(&endpoint)).await?;
+            work(&rt, client, shown_value("", &endpoint)).await;
+        }
+        Ok(())
+    })
+}
+
 /// Asks the client's server for its status.
 pub async fn status_of(client: &GrpcClient) -> Result<StatusResponse, CallError> {
     client.read(async |link| link.maintenance().status(StatusRequest {}).await).await
@@ -75,19 +89,12 @@ fn status(invocation: &Invocation) -> Result<(), Failure> {
     let options = GlobalOptions::read(invocation)?;
     let mut found = Vec::new();
     let mut has_failed = false;
-    with_runtime(async |rt| {
-        for endpoint in endpoints(&rt, &options).await? {
-            let client = GrpcClient::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
-            let endpoint = shown_value("", &endpoint);
-            match status_of(&client).await {
-                Ok(response) => found.push(EndpointStatus { endpoint, response }),
-                Err(error) => {
-                    has_failed = true;
-                    eprintln!("Failed to get the status of endpoint {endpoint} ({})", error.text());
-                }
-            }
+    for_each_endpoint(&options, async |_, client, endpoint| match status_of(&client).await {
+        Ok(response) => found.push(EndpointStatus { endpoint, response }),
+        Err(error) => {
+            has_failed = true;
+            eprintln!("Failed to get the status of endpoint {endpoint} ({})", error.text());
         }
-        Ok(())
     })?;
     options.printer.print(&found)?;
     if has_failed { Err(Failure::Printed(Exit::Error as u8)) } else { Ok(()) }
@@ -98,20 +105,15 @@ fn hashkv(invocation: &Invocation) -> Result<(), Failure> {
     let request = HashKvRequest { revision: invocation.flag(&REV) };
     let mut found = Vec::new();
     let mut failure = None;
-    with_runtime(async |rt| {
-        for endpoint in endpoints(&rt, &options).await? {
-            let client = GrpcClient::start(&rt, &options, std::slice::from_ref(&endpoint)).await?;
-            let endpoint = shown_value("", &endpoint);
-            match client.read(async |link| link.maintenance().hash_kv(request).await).await {
-                Ok(response) => found.push(EndpointHash { endpoint, response }),
-                Err(error) => {
-                    let text = error.text();
-                    eprintln!("Failed to get the hash of endpoint {endpoint} ({text})");
-                    failure = Some(Failure::error(text));
-                }
+    for_each_endpoint(&options, async |_, client, endpoint| {
+        match client.read(async |link| link.maintenance().hash_kv(request).await).await {
+            Ok(response) => found.push(EndpointHash { endpoint, response }),
+            Err(error) => {
+                let text = error.text();
+                eprintln!("Failed to get the hash of endpoint {endpoint} ({text})");
+                failure = Some(Failure::error(text));
             }
         }
-        Ok(())
     })?;
     options.printer.print(&found)?;
     failure.map_or(Ok(()), Err)
