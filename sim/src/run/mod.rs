@@ -332,21 +332,12 @@ async fn play(
     let mut evidence = Evidence {
         departures: departures.await.expect("it runs to its end"),
         archive,
-        operations: recorder.operations(),
-        watches: recorder.watches(),
-        leases: recorder.leases(),
-        locks: recorder.locks(),
-        elections: recorder.elections(),
-        observations: recorder.observations(),
-        alarms: recorder.alarms(),
         operators: recorder.operators(),
-        auth: recorder.auth(),
         // A scenario's declared loss makes the witness forget all v2 requests.
         v2: if is_random || recorder.losses().is_empty() { recorder.v2() } else { Vec::new() },
         v2_called: recorder.v2_called(),
         v2_applied: witness::v2_requests(),
         v2_history_indexes: thresholds::value("v2-history-indexes"),
-        accesses: recorder.accesses(),
         machines_with_passwords: cluster
             .machines
             .iter()
@@ -357,7 +348,6 @@ async fn play(
             .collect(),
         archived_objects: cluster.bucket.iter().flat_map(|bucket| bucket.objects().into_values()).collect(),
         are_tokens_signed: matches!(plan.limits.settings.tokens, quorate_jwt::TokenKind::Signed(_)),
-        watchers: recorder.watchers(),
         leaders: witness::leaders_since(0),
         installed: cluster.installed(),
         log_losses: cluster.machines.iter().flat_map(|machine| machine.log_losses()).collect(),
@@ -394,11 +384,9 @@ async fn play(
         kept: cluster.settings(&cluster.machines[0], &[]).auto_compaction,
         auto_compactions: log.auto_compactions().into_iter().filter(|by| by.at <= audited_at).collect(),
         compacted_before: if plan.is_restored { restored::COMPACTED } else { 0 },
-        losses: recorder.losses(),
         told_before_losses: recorder.told_before_losses(),
         kept_until: recorder.kept_until(),
         clocks: cluster.machines.iter().fold(ClockErrors::default(), |worst, machine| worst.or(machine.clock.errors())),
-        taps: recorder.taps(),
         crashes: cluster.crashes(),
         cuts: world.net.past_cuts(),
         healed_at,
@@ -414,7 +402,7 @@ async fn play(
         revisions,
         hashes: hashes.unwrap_or_default(),
         unsettled,
-        ..Evidence::default()
+        ..recorder.evidence()
     };
     let processes = cluster.machines.iter().flat_map(|machine| machine.judged_processes());
     processes.for_each(|is_judged| _ = checkers::judges!("member_health: processes", is_judged));

@@ -12,6 +12,7 @@ pub mod alarm;
 pub mod auth;
 pub mod compaction;
 pub mod election;
+mod evidence;
 pub mod lease;
 pub mod lock;
 pub mod operator;
@@ -540,18 +541,6 @@ impl Recorder {
         state.uncertain(&state.locks)
     }
 
-    /// All calls of the election service, in the order in which they began. The outcome of one that meets a loss is unknown.
-    pub fn elections(&self) -> Vec<election::ElectionCall> {
-        let state = lock(&self.state);
-        state.uncertain(&state.elections)
-    }
-
-    /// All calls about alarms, in the order in which they began. The outcome of one that meets a loss is unknown.
-    pub fn alarms(&self) -> Vec<alarm::AlarmCall> {
-        let state = lock(&self.state);
-        state.uncertain(&state.alarms)
-    }
-
     /// All calls of operators, in the order in which they began. A forced start replaces the membership, so the outcome of
     /// every earlier call is unknown.
     pub fn operators(&self) -> Vec<operator::OperatorCall> {
@@ -559,33 +548,10 @@ impl Recorder {
         RecordedHistory { losses: state.losses.clone(), ..RecordedHistory::default() }.uncertain(&state.operators)
     }
 
-    /// All calls of the Auth service, in the order in which they began. The outcome of one that meets a loss is unknown.
-    pub fn auth(&self) -> Vec<auth::AuthCall> {
-        let state = lock(&self.state);
-        state.uncertain(&state.auth)
-    }
-
     /// All calls about v2 keys, in the order in which they began. The outcome of one that meets a loss is unknown.
     pub fn v2(&self) -> Vec<v2::V2Call> {
         let state = lock(&self.state);
         state.uncertain(&state.v2)
-    }
-
-    /// The calls that were recorded with their users, in the order in which they ended.
-    pub fn accesses(&self) -> Vec<access::Access> {
-        lock(&self.state).accesses.clone()
-    }
-
-    /// The user of each watch stream that had one.
-    pub fn watchers(&self) -> BTreeMap<u64, access::Caller> {
-        lock(&self.state).watchers.clone()
-    }
-
-    /// The observations of elections that began after all losses, in the order in which they began.
-    pub fn observations(&self) -> Vec<election::Observation> {
-        let state = lock(&self.state);
-        let is_kept = |call: &&election::Observation| state.losses.iter().all(|loss| call.start >= loss.at);
-        state.observations.iter().filter(is_kept).cloned().collect()
     }
 
     /// The watches, in the order in which they began. A watch that is still open ends now, and one that began before a
@@ -604,11 +570,6 @@ impl Recorder {
     /// All declared losses, in order.
     pub fn losses(&self) -> Vec<DeclaredLoss> {
         lock(&self.state).losses.clone()
-    }
-
-    /// The changes of each revision that were read from the store.
-    pub fn taps(&self) -> BTreeMap<i64, RevisionDiff> {
-        lock(&self.state).taps.clone()
     }
 }
 

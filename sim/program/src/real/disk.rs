@@ -8,9 +8,8 @@ use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use quorate_sim_world::lock;
 use rustix::process::{Pid, Signal};
-
-use super::lock;
 
 /// The calls that are reported. `write` is not among them, because sockets use it too.
 const CALLS: [libc::c_long; 3] = [libc::SYS_fsync, libc::SYS_fdatasync, libc::SYS_pwrite64];

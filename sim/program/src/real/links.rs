@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use quorate_sim_world::lock;
 use quorate_sim_world::net::{MachineId, NetKnobs, PACKET_BYTES};
 use quorate_sim_world::rng::Rng;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, Interest};
@@ -18,8 +19,6 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::Instant;
-
-use super::lock;
 
 /// The sender of bytes whose link is never cut: a client, or any member in a scenario that cuts no link.
 const OUTSIDER: MachineId = 0;

@@ -9,12 +9,12 @@ use std::time::Duration;
 use quorate_runtime::Rt;
 use quorate_sim::cluster::backup::KeptBackup;
 use quorate_sim::scenario::processes::RaftView;
+use quorate_sim_world::lock;
 use quorate_sim_world::loss::DeclaredLoss;
 use tokio::time::{sleep, timeout};
 
 use super::disk::DiskFaults;
 use super::links::Ports;
-use super::lock;
 use super::observer::Observer;
 use super::process::Process;
 

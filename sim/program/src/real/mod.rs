@@ -19,7 +19,7 @@ mod run;
 mod wall_clock;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use quorate_sim::cluster::settings::Setting;
@@ -151,8 +151,4 @@ impl Worlds {
             names => format!("These figures are of real processes of {}.", names.join(" and ")),
         }
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -24,12 +24,11 @@ use quorate_sim_oracle::checkers::{self, EXPECT, Evidence, MemberHash, NO_PANIC,
 use quorate_sim_oracle::history::{Outcome, Recorder, revision_of};
 use quorate_sim_world::clock::{self, by};
 use quorate_sim_world::units::Span;
-use quorate_sim_world::{World, in_world};
+use quorate_sim_world::{World, in_world, lock};
 
 use super::guest::visit::{Invitation, Visit};
 use super::guest::{Guest, LOOK_EVERY};
 use super::links::Ports;
-use super::lock;
 use super::machine::{DATA, Machine};
 use super::members::Members;
 use super::process::Process;
@@ -213,18 +212,6 @@ async fn play(
     members.kill_all();
 
     let evidence = Evidence {
-        operations: recorder.operations(),
-        watches: recorder.watches(),
-        leases: recorder.leases(),
-        locks: recorder.locks(),
-        elections: recorder.elections(),
-        observations: recorder.observations(),
-        alarms: recorder.alarms(),
-        auth: recorder.auth(),
-        accesses: recorder.accesses(),
-        watchers: recorder.watchers(),
-        losses: recorder.losses(),
-        taps: recorder.taps(),
         election_timeout_ms: limits.settings.election_ms,
         crashes: lock(&members.crashes).clone(),
         healed_at,
@@ -234,7 +221,7 @@ async fn play(
         straggling: hashes.is_none() && cluster.complaints().is_empty(),
         revisions,
         hashes: hashes.unwrap_or_default(),
-        ..Evidence::default()
+        ..recorder.evidence()
     };
     let unmet_line = unmet_line.map(|what| Violation { checker: EXPECT, what });
     let over_budget = impact.as_ref().and_then(|impact| scenario.judge(impact));

@@ -18,6 +18,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use quorate_sim_world::lock;
 use quorate_sim_world::net::MachineId;
 use rustix::process::Signal;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -30,7 +31,6 @@ use self::journal::{End, Journal, Streams};
 use self::visit::Invitation;
 use self::wire::{Side, Wire};
 use super::links::{self, Port};
-use super::lock;
 use super::process::Process;
 
 /// The variables that have the endpoints, as URLs with commas between them.

@@ -9,9 +9,9 @@ use quorate_sim::cluster::FORCE_NEW_CLUSTER;
 use quorate_sim::cluster::settings::Setting;
 use quorate_sim::scenario::processes::{Processes as _, RaftView};
 use quorate_sim_oracle::history::revision_of;
-use quorate_sim_world::clock;
 use quorate_sim_world::loss::DeclaredLoss;
 use quorate_sim_world::net::MachineId;
+use quorate_sim_world::{clock, lock};
 use tokio::time::sleep;
 
 use super::{MOMENT, Members};
@@ -19,7 +19,7 @@ use crate::real::disk::Fuse;
 use crate::real::machine::Machine;
 use crate::real::process::Process;
 use crate::real::program::SEEDED_BUG;
-use crate::real::{abilities, lock, wall_clock};
+use crate::real::{abilities, wall_clock};
 
 /// The clock of a new process is moved this many times, a moment apart: a script may still execute the real program.
 const CLOCK_SETTINGS: usize = 100;

@@ -22,6 +22,7 @@ use quorate_sim::scenario::{Scenario, rot};
 use quorate_sim::timeline::{Deed, MachineSelector, ProgramDeed, Quantity};
 use quorate_sim_world::clock::{self, SimTime};
 use quorate_sim_world::disk::Death;
+use quorate_sim_world::lock;
 use quorate_sim_world::loss::DeclaredLoss;
 use quorate_sim_world::net::{MachineId, NetKnobs, machine_name};
 use quorate_sim_world::rng::Rng;
@@ -35,7 +36,7 @@ use super::links::Links;
 use super::machine::Machine;
 use super::process::Process;
 use super::program::Programs;
-use super::{abilities, lock, wall_clock};
+use super::{abilities, wall_clock};
 
 /// How long a member may take to stop after it was asked to.
 const STOPS_WITHIN: Duration = Duration::from_secs(30);

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use quorate_sim::actions::Action;
 use quorate_sim::scenario::processes::Processes as _;
 use quorate_sim::timeline::ProgramDeed;
+use quorate_sim_world::lock;
 use rustix::process::Signal;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -16,7 +17,6 @@ use tokio::time::{sleep, timeout};
 use super::{MOMENT, Members};
 use crate::real::guest::journal::{Call, End};
 use crate::real::guest::{Guest, LOOK_EVERY};
-use crate::real::lock;
 
 /// How long a line waits for a write of the program.
 const WAIT: Duration = Duration::from_secs(15);

@@ -4,13 +4,12 @@
 use quorate_member::MemberConfig;
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_sim::cluster::settings::Setting;
-use quorate_sim_world::clock;
 use quorate_sim_world::loss::DeclaredLoss;
 use quorate_sim_world::net::MachineId;
+use quorate_sim_world::{clock, lock};
 use tokio::task::spawn_blocking;
 
 use super::Members;
-use crate::real::lock;
 
 impl Members {
     /// Restores the backup that the timeline has given the machine, if there is one. `flags` are those of its start.
