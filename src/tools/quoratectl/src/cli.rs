@@ -24,6 +24,23 @@ pub const fn command(name: &'static str, usage: &'static str, short: &'static st
     Command { name, usage, short, body: Body::Run(run), ..Command::EMPTY }
 }
 
+/// A group of commands, with etcdctl's help texts. It is a macro because a constant function cannot join texts.
+macro_rules! group {
+    ($name:literal, $about:literal, $commands:expr) => {
+        $crate::cli::Command {
+            name: $name,
+            short: concat!($about, ". Use `{program} ", $name, " --help` to see subcommands"),
+            long: $about,
+            body: $crate::cli::Body::Group(&[$crate::cli::Section {
+                title: "Available Commands:",
+                commands: $commands,
+            }]),
+            ..$crate::cli::Command::EMPTY
+        }
+    };
+}
+pub(crate) use group;
+
 /// A command with the flags and arguments that the user gave to it.
 pub struct Invocation {
     /// The program's name, as it was called.

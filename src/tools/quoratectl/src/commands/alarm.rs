@@ -3,19 +3,13 @@
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcdserverpb::{AlarmRequest, AlarmResponse, AlarmType};
 
-use super::{AVAILABLE, execute};
-use crate::cli::{Body, Command, Invocation, Section, command};
+use super::execute;
+use crate::cli::{Command, Invocation, command, group};
 use crate::client::{CallError, GrpcClient};
 use crate::failure::Failure;
 
 /// `alarm`
-pub static ALARM: Command = Command {
-    name: "alarm",
-    short: "Alarm related commands. Use `{program} alarm --help` to see subcommands",
-    long: "Alarm related commands",
-    body: Body::Group(&[Section { title: AVAILABLE, commands: &[&DISARM, &LIST] }]),
-    ..Command::EMPTY
-};
+pub static ALARM: Command = group!("alarm", "Alarm related commands", &[&DISARM, &LIST]);
 
 static DISARM: Command = command("disarm", "[flags]", "Disarms all alarms", disarm);
 

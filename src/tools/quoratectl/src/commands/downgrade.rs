@@ -3,19 +3,13 @@
 use quorate_proto::etcdserverpb::DowngradeRequest;
 use quorate_proto::etcdserverpb::downgrade_request::DowngradeAction;
 
-use super::{AVAILABLE, execute};
-use crate::cli::{Body, Command, Invocation, Section};
+use super::execute;
+use crate::cli::{Body, Command, Invocation, group};
 use crate::failure::Failure;
 use crate::output::DowngradeOutput;
 
 /// `downgrade`
-pub static DOWNGRADE: Command = Command {
-    name: "downgrade",
-    short: "Downgrade related commands. Use `{program} downgrade --help` to see subcommands",
-    long: "Downgrade related commands",
-    body: Body::Group(&[Section { title: AVAILABLE, commands: &[&CANCEL, &ENABLE, &VALIDATE] }]),
-    ..Command::EMPTY
-};
+pub static DOWNGRADE: Command = group!("downgrade", "Downgrade related commands", &[&CANCEL, &ENABLE, &VALIDATE]);
 
 static CANCEL: Command = Command {
     name: "cancel",

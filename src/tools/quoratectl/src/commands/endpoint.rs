@@ -7,9 +7,8 @@ use quorate_runtime::Rt;
 use quorate_types::secrets::{shown_value, without_url_passwords};
 use quorate_types::{Error, GoDuration};
 
-use super::AVAILABLE;
 use super::alarm::alarms;
-use crate::cli::{Body, Command, Invocation, Section, command};
+use crate::cli::{Command, Invocation, command, group};
 use crate::client::{CallError, GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
@@ -21,12 +20,8 @@ static REV: Flag<i64> = Flag::int("rev", "0", "maximum revision to hash (default
 
 /// `endpoint`
 pub static ENDPOINT: Command = Command {
-    name: "endpoint",
-    short: "Endpoint related commands. Use `{program} endpoint --help` to see subcommands",
-    long: "Endpoint related commands",
     shared_flags: &[&CLUSTER.definition],
-    body: Body::Group(&[Section { title: AVAILABLE, commands: &[&HASHKV, &HEALTH, &STATUS] }]),
-    ..Command::EMPTY
+    ..group!("endpoint", "Endpoint related commands", &[&HASHKV, &HEALTH, &STATUS])
 };
 
 static HASHKV: Command = Command {

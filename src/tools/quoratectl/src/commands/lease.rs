@@ -9,8 +9,8 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_types::Error;
 
-use super::{AVAILABLE, execute};
-use crate::cli::{Body, Command, Invocation, Section, command};
+use super::execute;
+use crate::cli::{Command, Invocation, command, group};
 use crate::client::{CallError, GrpcClient, with_client};
 use crate::failure::{Exit, Failure};
 use crate::holder::now;
@@ -24,13 +24,8 @@ static ONCE: Flag<bool> =
     Flag::switch("once", "Resets the keep-alive time to its original value and exits immediately");
 
 /// `lease`
-pub static LEASE: Command = Command {
-    name: "lease",
-    short: "Lease related commands. Use `{program} lease --help` to see subcommands",
-    long: "Lease related commands",
-    body: Body::Group(&[Section { title: AVAILABLE, commands: &[&GRANT, &KEEP_ALIVE, &LIST, &REVOKE, &TIME_TO_LIVE] }]),
-    ..Command::EMPTY
-};
+pub static LEASE: Command =
+    group!("lease", "Lease related commands", &[&GRANT, &KEEP_ALIVE, &LIST, &REVOKE, &TIME_TO_LIVE]);
 
 static GRANT: Command = command("grant", "<ttl> [flags]", "Creates leases", grant);
 

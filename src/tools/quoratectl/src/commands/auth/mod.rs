@@ -10,21 +10,15 @@ use quorate_proto::etcdserverpb::{
 use quorate_types::Error;
 
 use super::auth::auth_apply::APPLY;
-use super::{AVAILABLE, execute};
-use crate::cli::{Body, Command, Invocation, Section, command};
+use super::execute;
+use crate::cli::{Command, Invocation, command, group};
 use crate::client::with_client;
 use crate::failure::Failure;
 use crate::options::GlobalOptions;
 use crate::screen::say;
 
 /// `auth`
-pub static AUTH: Command = Command {
-    name: "auth",
-    short: "Enable or disable authentication. Use `{program} auth --help` to see subcommands",
-    long: "Enable or disable authentication",
-    body: Body::Group(&[Section { title: AVAILABLE, commands: &[&APPLY, &DISABLE, &ENABLE, &STATUS] }]),
-    ..Command::EMPTY
-};
+pub static AUTH: Command = group!("auth", "Enable or disable authentication", &[&APPLY, &DISABLE, &ENABLE, &STATUS]);
 
 static DISABLE: Command = command("disable", "[flags]", "Disables authentication", disable);
 

@@ -9,8 +9,8 @@ use quorate_proto::etcdserverpb::{
     AuthRoleRevokePermissionRequest,
 };
 
-use crate::cli::{Body, Command, Invocation, Section, command};
-use crate::commands::{AVAILABLE, execute};
+use crate::cli::{Body, Command, Invocation, command, group};
+use crate::commands::execute;
 use crate::failure::Failure;
 use crate::output::{Confirmation, RoleOutput};
 use crate::text::prefix_end;
@@ -27,16 +27,8 @@ static REVOKE_FROM_KEY: Flag<bool> = Flag::switch(
 );
 
 /// `role`
-pub static ROLE: Command = Command {
-    name: "role",
-    short: "Role related commands. Use `{program} role --help` to see subcommands",
-    long: "Role related commands",
-    body: Body::Group(&[Section {
-        title: AVAILABLE,
-        commands: &[&ADD, &DELETE, &GET, &GRANT_PERMISSION, &LIST, &REVOKE_PERMISSION],
-    }]),
-    ..Command::EMPTY
-};
+pub static ROLE: Command =
+    group!("role", "Role related commands", &[&ADD, &DELETE, &GET, &GRANT_PERMISSION, &LIST, &REVOKE_PERMISSION]);
 
 static ADD: Command = command("add", "<role name> [flags]", "Adds a new role", add);
 

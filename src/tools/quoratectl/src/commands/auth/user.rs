@@ -7,9 +7,9 @@ use quorate_proto::etcdserverpb::{
     AuthUserGrantRoleRequest, AuthUserListRequest, AuthUserRevokeRoleRequest,
 };
 
-use crate::cli::{Body, Command, Invocation, Section, command};
+use crate::cli::{Command, Invocation, command, group};
 use crate::client::with_client;
-use crate::commands::{AVAILABLE, execute};
+use crate::commands::execute;
 use crate::failure::Failure;
 use crate::options::GlobalOptions;
 use crate::output::{Confirmation, RoleOutput, UserOutput};
@@ -26,16 +26,8 @@ static NEW_USER_PASSWORD: Flag<String> =
 static NO_PASSWORD: Flag<bool> = Flag::switch("no-password", "Create a user without password (CN based auth only)");
 
 /// `user`
-pub static USER: Command = Command {
-    name: "user",
-    short: "User related commands. Use `{program} user --help` to see subcommands",
-    long: "User related commands",
-    body: Body::Group(&[Section {
-        title: AVAILABLE,
-        commands: &[&ADD, &DELETE, &GET, &GRANT_ROLE, &LIST, &PASSWD, &REVOKE_ROLE],
-    }]),
-    ..Command::EMPTY
-};
+pub static USER: Command =
+    group!("user", "User related commands", &[&ADD, &DELETE, &GET, &GRANT_ROLE, &LIST, &PASSWD, &REVOKE_ROLE]);
 
 static ADD: Command = Command {
     flags: &[&ADD_INTERACTIVE.definition, &NEW_USER_PASSWORD.definition, &NO_PASSWORD.definition],

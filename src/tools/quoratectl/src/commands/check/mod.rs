@@ -8,8 +8,7 @@ mod perf;
 use quorate_proto::etcdserverpb::{CompactionRequest, DefragmentRequest, DeleteRangeRequest, RangeRequest};
 use quorate_types::Quoted;
 
-use super::AVAILABLE;
-use crate::cli::{Body, Command, Section};
+use crate::cli::{Command, group};
 use crate::client::GrpcClient;
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
@@ -17,13 +16,8 @@ use crate::screen::say;
 use crate::text::prefix_end;
 
 /// `check`
-pub static CHECK: Command = Command {
-    name: "check",
-    short: "commands for checking properties of the etcd cluster. Use `{program} check --help` to see subcommands",
-    long: "commands for checking properties of the etcd cluster",
-    body: Body::Group(&[Section { title: AVAILABLE, commands: &[&datascale::DATASCALE, &perf::PERF] }]),
-    ..Command::EMPTY
-};
+pub static CHECK: Command =
+    group!("check", "commands for checking properties of the etcd cluster", &[&datascale::DATASCALE, &perf::PERF]);
 
 /// The position of the workload `name` in the `WORKLOADS` tables of `perf` and `datascale`.
 fn workload(name: &str) -> Result<usize, Failure> {

@@ -10,10 +10,10 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_types::Url;
 
+use super::execute;
 use super::keys::get;
 use super::member::member_keep::KEEP;
-use super::{AVAILABLE, execute};
-use crate::cli::{Body, Command, Invocation, Section, command};
+use crate::cli::{Command, Invocation, command, group};
 use crate::client::with_client;
 use crate::failure::Failure;
 use crate::options::{GlobalOptions, is_v3_chosen};
@@ -28,13 +28,8 @@ static NEW_URLS: Flag<String> = Flag::text("peer-urls", "", "comma separated pee
 static CHANGED_URLS: Flag<String> = Flag::text("peer-urls", "", "comma separated peer URLs for the updated member.");
 
 /// `member`
-pub static MEMBER: Command = Command {
-    name: "member",
-    short: "Membership related commands. Use `{program} member --help` to see subcommands",
-    long: "Membership related commands",
-    body: Body::Group(&[Section { title: AVAILABLE, commands: &[&ADD, &KEEP, &LIST, &PROMOTE, &REMOVE, &UPDATE] }]),
-    ..Command::EMPTY
-};
+pub static MEMBER: Command =
+    group!("member", "Membership related commands", &[&ADD, &KEEP, &LIST, &PROMOTE, &REMOVE, &UPDATE]);
 
 static ADD: Command = Command {
     flags: &[&LEARNER.definition, &NEW_URLS.definition],

@@ -52,6 +52,11 @@ pub const fn command(name: &'static str, arguments: &'static str, about: &'stati
     Command { name, arguments, about, body: Body::Run(run), ..Command::EMPTY }
 }
 
+/// A command that only has subcommands.
+pub const fn group(name: &'static str, about: &'static str, commands: &'static [&'static Command]) -> Command {
+    Command { name, about, body: Body::Group(commands), ..Command::EMPTY }
+}
+
 /// What a command does.
 pub enum Body {
     /// The command runs this function.

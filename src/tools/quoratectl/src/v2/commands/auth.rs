@@ -3,11 +3,10 @@
 use super::{no_arguments, with_admin};
 use crate::failure::Failure;
 use crate::screen::say;
-use crate::v2::cli::{Body, Call, Command, command};
+use crate::v2::cli::{Call, Command, command, group};
 
 /// `auth`
-pub static AUTH: Command =
-    Command { name: "auth", about: "overall auth controls", body: Body::Group(&[&ENABLE, &DISABLE]), ..Command::EMPTY };
+pub static AUTH: Command = group("auth", "overall auth controls", &[&ENABLE, &DISABLE]);
 
 static ENABLE: Command =
     command("enable", " ", "enable auth access controls", |call| switch(call, "PUT", "Authentication Enabled"));

@@ -7,7 +7,7 @@ use crate::failure::Failure;
 use crate::output::json::quoted;
 use crate::screen::{print, say};
 use crate::text::shell_quoted;
-use crate::v2::cli::{Body, Call, Command, command};
+use crate::v2::cli::{Call, Command, command, group};
 use crate::v2::client::error::V2CallError;
 use crate::v2::client::json::read;
 use crate::v2::client::members::{MEMBERS, Member, expect};
@@ -15,12 +15,8 @@ use crate::v2::client::request::Request;
 use crate::v2::failure::plain;
 
 /// `member`
-pub static MEMBER: Command = Command {
-    name: "member",
-    about: "member add, remove and list subcommands",
-    body: Body::Group(&[&LIST, &ADD, &REMOVE, &UPDATE]),
-    ..Command::EMPTY
-};
+pub static MEMBER: Command =
+    group("member", "member add, remove and list subcommands", &[&LIST, &ADD, &REMOVE, &UPDATE]);
 
 static LIST: Command = command("list", " ", "enumerate existing cluster members", list);
 

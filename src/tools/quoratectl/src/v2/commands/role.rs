@@ -4,7 +4,7 @@ use super::{no_arguments, only_argument, with_admin};
 use crate::failure::Failure;
 use crate::screen::{print, say};
 use crate::v2::cli::flag::Flag;
-use crate::v2::cli::{Body, Call, Command, command};
+use crate::v2::cli::{Call, Command, command, group};
 use crate::v2::client::V2HttpClient;
 use crate::v2::client::auth::{AuthChange, Paths, Role};
 use crate::v2::client::error::V2CallError;
@@ -21,12 +21,8 @@ static REVOKE_WRITE: Flag = Flag::switch(&["write"], "Revoke write access");
 static REVOKE_BOTH: Flag = Flag::switch(&["readwrite", "rw"], "Revoke read-write access");
 
 /// `role`
-pub static ROLE: Command = Command {
-    name: "role",
-    about: "role add, grant and revoke subcommands",
-    body: Body::Group(&[&ADD, &GET, &LIST, &REMOVE, &GRANT, &REVOKE]),
-    ..Command::EMPTY
-};
+pub static ROLE: Command =
+    group("role", "role add, grant and revoke subcommands", &[&ADD, &GET, &LIST, &REMOVE, &GRANT, &REVOKE]);
 
 static ADD: Command = command("add", "<role> ", "add a new role for the etcd cluster", |call| {
     with_role(call, async |mut client, name| {

@@ -5,7 +5,7 @@ use crate::failure::Failure;
 use crate::password;
 use crate::screen::say;
 use crate::v2::cli::flag::Flag;
-use crate::v2::cli::{Body, Call, Command, command};
+use crate::v2::cli::{Call, Command, command, group};
 use crate::v2::client::V2HttpClient;
 use crate::v2::client::auth::AuthChange;
 use crate::v2::client::error::V2CallError;
@@ -15,12 +15,8 @@ use crate::v2::options::with_password;
 static ROLES: Flag = Flag::texts(&["roles"], "List of roles to grant or revoke");
 
 /// `user`
-pub static USER: Command = Command {
-    name: "user",
-    about: "user add, grant and revoke subcommands",
-    body: Body::Group(&[&ADD, &GET, &LIST, &REMOVE, &GRANT, &REVOKE, &PASSWD]),
-    ..Command::EMPTY
-};
+pub static USER: Command =
+    group("user", "user add, grant and revoke subcommands", &[&ADD, &GET, &LIST, &REMOVE, &GRANT, &REVOKE, &PASSWD]);
 
 static ADD: Command = command("add", "<user>", "add a new user for the etcd cluster", |call| {
     set_password(call, |user| with_password(user, NEW_PASSWORD), |name, _| Ok(format!("User {name} created")))
