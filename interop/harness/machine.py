@@ -189,10 +189,6 @@ class Container(Host):
             self.write(target, "")
         self._mount("bind,ro" if is_read_only else "bind", str(source), f"{self.work}/root{target}")
 
-    def make_read_only(self) -> None:
-        """From now on the program can only write to what is mounted."""
-        self._mount("remount,bind,ro", f"{self.work}/root")
-
     def _mount(self, options: str, *paths: str) -> None:
         run_here(["nsenter", "--target", str(self.pid), "--mount", "mount", "--options", options, *paths])
 

@@ -11,7 +11,7 @@ import etcd3
 import grpc
 from checks import check, have_leader_killed
 from etcd3.events import PutEvent
-from worker import PATIENCE_SECS, Worker
+from worker import PATIENCE_SECS, Worker, wait_until
 
 TTL_SECS = 5
 CALL_TIMEOUT_SECS = 2
@@ -138,15 +138,6 @@ class Watcher(Worker):
         self.go_on = False
         self.cancel()
         self.join(PATIENCE_SECS)
-
-
-def wait_until(name, condition):
-    """Waits until `condition` holds, and checks it. The time limit is longer than a new leader keeps an expired lease.
-    """
-    deadline = time.monotonic() + PATIENCE_SECS
-    while not condition() and time.monotonic() < deadline:
-        time.sleep(0.05)
-    check(name, condition(), True)
 
 
 def release(client, lock):

@@ -9,7 +9,7 @@ import time
 
 import etcd
 from checks import check, have_leader_killed
-from worker import PATIENCE_SECS, Worker
+from worker import PATIENCE_SECS, Worker, wait_until
 
 TTL_SECS = 8
 # A member that has lost its leader may take some seconds to respond.
@@ -107,14 +107,6 @@ class Watcher(Worker):
 
     def of(self, wanted):
         return [(action, value) for _, action, key, value in self.seen if key == wanted]
-
-
-def wait_until(name, condition):
-    """Waits until `condition` holds, and checks it."""
-    deadline = time.monotonic() + PATIENCE_SECS
-    while not condition() and time.monotonic() < deadline:
-        time.sleep(0.05)
-    check(name, condition(), True)
 
 
 def lock(connection):

@@ -1,9 +1,10 @@
-"""The threads of the failover programs."""
+"""The threads of the failover programs, and the wait for their results."""
 
 import threading
+import time
 import traceback
 
-from checks import fail
+from checks import check, fail
 
 # How long a failing call is repeated; far longer than an election.
 PATIENCE_SECS = 30
@@ -26,3 +27,11 @@ class Worker(threading.Thread):
     def end(self):
         self.go_on = False
         self.join(PATIENCE_SECS)
+
+
+def wait_until(name, condition):
+    """Waits until `condition` holds, and checks it. The time limit is longer than a new leader keeps an expired lease."""
+    deadline = time.monotonic() + PATIENCE_SECS
+    while not condition() and time.monotonic() < deadline:
+        time.sleep(0.05)
+    check(name, condition(), True)

@@ -98,6 +98,20 @@ class Line:
             name, value = self.words.pop(0).split("=", 1)
             self.variables[name] = value
 
+    def communicate(self, process):
+        """Gives the process its input, interrupts it after `lines_max` lines, and returns its two outputs."""
+        timer = threading.Timer(TIMEOUT_SECS, process.kill)
+        timer.start()
+        try:
+            first = b""
+            if self.lines_max is not None:
+                first = b"".join(process.stdout.readline() for _ in range(self.lines_max))
+                process.send_signal(signal.SIGINT)
+            stdout, stderr = process.communicate(self.stdin)
+        finally:
+            timer.cancel()
+        return first + stdout, stderr
+
 
 class Run:
     """Runs lines with one program against one server."""
@@ -121,17 +135,8 @@ class Run:
             env=environment,
             cwd=self.folder,
         )
-        timer = threading.Timer(TIMEOUT_SECS, process.kill)
-        timer.start()
-        try:
-            first = b""
-            if line.lines_max is not None:
-                first = b"".join(process.stdout.readline() for _ in range(line.lines_max))
-                process.send_signal(signal.SIGINT)
-            stdout, stderr = process.communicate(line.stdin)
-        finally:
-            timer.cancel()
-        stdout, stderr = (text.decode("utf-8", "backslashreplace") for text in (first + stdout, stderr))
+        stdout, stderr = line.communicate(process)
+        stdout, stderr = (text.decode("utf-8", "backslashreplace") for text in (stdout, stderr))
         if {"grant", "add"} & set(words):
             self.new_ids += [found[1] or found[4] or f"{int(found[2] or found[3]):x}" for found in NEW_ID.finditer(stdout)]
             self.places["new"] = self.new_ids[-1] if self.new_ids else "0"

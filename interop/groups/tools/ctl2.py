@@ -15,7 +15,6 @@ import re
 import signal
 import socket
 import subprocess
-import threading
 import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -108,17 +107,8 @@ class Run:
     def output(self, line):
         """Runs a line, and returns exit status, standard output and standard error, with changing values masked."""
         process = self.start(line)
-        timer = threading.Timer(TIMEOUT_SECS, process.kill)
-        timer.start()
-        try:
-            first = b""
-            if line.lines_max is not None:
-                first = b"".join(process.stdout.readline() for _ in range(line.lines_max))
-                process.send_signal(signal.SIGINT)
-            stdout, stderr = process.communicate(line.stdin)
-        finally:
-            timer.cancel()
-        stdout, stderr = ((first + stdout).decode(), stderr.decode())
+        stdout, stderr = line.communicate(process)
+        stdout, stderr = (stdout.decode(), stderr.decode())
         if PASSWORD in stdout + stderr and self.program != install.etcdctl():
             raise Problem(f"quoratectl has printed a password: {line.name}\n{stdout}{stderr}")
         if added := NEW_ID.search(stdout):
