@@ -129,9 +129,7 @@ impl Model {
         }
         (response, execution.changes)
     }
-}
 
-impl Model {
     /// Adds the next revision from its known changes, whatever request made them.
     pub(crate) fn apply_diff(&mut self, diff: &RevisionDiff) -> Result<(), prost::DecodeError> {
         self.revision += 1;

@@ -24,6 +24,9 @@ pub const fn command(name: &'static str, usage: &'static str, short: &'static st
     Command { name, usage, short, body: Body::Run(run), ..Command::EMPTY }
 }
 
+/// The heading in the help text of a group whose subcommands are not divided into sections.
+pub const AVAILABLE: &str = "Available Commands:";
+
 /// A group of commands, with etcdctl's help texts. It is a macro because a constant function cannot join texts.
 macro_rules! group {
     ($name:literal, $about:literal, $commands:expr) => {
@@ -32,7 +35,7 @@ macro_rules! group {
             short: concat!($about, ". Use `{program} ", $name, " --help` to see subcommands"),
             long: $about,
             body: $crate::cli::Body::Group(&[$crate::cli::Section {
-                title: "Available Commands:",
+                title: $crate::cli::AVAILABLE,
                 commands: $commands,
             }]),
             ..$crate::cli::Command::EMPTY

@@ -84,9 +84,6 @@ pub static ROOT: Command = Command {
     ..Command::EMPTY
 };
 
-/// The heading in the help text of a group whose subcommands are not divided into sections.
-const AVAILABLE: &str = "Available Commands:";
-
 /// Reads the global options, runs `work` with a client, and prints the response.
 fn execute<A: Printable>(
     invocation: &Invocation,

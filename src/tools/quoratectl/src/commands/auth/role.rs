@@ -58,10 +58,8 @@ static REVOKE_PERMISSION: Command = Command {
 
 /// The only argument, a role's name.
 fn only_name(invocation: &Invocation, command: &str) -> Result<String, Failure> {
-    match invocation.arguments.len() {
-        1 => Ok(invocation.text(0)),
-        _ => Err(Failure::arguments(format!("role {command} command requires role name as its argument"))),
-    }
+    invocation.require_arguments(1, &format!("role {command} command requires role name as its argument"))?;
+    Ok(invocation.text(0))
 }
 
 fn add(invocation: &Invocation) -> Result<(), Failure> {

@@ -56,10 +56,8 @@ static REVOKE_ROLE: Command =
 
 /// The only argument, a user's name.
 fn only_name(invocation: &Invocation, command: &str) -> Result<String, Failure> {
-    match invocation.arguments.len() {
-        1 => Ok(invocation.text(0)),
-        _ => Err(Failure::arguments(format!("user {command} command requires user name as its argument"))),
-    }
+    invocation.require_arguments(1, &format!("user {command} command requires user name as its argument"))?;
+    Ok(invocation.text(0))
 }
 
 /// A new password, from the terminal or from a line of standard input.

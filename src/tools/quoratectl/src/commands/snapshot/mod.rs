@@ -19,9 +19,8 @@ use sha2::{Digest, Sha256};
 use tonic::metadata::MetadataValue;
 
 use self::part_file::PartFile;
-use super::AVAILABLE;
 use super::endpoint::status_of;
-use crate::cli::{Body, Command, Invocation, Section, command};
+use crate::cli::{AVAILABLE, Body, Command, Invocation, Section, command};
 use crate::client::{GrpcClient, GrpcLink, status_text, with_client};
 use crate::failure::{Exit, Failure};
 use crate::options::GlobalOptions;
