@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use quorate_proto::raftpb::{self, MessageType};
 use quorate_raft::transport::{CarriedFrame, Carrier, PeerUrl, Refusal, Transport, TransportConfig, TransportLimits};
 use quorate_runtime::clock::timeout;
+use quorate_runtime::net::{Address, ListenOptions};
 use quorate_runtime_tokio::TokioRuntime;
 use quorate_types::{ClusterId, MemberId};
 
@@ -123,7 +124,8 @@ fn frames_pass_the_checks_of_a_stream_and_the_sender_learns_of_a_refusal() {
 fn the_probe_finds_the_url_that_works_without_the_help_of_a_stream() {
     TokioRuntime::run(1, |rt| async move {
         let one = TestMember::start(&rt, 1);
-        let mut listener = listen(&rt).await;
+        let any = Address::Tcp("127.0.0.1:0".parse().unwrap());
+        let mut listener = rt.listen(any, ListenOptions::default()).await.unwrap();
         one.transport.add_peer(MemberId(2), vec![url(2), format!("http://{}", listener.local_address())]);
         timeout(&*rt, PATIENCE, listener.accept()).await.expect("no probe came to the second URL").unwrap();
     });

@@ -79,7 +79,7 @@ fn a_survivor_gives_only_a_rescue_copy_and_continues_above_the_lost_revisions() 
 fn two_saves_share_no_file_and_the_last_snapshot_of_each_cluster_stays() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path();
-    let (mut daemon, address) = start_serving(dir);
+    let (daemon, address) = start_serving(dir);
     let other = File::create(dir.join("s.db.part")).unwrap();
     other.set_permissions(Permissions::from_mode(0o644)).unwrap();
     other.lock().unwrap();
@@ -103,7 +103,7 @@ fn two_saves_share_no_file_and_the_last_snapshot_of_each_cluster_stays() {
 fn the_database_of_a_killed_member_is_restored_with_its_wal_and_for_its_owner_alone() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path();
-    let (mut daemon, address) = start_serving(dir);
+    let (daemon, address) = start_serving(dir);
     let last = (0..3).map(|_| put(dir, &address)).max().unwrap();
     kill(daemon);
     fs::create_dir(dir.join("shared")).unwrap();
@@ -120,7 +120,7 @@ fn the_database_of_a_killed_member_is_restored_with_its_wal_and_for_its_owner_al
 fn the_copy_of_a_stopped_member_has_no_token() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path();
-    let (mut daemon, address) = start_serving(dir);
+    let (daemon, address) = start_serving(dir);
     for line in ["user add root:secret", "user grant-role root root", "auth enable"] {
         printed(ask(dir, &address, line));
     }

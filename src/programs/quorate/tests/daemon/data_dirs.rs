@@ -58,7 +58,7 @@ fn the_file_db_is_a_plain_file_with_the_data() {
     write_a_key(dir.path());
     // The directory as 0.2.0 has left it.
     sh(dir.path(), "cd data; ln -sf quorate.redb member/snap/db; mv member/quorate.lock .");
-    let (mut daemon, address) = start_serving(dir.path());
+    let (daemon, address) = start_serving(dir.path());
     assert_db_is_the_database(dir.path());
     assert!(send(&address, "POST", "/v3/maintenance/defragment", "{}").0.starts_with("HTTP/1.1 200"));
     assert_db_is_the_database(dir.path());
@@ -201,7 +201,7 @@ fn the_way_back_is_open_when_the_last_v2_key_is_deleted() {
         assert!(head.starts_with("HTTP/1.1 20"), "{head}");
     };
     for (method, is_open) in [("PUT", false), ("DELETE", true)] {
-        let (mut daemon, address) = start_serving(dir.path());
+        let (daemon, address) = start_serving(dir.path());
         send(&address, "POST", "/v3/auth/user/add", r#"{"name":"root","password":"pw"}"#);
         send(&address, "POST", "/v3/auth/user/grant", r#"{"user":"root","role":"root"}"#);
         send(&address, "POST", "/v3/auth/enable", "{}");
@@ -270,7 +270,7 @@ fn a_saved_database_that_was_moved_to_db_is_never_deleted() {
     assert!(refusal(dir.path(), &[]).contains("is another database"));
 
     sh(dir.path(), "mv data/member/snap/db moved.db; cp saved.db data/member/snap/backup.snap.db");
-    let (mut daemon, address) = start_serving(dir.path());
+    let (_daemon, address) = start_serving(dir.path());
     sh(dir.path(), "cmp saved.db data/member/snap/backup.snap.db");
     sh(dir.path(), "mv moved.db data/member/snap/db");
     assert!(send(&address, "POST", "/v3/maintenance/defragment", "{}").0.starts_with("HTTP/1.1 200"));
@@ -307,7 +307,7 @@ fn the_wal_is_not_replayed_onto_a_database_of_another_lineage() {
         utl(quorate(dir.path()), "snapshot restore same-term.db --skip-hash-check --data-dir new").status.success()
     );
     sh(dir.path(), "rm -r data");
-    let (mut daemon, address) = start_serving(dir.path());
+    let (daemon, address) = start_serving(dir.path());
     let put = |_| drop(send(&address, "POST", "/v3/kv/put", r#"{"key":"Yg=="}"#));
     (0..20).for_each(put);
     drop(daemon.terminate());
@@ -329,7 +329,7 @@ fn the_wal_is_not_replayed_onto_a_database_of_another_lineage() {
 fn a_defragmentation_leaves_a_copy_under_way_its_data() {
     let dir = tempfile::tempdir().unwrap();
     write_a_key(dir.path());
-    let (mut daemon, address) = start_serving(dir.path());
+    let (_daemon, address) = start_serving(dir.path());
     let mut source = File::open(dir.path().join("data/member/snap/db")).unwrap();
     // The second one begins only when the file that the first has replaced is closed.
     for _ in 0..2 {

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::client::{ctl, printed};
-use super::process::{Daemon, FREE_PORTS, PATIENCE, get, quorate, run, send, send_with, serving, start, start_serving};
+use super::process::{Daemon, FREE_PORTS, PATIENCE, get, quorate, run, send, send_with, serving, start_serving};
 
 /// Metrics of a single member: name, type and labels (`-` for none). A histogram also has its first bucket and the
 /// number of buckets; each bucket is twice the one before.
@@ -308,7 +308,7 @@ fn a_member_has_all_metrics_of_etcd() {
     post(&client, "/v3/maintenance/alarm", &alarm("ACTIVATE"));
     end(daemon);
 
-    let (mut again, client) = start_serving(dir.path());
+    let (again, client) = start_serving(dir.path());
     Scrape::until(&client, &[&format!("{alarms} 1"), "etcd_debugging_mvcc_db_compaction_last 0"]);
     end(again);
 }

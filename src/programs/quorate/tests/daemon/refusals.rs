@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 
-use super::process::{Daemon, FREE_PORTS, quorate, send_with, serving, start, start_serving};
+use super::process::{Daemon, FREE_PORTS, quorate, send_with, serving, start_serving};
 
 const PAGE: &str = "Origin: https://page\r\n";
 const LOGGED: &str = "refused a request that may come from a web page";
@@ -44,7 +44,7 @@ fn a_member_that_waits_sends_each_client_on_in_its_own_protocol() {
 #[test]
 fn a_refused_page_is_told_the_setting_that_allows_it_and_cannot_flood_the_log() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut daemon, address) = start_serving(dir.path());
+    let (daemon, address) = start_serving(dir.path());
     let responses = Vec::from_iter((0..50).map(|_| send_with(&address, "GET", "/version", PAGE, "")));
     let advice = String::from_utf8_lossy(&responses[0].1).into_owned();
     daemon.signal("-TERM");

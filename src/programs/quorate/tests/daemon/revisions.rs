@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use super::archive::until;
 use super::backups::{ask, kill, put, start_of_three, utl};
 use super::client::printed;
-use super::process::{Daemon, FREE_PORTS, get, quorate, send, serving, start, start_serving};
+use super::process::{Daemon, FREE_PORTS, get, quorate, send, serving, start_serving};
 
 const BILLION: i64 = 1_000_000_000;
 
@@ -32,7 +32,7 @@ fn stop(daemon: Daemon) {
 fn a_restore_adds_its_margin_or_the_given_bump_to_the_highest_known_revision() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path();
-    let (mut daemon, address) = start_serving(dir);
+    let (daemon, address) = start_serving(dir);
     // A cluster without a key has no revision that tells it from a new one.
     printed(ask(dir, &address, "snapshot save empty.db"));
     let saved = put(dir, &address);
@@ -42,7 +42,7 @@ fn a_restore_adds_its_margin_or_the_given_bump_to_the_highest_known_revision() {
     let restored = |words: &str| {
         let _ = fs::remove_dir_all(dir.join("data"));
         printed(utl(dir, &format!("snapshot restore --data-dir data {words}")));
-        let (mut daemon, address) = start_serving(dir);
+        let (daemon, address) = start_serving(dir);
         let found = (put(dir, &address), ask(dir, &address, "get k --rev 1").status.success());
         stop(daemon);
         found
@@ -170,7 +170,7 @@ fn copies_raise_the_revision_only_if_they_are_a_majority() {
 fn a_restored_cluster_drops_the_old_alarm_and_ends_watches_from_the_future() {
     let work = tempfile::tempdir().unwrap();
     let dir = work.path();
-    let (mut daemon, address) = start_serving(dir);
+    let (daemon, address) = start_serving(dir);
     put(dir, &address);
     send(&address, "PUT", "/v2/keys/k?value=v", "");
     send(&address, "POST", "/v3/maintenance/alarm", r#"{"action":"ACTIVATE","memberID":"7","alarm":"NOSPACE"}"#);
@@ -180,7 +180,7 @@ fn a_restored_cluster_drops_the_old_alarm_and_ends_watches_from_the_future() {
     fs::remove_dir_all(dir.join("data")).unwrap();
     printed(utl(dir, "snapshot restore s.db --data-dir data --bump-revision 5000 --mark-compacted"));
 
-    let (mut daemon, address) = start_serving(dir);
+    let (_daemon, address) = start_serving(dir);
     assert_eq!(put(dir, &address), 5003);
     assert!(ask(dir, &address, "watch k --rev 9000").stderr.contains("compacted"));
     for index in [10, 9000] {

@@ -1,7 +1,7 @@
 //! Tests that `quoratectl undelete` and `import` bring everything back, or say that they have not, and take nothing else.
 
 use super::client::{ctl, printed};
-use super::process::{Daemon, FREE_PORTS, ProcessOutput, quorate, run, serving, start, start_serving};
+use super::process::{Daemon, FREE_PORTS, ProcessOutput, quorate, run, serving, start_serving};
 
 const INCOMPLETE: Option<i32> = Some(7);
 
@@ -19,7 +19,7 @@ fn offered(said: &ProcessOutput, heading: &str) -> String {
 fn objects_that_were_deleted_just_before_their_namespace_are_offered() {
     const MARK: &str = r#","deletionTimestamp":"now""#;
     let dir = tempfile::tempdir().unwrap();
-    let (mut daemon, address) = start_serving(dir.path());
+    let (_daemon, address) = start_serving(dir.path());
     let ask = |line: &str| run(ctl(dir.path(), &address).args(line.split_whitespace()));
     let put = |name: &str, more: &str| {
         printed(ask(&format!(r#"put /registry/{name} {{"metadata":{{"uid":"{name}"{more}}}}}"#)))
@@ -77,7 +77,7 @@ fn a_value_of_the_largest_size_returns_and_a_larger_one_stops_no_other() {
 #[test]
 fn the_printed_command_keeps_the_warning_about_a_compaction() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut daemon, address) = start_serving(dir.path());
+    let (_daemon, address) = start_serving(dir.path());
     let ask = |line: &str| run(ctl(dir.path(), &address).args(line.split_whitespace()));
     for line in ["put /a 1", "put /b 2", "del /a", "compaction 4", "del /b"] {
         printed(ask(line));

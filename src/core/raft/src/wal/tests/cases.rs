@@ -253,7 +253,7 @@ fn after_a_failed_change_every_call_fails_with_the_first_error() {
 #[test]
 #[should_panic(expected = "entry 3 does not follow 1")]
 fn a_gap_is_not_written() {
-    let (disk, mut wal) = small_log();
+    let (_disk, mut wal) = small_log();
     append(&mut wal, 1, 1..=1);
     append(&mut wal, 1, 3..=3);
 }

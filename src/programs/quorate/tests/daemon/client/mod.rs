@@ -21,7 +21,7 @@ pub fn printed(said: ProcessOutput) -> String {
 #[test]
 fn a_deleted_key_has_no_value_whatever_v2_holds() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut daemon, address) = start_serving(dir.path());
+    let (_daemon, address) = start_serving(dir.path());
     let ask = |line: &str| printed(run(ctl(dir.path(), &address).args(line.split(' '))));
     for line in ["--no-sync set /name old", "put /name new", "del /name"] {
         ask(line);
@@ -32,7 +32,7 @@ fn a_deleted_key_has_no_value_whatever_v2_holds() {
 #[test]
 fn an_empty_condition_of_v2_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
-    let (mut daemon, address) = start_serving(dir.path());
+    let (_daemon, address) = start_serving(dir.path());
     let ask =
         |line: &str| run(ctl(dir.path(), &address).arg("--no-sync").args(line.split(' ')).env("ETCDCTL_API", "2"));
     printed(ask("set a kept"));
@@ -114,7 +114,7 @@ fn the_output_of_member_add_can_be_sourced_whatever_the_name_is() {
     const NAME: &str = "m$(touch x)`touch x`\";touch x;\\'";
     for api in ["", "2"] {
         let dir = tempfile::tempdir().unwrap();
-        let (mut daemon, address) = start_serving(dir.path());
+        let (_daemon, address) = start_serving(dir.path());
         let member = |words: &[&str]| {
             let mut command = ctl(dir.path(), &address);
             command.args((api == "2").then_some("--no-sync")).arg("member").args(words);

@@ -15,7 +15,7 @@ use quorate_undelete::{Change, Live, Origin, Past, Span};
 use serde_json::json;
 
 use super::{FROM, IDENTITY, PREFIX, Request, SERIES, SOURCE, cell, columns, revisions, whole_seconds};
-use crate::cli::{Command, Invocation, command};
+use crate::cli::{self, Command, Invocation};
 use crate::client::{GrpcClient, with_runtime};
 use crate::failure::{Exit, Failure};
 use crate::screen::say;
@@ -37,7 +37,7 @@ change.",
         &REV.definition,
         &SERIES.definition,
     ],
-    ..command("history", "<key> | --prefix <prefix> [flags]", "Shows the change history of keys", run)
+    ..cli::command("history", "<key> | --prefix <prefix> [flags]", "Shows the change history of keys", run)
 };
 
 /// The newest changes that were found.

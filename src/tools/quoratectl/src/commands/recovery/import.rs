@@ -20,7 +20,7 @@ use serde_json::{Value, json};
 use super::progress::Meter;
 use super::room::{hides_quotas, lack_of_room};
 use super::{DRY_RUN, Request, YES, cell};
-use crate::cli::{Command, Invocation, command};
+use crate::cli::{self, Command, Invocation};
 use crate::client::{GrpcClient, with_client};
 use crate::failure::{Exit, Failure};
 use crate::screen::{self, say};
@@ -64,7 +64,7 @@ it is interrupted, run it again.",
         &TAKE_LEASED.definition,
         &YES.definition,
     ],
-    ..command("import", "<file> [flags]", "Writes the keys of an exported file into the cluster", run)
+    ..cli::command("import", "<file> [flags]", "Writes the keys of an exported file into the cluster", run)
 };
 
 /// An import with its plan.
