@@ -247,8 +247,10 @@ trait Fault: Send + Sync + 'static {
 pub struct DrawnFault {
     /// The name of the fault, as in [`ALL`] and in reports.
     pub name: &'static str,
-    run: Box<dyn FnOnce(Arc<Stage>, Rng) -> BoxFuture<'static, ()> + Send + Sync>,
+    run: Run,
 }
+
+type Run = Box<dyn FnOnce(Arc<Stage>, Rng) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// A function that makes a fault with the given name, and draws its strength.
 pub type Make = fn(&'static str, &mut Rng) -> DrawnFault;
