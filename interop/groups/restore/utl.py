@@ -245,7 +245,7 @@ def check_scripts(report: Report, tools: Tools, work: Path, snapshot: Path, expe
     (mounted := work / "scripts-mounted").mkdir()
     server = tools.server("quorate", data_dir, ["--wal-dir", mounted])
     mount = 'mount --bind "$0" "$1" && shift && exec "$@"'
-    server.prefix = ["unshare", "--map-root-user", "--mount", "sh", "-c", mount, data_dir / "member/wal", mounted]
+    server.prefix = ["unshare", "--map-root-user", "--mount", "--fork", "sh", "-c", mount, data_dir / "member/wal", mounted]
     with server.start():
         compare_restored(report, "a restored member keeps its log if --wal-dir is a bind mount of it", tools.state(server), expected)
 
