@@ -70,29 +70,18 @@ struct Search {
     seen: Table<bool>,
     played: Table<()>,
     path: Vec<Event>,
-    all: Option<std::collections::BTreeMap<String, (usize, usize, String)>>, // TMP
 }
 
 impl Search {
     /// The number of states, or the first broken promise with the way to it.
     fn run(decider: Decider, settings: &[Setting], scope: Scope) -> Result<usize, String> {
         let (seen, played, path) = Default::default();
-        let mut search = Self {
-            product: Product::new(decider),
-            scope,
-            seen,
-            played,
-            path,
-            all: std::env::var("ALL").ok().map(|_| Default::default()), // TMP
-        };
+        let mut search = Self { product: Product::new(decider), scope, seen, played, path };
         for &(mode, has_archive, roles) in settings {
             let visited = search.visit(&World::new(mode, has_archive, roles));
             visited.map_err(|why| {
                 format!("{why}\n{mode:?}, {roles:?}, archive: {has_archive}, after {:?}", search.path)
             })?;
-            for (k, (n, _, text)) in search.all.as_mut().map(std::mem::take).unwrap_or_default() {
-                println!("FAIL {mode:?} {roles:?} {has_archive} {k} x{n}\n   {text}");
-            } // TMP
         }
         Ok(search.seen.len())
     }
@@ -104,23 +93,18 @@ impl Search {
             Some(false) => return Ok(()),
             None => self.seen.insert(key, true),
         };
-        let result = (|| {
-            // TMP
-            let is_settled = !self.follow(world, Event::steps())?;
-            self.has_one_lineage(world, is_settled)?;
-            if is_settled && world.serving() == 0 {
-                self.has_a_way_out(world)?;
+        let is_settled = !self.follow(world, Event::steps())?;
+        self.has_one_lineage(world, is_settled)?;
+        if is_settled && world.serving() == 0 {
+            self.has_a_way_out(world)?;
+        }
+        if is_settled || self.scope.interrupts {
+            self.follow(world, Event::ends_of_mishaps(world))?;
+            if world.mishaps < self.scope.mishaps_max {
+                self.follow(world, Event::mishaps(world, self.scope.with_rare))?;
             }
-            if is_settled || self.scope.interrupts {
-                self.follow(world, Event::ends_of_mishaps(world))?;
-                if world.mishaps < self.scope.mishaps_max {
-                    self.follow(world, Event::mishaps(world, self.scope.with_rare))?;
-                }
-            }
-            Ok::<(), String>(())
-        })(); // TMP
+        }
         self.seen.insert(key, false);
-        result?; // TMP
         Ok(())
     }
 
@@ -129,34 +113,12 @@ impl Search {
         let (mut has_changed, mut next) = (false, *world);
         for event in events {
             self.path.push(event);
-            let result = (|| {
-                // TMP
-                event.happen(&mut next, &self.product)?;
-                if next != *world {
-                    has_changed = true;
-                    self.visit(&next)?;
-                    next = *world;
-                }
-                Ok::<(), String>(())
-            })(); // TMP
-            if let Err(why) = result {
-                let Some(all) = &mut self.all else { return Err(why) };
-                (has_changed, next) = (true, *world);
-                let k = format!(
-                    "{} {:?}",
-                    why.split(':').next().unwrap(),
-                    Vec::from_iter(self.path.iter().filter_map(|e| if let Event::Mishap(m) = e {
-                        Some(format!("{m:?}").split(['(', ' ']).next().unwrap().to_owned())
-                    } else {
-                        None
-                    }))
-                );
-                let e = all.entry(k).or_insert((0, usize::MAX, String::new()));
-                e.0 += 1;
-                if self.path.len() < e.1 {
-                    (e.1, e.2) = (self.path.len(), format!("{:?}\n   {why}\n   BEFORE {world:?}", self.path));
-                }
-            } // TMP
+            event.happen(&mut next, &self.product)?;
+            if next != *world {
+                has_changed = true;
+                self.visit(&next)?;
+                next = *world;
+            }
             self.path.pop();
         }
         Ok(has_changed)
@@ -239,21 +201,6 @@ fn check(settings: &[Setting], scope: Scope) {
 }
 
 #[test]
-#[ignore]
-fn explore() {
-    let v = |n: &str| std::env::var(n).unwrap();
-    for i in v("SET").chars() {
-        let t = std::time::Instant::now();
-        let s = [VOTERS, LEARNERS_AND_ETCD].concat()[i.to_digit(10).unwrap() as usize];
-        check(
-            &[s],
-            Scope { mishaps_max: v("N").parse().unwrap(), interrupts: v("INT") == "1", with_rare: v("RARE") == "1" },
-        );
-        println!("TIME {s:?} {:?}", t.elapsed());
-    }
-} // TMP
-
-#[test]
 fn every_state_keeps_the_last_copy_has_one_lineage_and_has_a_way_out() {
     check(VOTERS, DEEP);
 }
@@ -270,7 +217,7 @@ fn so_does_every_state_with_learners_etcd_or_rare_mishaps() {
 
 #[test]
 #[ignore = "takes minutes"]
-fn so_does_every_state_after_three_mishaps_of_any_kind() {
+fn so_does_every_state_with_learners_etcd_or_rare_mishaps_in_depth() {
     for setting in VOTERS.iter().chain(LEARNERS_AND_ETCD) {
         check(&[*setting], WIDE);
         check(&[*setting], Scope { with_rare: true, ..DEEP });
@@ -281,10 +228,6 @@ fn so_does_every_state_after_three_mishaps_of_any_kind() {
 fn assert_fails(decider: Decider, mode: Mode, broken: &str) {
     let settings = Vec::from_iter(VOTERS.iter().copied().filter(|setting| setting.0 == mode));
     let why = (1..=3).find_map(|mishaps_max| Search::run(decider, &settings, Scope { mishaps_max, ..DEEP }).err());
-    println!(
-        "CAUGHT {broken}: {:?}",
-        why.as_ref().map(|why| (why.split(':').next().unwrap().lines().next(), why.lines().last()))
-    ); // TMP
     assert!(why.as_ref().is_some_and(|why| why.contains(broken)), "expected {broken:?}: {why:?}");
 }
 
@@ -309,7 +252,7 @@ fn other_wrong_facts_about_peers_fail() {
         }
         decide(&Facts { peers: Some(&peers), ..*facts })
     }
-    assert_fails(|facts| wrongly(facts, |told| told.conflicts = false), Mode::Plain, "two lineages serve");
+    assert_fails(|facts| wrongly(facts, |told| told.conflicts = false), Mode::Plain, "the advice does not help");
     assert_fails(|facts| wrongly(facts, |told| told.is_meant = true), Mode::AutoJoin, "the second cluster");
 }
 

@@ -63,8 +63,8 @@ impl Event {
         use Mishap::*;
         let are_alike = world.mishaps == 0 && matches!(world.roles, Roles::Voters | Roles::Learners);
         let (hosts, sets): (_, &[u8]) = if are_alike { (4, &[4, 6, 7]) } else { (7, &[1, 2, 4, 3, 5, 6, 7]) };
-        let mut mishaps =
-            Vec::from_iter(sets.iter().flat_map(|set| [PowerOff(*set), VolumesLost(*set), RolledBack(*set)]));
+        let mut mishaps = vec![AllVolumesLate, AllVanish];
+        mishaps.extend(sets.iter().flat_map(|set| [PowerOff(*set), VolumesLost(*set), RolledBack(*set)]));
         for host in each(hosts & world.own_hosts()) {
             mishaps.extend([DatabaseDamaged(host), CutOff(host)]);
             mishaps.extend(with_rare.then_some(Replaced(host)));
@@ -75,7 +75,6 @@ impl Event {
                 mishaps.extend(crashes.into_iter().chain([FlagRemoved(host), RecordLost(host)]).filter(|_| with_rare));
             }
         }
-        mishaps.extend([AllVolumesLate, AllVanish]);
         if world.hosts[SECOND] == Host::new(Volume::default(), Process::Down, 1 << SECOND) {
             mishaps.extend([Cloned { is_forced: false }, Cloned { is_forced: true }, AddressReused]);
         }

@@ -53,9 +53,6 @@ fn view(world: &World, host: usize) -> View {
 }
 
 pub fn way_out_of(world: &World, host: usize, product: &Product) -> WayOut {
-    if world.mode == Mode::Desired && world.hosts[host].volume.is_whole() && std::env::var("OLDWAY").is_ok() {
-        return WayOut::ContinueFrom;
-    } // TMP
     product.decide(&view(world, host)).way_out
 }
 
@@ -84,7 +81,7 @@ pub fn step(world: &mut World, host: usize, product: &Product) -> Result<(), Str
     }
     let is_in_the_first = |its: &Data| {
         let listed = set_of(|at| its.members[at] != 0);
-        listed.count_ones() > 1 && listed & world.own_hosts() != 0
+        its.has_membership() && listed.count_ones() > 1 && listed & world.own_hosts() != 0
     };
     if this.flags != OWN_FLAGS && world.running(host).is_some_and(is_in_the_first) {
         return Err("a member of the second cluster runs in the first".to_owned());

@@ -20,6 +20,9 @@ use crate::world::{HOSTS, Host, Mode, OWN_FLAGS, Process, each, first_id};
 
 pub type Decider = fn(&Facts<'_>) -> Action;
 
+/// A host, and its URLs.
+type Address = (usize, Vec<String>);
+
 const URLS: [&str; HOSTS] = ["http://0:1", "http://1:1", "http://2:1", "http://3:1"];
 
 /// A process, with all that it knows of itself.
@@ -68,7 +71,7 @@ pub struct Product {
     settings: Memo<Rc<(MemberConfig, Option<DesiredState>)>, 10_000>,
     loaded: Memo<Rc<Loaded>, 50_000>,
     responses: Memo<Rc<Response>, 50_000>,
-    addresses: Memo<Rc<[(usize, Vec<String>)]>, 50_000>,
+    addresses: Memo<Rc<[Address]>, 50_000>,
     peers: Memo<Peer, 400_000>,
     decisions: Memo<Rc<Decision>, 50_000>,
 }
@@ -262,8 +265,7 @@ fn read(Local { address, host, .. }: &Local, config: &MemberConfig, desired: Opt
             client_urls: if has_started { vec![String::new()] } else { Vec::new() },
         }
     };
-    // A member that has joined by its flags gets the membership only with the log.
-    let is_listed = |at: &usize| data.members[*at] != 0 && each(data.unstarted).all(|new| data.members[new] != data.id);
+    let is_listed = |at: &usize| data.members[*at] != 0 && data.has_membership();
     let members = reading.opened.map(|_| (0..HOSTS).filter(is_listed).map(member).collect());
     let removed = data.removed().filter(|_| members.is_some()).map(|id| MemberId(id.into())).collect();
     let (id, lineage, files) = (data.id.into(), data.log.lineage(), reading.files(asked));

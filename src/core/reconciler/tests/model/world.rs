@@ -132,6 +132,11 @@ impl Data {
         each(self.learners).any(|at| self.members[at] == self.id)
     }
 
+    /// A member that has joined by its flags gets the membership only with the log.
+    pub fn has_membership(&self) -> bool {
+        each(self.unstarted).all(|at| self.members[at] != self.id)
+    }
+
     pub fn removed(&self) -> impl Iterator<Item = u8> {
         let joined = self.log.entries().iter().copied().filter(|entry| entry >> 5 == Entry::Join as u8);
         each(self.flags).map(|at| first_id(self.flags, at)).chain(joined).filter(|id| !self.members.contains(id))
@@ -314,7 +319,11 @@ impl World {
     /// leaders, but it will follow only one of them.
     pub fn is_split(&self, has_settled: bool) -> bool {
         let sides = self.sides();
-        let serving = set_of(|host| sides[host] != 0) & self.own_hosts();
+        // An etcd whose followers have all just started has no quorum yet. A member of Quorate is judged even then.
+        let is_early = |host: usize| {
+            self.hosts[host].is_etcd && !has_settled && each(sides[host]).all(|it| it == host || sides[it] == 0)
+        };
+        let serving = set_of(|host| sides[host] != 0 && !is_early(host)) & self.own_hosts();
         let are_apart = |one: usize, other: usize| has_settled || sides[one] & sides[other] == 0;
         each(serving)
             .any(|one| each(serving & !sides[one]).any(|other| are_apart(one, other) && self.reaches(one, other)))
