@@ -50,7 +50,7 @@ help:
 # Optimising the simulator's own crate takes minutes, and would save the demo seconds.
 demo: ## let the simulator find a seeded bug, cut it down to a few lines, and write its report
 	$(CARGO) build $(WORKSPACE) --bin quorate-sim --examples --config profile.dev.package.quorate-sim-core.opt-level=0 \
-	    --config profile.dev.package.quorate-sim.opt-level=0
+	    --config profile.dev.package.quorate-sim-oracle.opt-level=0 --config profile.dev.package.quorate-sim.opt-level=0
 	@$(SIMULATOR:$(CURDIR)/%=%) demo --report $(TARGET:$(CURDIR)/%=%)/demo.html
 
 # A build for trying things out: not optimised, and without profiles of the process.

@@ -3,16 +3,15 @@
 //!
 //! A *run* is a pure function of binary, seed and options:
 //!
-//! 1. [`run`] draws a plan from the seed and builds a [`world`]: clock, disks, network, machines.
+//! 1. [`run`] draws a plan from the seed and builds a [`cluster`] in a world of clocks, disks and links (`sim/world`).
 //! 2. It starts members and clients. Clients follow [`workloads`] while [`faults`] strike.
 //! 3. It heals a quorum, which must serve. Then it repairs everything, and waits until the cluster serves every client.
-//! 4. Each of the [`checkers`] decides if the responses that clients got can be true. They replay the writes on a
-//!    [`model`] of the store, which is simple and slow.
+//! 4. Each checker (`sim/oracle`) decides if the responses that clients got can be true.
 //!
 //! Some seeds play a preset of the run instead, whose script chooses the faults: a [`scripted`] test, a [`service`] run
 //! or a [`recovery`] run.
 //!
-//! The modules form layers. The [`world`] uses no other part of the crate. Above it are [`actions`], which change the
+//! The modules form layers. The [`cluster`] uses no other part of the crate. Above it are [`actions`], which change the
 //! world, and [`timeline`], which records each step with its time. [`workloads`] and [`faults`] use these three.
 //! [`scenario`], which reads and plays files, and [`run`] use all of them.
 //!

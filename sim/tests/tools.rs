@@ -1,4 +1,4 @@
-//! Cuts the power inside each disk call of each chore (`world::tools`), one after the other.
+//! Cuts the power inside each disk call of each chore (`cluster::tools`), one after the other.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,11 +1,11 @@
-//! Keeps the chores of a machine until its next process has done them (`world::tools`).
+//! Keeps the chores of a machine until its next process has done them (`cluster::tools`).
 
 use std::sync::Arc;
 
 use quorate_member::MemberConfig;
 use quorate_runtime::Rt;
 use quorate_runtime::disk::remove_all;
-use quorate_sim_oracle::checkers::backups::carried_over::Comparison;
+use quorate_sim_oracle::history::holdings::Comparison;
 use quorate_sim_world::disk::Layout;
 use quorate_sim_world::lock;
 use quorate_sim_world::process::runtime::SimRuntime;

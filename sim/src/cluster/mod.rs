@@ -46,7 +46,7 @@ use quorate_lifecycle::ServerConfig;
 use quorate_member::{ClusterState, Member, MemberConfig, StopReason};
 use quorate_runtime::Rt;
 use quorate_runtime::sync::oneshot;
-use quorate_sim_oracle::checkers::backups::carried_over::Comparison;
+use quorate_sim_oracle::history::holdings::Comparison;
 use quorate_sim_world::bucket::SimBucket;
 use quorate_sim_world::clock::{self, MachineClock, SimTime};
 use quorate_sim_world::disk::{Death, SimDisk, VolumeImage};

@@ -1,4 +1,4 @@
-//! The fault `tools`: an operator ends a member, and converts, copies or restores its files (`world::tools`). The power
+//! The fault `tools`: an operator ends a member, and converts, copies or restores its files (`cluster::tools`). The power
 //! often fails meanwhile. The module `run` starts the fault if the plan of the run includes it.
 //!
 //! Its budget, that is what it may break and what must still hold: the same as for a kill or a power failure. The member

@@ -1,5 +1,5 @@
 //! The checker `member_health`: a member starts after every crash, and stops only if it is asked to or killed. A member
-//! whose disk has returned an injected error may stop by itself. `world::cluster` judges each failed start and each
+//! whose disk has returned an injected error may stop by itself. The cluster judges each failed start and each
 //! stop, and records a complaint if it has no such cause. This checker reports the complaints.
 //! So it is for a repair of files that no fault has harmed since the run last saw the member sound.
 //! A database file with a flipped bit counts as harmed until it is replaced.

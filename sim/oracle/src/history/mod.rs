@@ -12,6 +12,7 @@ pub mod alarm;
 pub mod auth;
 pub mod compaction;
 pub mod election;
+pub mod holdings;
 pub mod lease;
 pub mod lock;
 pub mod operator;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use quorate_member::MemberConfig;
 use quorate_member::offline::StoppedMember;
 use quorate_runtime::Rt;
-use quorate_sim_oracle::checkers::backups::carried_over::{Comparison, Holdings};
+use quorate_sim_oracle::history::holdings::{Comparison, Holdings};
 use quorate_types::Revision;
 
 use super::Outcome;

@@ -20,7 +20,7 @@ use quorate_command_line::files::BackupRequest;
 use quorate_member::{MemberConfig, offline};
 use quorate_runtime::Rt;
 use quorate_runtime::disk::{OpenMode, parent_dir, remove_all};
-use quorate_sim_oracle::checkers::backups::carried_over::{Comparison, Holdings};
+use quorate_sim_oracle::history::holdings::{Comparison, Holdings};
 use quorate_sim_world::release::Minor;
 
 use self::holdings::Parts;

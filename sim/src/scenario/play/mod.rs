@@ -365,7 +365,7 @@ impl Player {
         Ok(())
     }
 
-    /// Lights a fuse, which cuts the power inside a later disk call (see `world::disk`). Does not wait for that call.
+    /// Lights a fuse, which cuts the power inside a later disk call (see `quorate_sim_world::disk`). Does not wait for that call.
     async fn light_fuse(&mut self, fuse: &Action, number: MachineId) -> LineResult {
         if self.processes.act(fuse).await? {
             let processes = Arc::clone(&self.processes);

@@ -2,24 +2,8 @@
 //! stays the same one, they also keep the members, its vote and its log. An interrupted command leaves nothing on which a
 //! member would start with less.
 
-use std::collections::BTreeMap;
-
 use crate::checkers::{Case, Checker};
-
-/// The state of a member: each part by its name, as text. Empty if there is no member.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Holdings(pub BTreeMap<&'static str, String>);
-
-/// The parts of a member's state that a chore must keep, before and after it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Comparison {
-    /// The chore and its machine, in words.
-    pub chore: String,
-    /// The original.
-    pub before: Holdings,
-    /// What the tools have written.
-    pub after: Holdings,
-}
+use crate::history::holdings::Comparison;
 
 /// Checks that the tools lose and change nothing.
 pub struct CarriedOverChecker;
@@ -47,6 +31,7 @@ impl Checker for CarriedOverChecker {
 mod tests {
     use super::*;
     use crate::checkers::Evidence;
+    use crate::history::holdings::Holdings;
 
     #[test]
     fn a_changed_part_and_an_empty_directory_are_reported() {

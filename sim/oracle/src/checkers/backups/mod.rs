@@ -2,4 +2,4 @@
 
 pub(super) mod archive;
 pub(super) mod archive_claims;
-pub mod carried_over;
+pub(super) mod carried_over;
