@@ -13,6 +13,7 @@ pub mod auth;
 pub mod compaction;
 pub mod election;
 mod evidence;
+pub mod holdings;
 pub mod lease;
 pub mod lock;
 pub mod operator;
