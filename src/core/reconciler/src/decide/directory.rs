@@ -52,7 +52,7 @@ pub enum Unusable {
 /// No member may start on it.
 pub fn directory(found: &Listing, asked: Asked, listed: usize) -> Result<Content, Unusable> {
     // A loss can leave only the log on its own volume, or only the second name of the database. Peers can cure both.
-    let is_log_alone = found.has_wal_dir && !found.has("member");
+    let is_log_alone = found.has_wal_dir && !found.has_member_dir;
     let is_curable = (is_log_alone && asked.auto_repair && (asked.auto_join || listed > 2))
         || (asked.auto_join && found.db == DbFile::Redb && !found.has_database);
     match (content(found), &found.original) {

@@ -42,7 +42,7 @@ impl Owner {
         let has_files =
             found.segment.is_some() || found.snapshots.iter().any(|file| file.extension() == Some("snap".as_ref()));
         let is_of_etcd_2 = has_files && !(found.has_lock && dir.ends_with("member"));
-        (is_of_etcd_2 || files::exists(rt, &dir.join("snap/db"))).then_some(Self::Etcd)
+        (is_of_etcd_2 || rt.exists(&dir.join("snap/db")).unwrap_or(false)).then_some(Self::Etcd)
     }
 
     /// Finds the owner of a data directory. `wal_dir` is the log's own directory, if it has one. A directory without a

@@ -45,6 +45,8 @@ pub const LOCK: &str = "quorate.lock";
 pub struct Listing {
     /// The names in the data directory itself.
     pub names: Vec<String>,
+    /// The name `member` leads somewhere. A link to a volume that is not mounted does not.
+    pub has_member_dir: bool,
     /// The marker [`UNFINISHED`], in either of its places.
     pub unfinished: Option<PathBuf>,
     /// There is a lock file. Neither etcd nor a restore creates one.
@@ -76,6 +78,7 @@ impl Listing {
         let (exists, mut result) = (|path: &Path| rt.exists(path).map_err(at(path)), Ok(()));
         let mut found = Self { has_wal_dir: wal_dir.is_some(), ..Self::default() };
         found.names = or_missing(&mut result, list(rt, &data_dir));
+        found.has_member_dir = or_missing(&mut result, exists(member_dir));
         let segments = or_missing(&mut result, ending_with(rt, wal_dir.unwrap_or(&usual), &[".wal"]));
         found.segment = segments.into_iter().next();
         let mut find = |name: &str| {
