@@ -8,8 +8,7 @@
 //! 3. It heals a quorum, which must serve. Then it repairs everything, and waits until the cluster serves every client.
 //! 4. Each checker (`sim/oracle`) decides if the responses that clients got can be true.
 //!
-//! Some seeds play a preset of the run instead, whose script chooses the faults: a [`scripted`] test, a [`service`] run
-//! or a [`recovery`] run.
+//! Some seeds play a preset of the run instead, whose script chooses the faults: a [`scripted`] test or a [`service`] run.
 //!
 //! The modules form layers. The [`cluster`] uses no other part of the crate. Above it are [`actions`], which change the
 //! world, and [`timeline`], which records each step with its time. [`workloads`] and [`faults`] use these three.

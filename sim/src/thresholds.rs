@@ -86,10 +86,14 @@ pub fn switch_to(tuned: &[ThresholdOverride]) {
 
 /// The value for the member whose code runs now. `None` is the production value.
 pub fn value(name: &'static str) -> Option<u64> {
+    value_at(whose::machine().unwrap_or(0), name)
+}
+
+/// The value for the member on `machine`.
+pub(crate) fn value_at(machine: u64, name: &'static str) -> Option<u64> {
     TUNED.with_borrow(|tuned| {
         let values = tuned.get(name)?;
-        let place = whose::machine().map_or(0, |machine| machine.saturating_sub(1) as usize);
-        values[place % values.len()]
+        values[machine.saturating_sub(1) as usize % values.len()]
     })
 }
 

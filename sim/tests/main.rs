@@ -11,6 +11,7 @@ mod failed_reads;
 mod faults;
 mod leaving;
 mod plans;
+mod point_in_time;
 mod proxies;
 mod scenario_language;
 mod scenarios;

@@ -1,6 +1,6 @@
 //! The scripted tests and the other presets repeat to the bit. `chaos.rs` plays them with its seeds.
 
-use quorate_sim::run::{Options, outages, recovery, run, run_scripted, service, volumes};
+use quorate_sim::run::{Options, outages, run, run_scripted, service, volumes};
 use quorate_sim::{bugs, scripted};
 
 #[test]
@@ -16,7 +16,7 @@ fn the_same_seed_gives_the_same_scripted_test() {
 #[test]
 #[ignore = "`make slow-tests` runs it"]
 fn the_same_seed_gives_the_same_preset() {
-    let worlds = [recovery::world(), service::world(), volumes::world(), outages::world(true, |_| {})];
+    let worlds = [service::world(), volumes::world(), outages::world(true, |_| {})];
     for (number, world) in worlds.into_iter().enumerate() {
         for seed in 0..3 {
             let [first, second] = [(); 2].map(|()| run(&Options { world: Some(world.clone()), ..Options::new(seed) }));

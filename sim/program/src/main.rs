@@ -39,7 +39,6 @@ const COMMANDS: &[Entry] = &[
     (commands::plans::command, commands::plans::execute),
     (commands::outages::command, commands::outages::execute),
     (commands::service::command, commands::service::execute),
-    (commands::service::recovery_command, commands::service::execute_recovery),
     (commands::service::volumes_command, commands::service::execute_volumes),
     (commands::bugs::command, |matches| Ok(commands::bugs::execute(matches))),
     (commands::scenario::command, commands::scenario::execute),

@@ -341,7 +341,7 @@ pub(super) fn mark_varied(config: &MemberConfig) {
 }
 
 /// The settings of an archive. Each process gets the simulated store as its location.
-pub(crate) fn archive(snapshot_interval: Duration, retention: Duration, backlog_bytes: usize) -> ArchiveSettings {
+pub fn archive(snapshot_interval: Duration, retention: Duration, backlog_bytes: usize) -> ArchiveSettings {
     ArchiveSettings {
         snapshot_interval,
         retention,

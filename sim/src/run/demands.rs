@@ -37,8 +37,11 @@ const CONDITIONS: &[&str] = &[
     "append_cycles: appends",
     "archive: prunings",
     "archive_claims: runs",
+    "audit: compacted secrets",
     "audit: leaders by priority",
+    "audit: secrets at new members",
     "audit_log: calls",
+    "audit_log: transfers",
     "auto_compaction: compactions",
     "carried_over: chores",
     "connections: ends",
@@ -67,6 +70,10 @@ const CONDITIONS: &[&str] = &[
     "rights: keys of leases",
     "rights: writes",
     "secrets: tokens",
+    "tools: claims",
+    "tools: erasures",
+    "tools: snapshots of cut-off members",
+    "tools: writes",
     "turns: runs",
     "v2: ages of keys",
     "v2: expiries",
@@ -138,7 +145,7 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
         let fields = tally.missing_fields().filter(|_| tally.by_depth.contains_key(Depth::Full.name()));
         unmet.extend(fields.map(|field| format!("no request has set {field}")));
         // Only a soak that leaves all choices to its seeds has every kind of run.
-        let unvaried = tally.unvaried_settings().filter(|_| tally.by_kind.contains_key(Kind::Recovery.name()));
+        let unvaried = tally.unvaried_settings().filter(|_| tally.by_kind.contains_key(Kind::Scripted.name()));
         unmet.extend(unvaried.map(|field| format!("the setting {field} never varied")));
         let rare = tally.shares().into_iter().filter(|(_, (judged, all))| 100 * judged < JUDGED_PERCENT_MIN * all);
         unmet.extend(rare.map(|(what, (judged, all))| format!("only {judged} of {all} were judged by {what}")));

@@ -139,4 +139,6 @@ pub(super) fn draw_rare(settings: &mut MemberConfig, has_users: bool, may_move_l
     if rng.percent(30) {
         settings.fit_into_memory(*rng.pick(&[4 << 20, 16 << 20, 64 << 20]));
     }
+    // Only tools, and requests that must be refused anyway, have more operations.
+    settings.max_txn_ops = *rng.pick(&[settings.max_txn_ops, 32]);
 }

@@ -13,8 +13,6 @@ pub enum Kind {
     Scripted,
     /// See [`crate::scripted::failover`].
     Outages,
-    /// See [`crate::recovery`].
-    Recovery,
     /// An operator's mishaps strike any number of members.
     Volumes,
     /// See [`crate::service`].
@@ -22,12 +20,11 @@ pub enum Kind {
 }
 
 /// The percentage of seeds for each kind.
-const SHARES: [(Kind, u64); 7] = [
-    (Kind::Short, 83),
+const SHARES: [(Kind, u64); 6] = [
+    (Kind::Short, 84),
     (Kind::Long, 4),
     (Kind::Scripted, 6),
     (Kind::Outages, 2),
-    (Kind::Recovery, 1),
     (Kind::Volumes, 2),
     (Kind::Service, 2),
 ];
@@ -52,7 +49,6 @@ impl Kind {
             Self::Long => "long",
             Self::Scripted => "exam",
             Self::Outages => "outages",
-            Self::Recovery => "recovery",
             Self::Volumes => "volumes",
             Self::Service => "service",
         }

@@ -33,12 +33,12 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use quorate_runtime::{mark, witness};
-use quorate_sim_oracle::checkers::{self, ArchiveEvidence, AuditEvidence, EXPECT, Evidence, Violation};
+use quorate_sim_oracle::checkers::{self, ArchiveEvidence, EXPECT, Evidence, Violation};
 use quorate_sim_oracle::history::{Outcome, Recorder, accounts};
-use quorate_sim_world::World;
 use quorate_sim_world::clock::{self, ClockErrors, SimTime, by};
 use quorate_sim_world::disk::DiskCounters;
 use quorate_sim_world::net::{CLIENT_PORT, client_machine};
+use quorate_sim_world::{World, lock};
 use quorate_types::LogIndex;
 
 use self::ending::{hashes, heal, watch_with_leader};
@@ -62,7 +62,7 @@ pub use kind::Kind;
 pub use observer::Observed;
 pub use options::{Options, OtherWorld};
 pub use plan::{Length, Plan};
-pub use presets::{outages, recovery, service, volumes};
+pub use presets::{outages, service, volumes};
 pub use report::RunReport;
 pub use start::run_scripted;
 
@@ -280,7 +280,10 @@ async fn play(
     };
     if is_random && cluster.complaints().is_empty() {
         let begun_at = clock::now();
-        let undone = Box::pin(evidence::upkeep::undone(&cluster)).await.filter(|_| cluster.complaints().is_empty());
+        let secrets = lock(&knowledge).secrets.clone();
+        let undone = Box::pin(evidence::upkeep::undone(&cluster)).await;
+        let undone = undone.or(Box::pin(evidence::erasure::undone(&stage, secrets)).await);
+        let undone = undone.filter(|_| cluster.complaints().is_empty());
         found_at_once.extend(undone.map(|what| Violation { checker: checkers::AUDIT, what }));
         deadline = deadline.plus(clock::now().since(begun_at));
     }
@@ -374,7 +377,7 @@ async fn play(
             .audit
             .as_ref()
             .filter(|_| plan.limits.depth == Depth::Full)
-            .map(|audit| AuditEvidence { lines: audit_log::take(), read_prefix: audit.read_prefixes.concat() }),
+            .map(|audit| audit_log::evidence(audit, &log.counts())),
         standbys: cluster.machines.iter().filter(|of| of.is_standby()).map(|of| of.peer_url.clone()).collect(),
         compacts_when_full: plan.limits.settings.compacts_when_full,
         election_timeout_ms: plan.limits.settings.election_ms,
@@ -406,9 +409,7 @@ async fn play(
     };
     let processes = cluster.machines.iter().flat_map(|machine| machine.judged_processes());
     processes.for_each(|is_judged| _ = checkers::judges!("member_health: processes", is_judged));
-    if has_other_writers {
-        evidence.adopt_other_writes();
-    }
+    evidence.adopt_other_writes(has_other_writers);
     let mut violations = [found_at_once, checkers::judge(&evidence)].concat();
     // A scenario may damage files on purpose.
     if wants_audit && violations.is_empty() {

@@ -90,6 +90,9 @@ const V2_PERCENT: u64 = 30;
 /// The percentage of runs without a quota that have limits by prefix.
 const TENANTS_PERCENT: u64 = 20;
 
+/// The percentage of runs in which an operator uses a certain tool.
+const TOOL_PERCENT: u64 = 15;
+
 /// The percentage of runs in full depth whose connections use TLS.
 const TLS_PERCENT: u64 = 15;
 
@@ -146,8 +149,9 @@ impl Plan {
         // The first client always plays `register`, so that every run has writes.
         let mut names = vec![workloads::ALL[0].0];
         let drawn = rng.between(2, 6);
-        // The workloads `auth`, `v2` and `tenants` are drawn from separate streams of random numbers.
-        let apart = [workloads::auth::NAME, workloads::v2::NAME, workloads::tenants::NAME];
+        // The workloads `auth`, `v2`, `tenants` and those of tools are drawn from separate streams of random numbers.
+        let apart =
+            [[workloads::auth::NAME, workloads::v2::NAME, workloads::tenants::NAME], workloads::tools::NAMES].concat();
         let drawn_workloads: Vec<_> = workloads::ALL.iter().filter(|(name, _)| !apart.contains(name)).collect();
         for _ in 0..options.clients.map_or(drawn, |clients| clients.max(1) - 1) {
             names.push(rng.pick(&drawn_workloads).0);
@@ -168,6 +172,8 @@ impl Plan {
         if tenants.percent(TENANTS_PERCENT) && options.clients.is_none() {
             names.extend(std::iter::repeat_n(workloads::tenants::NAME, tenants.between(1, 3) as usize));
         }
+        let has_tool = |name: &&str| options.clients.is_none() && Rng::new(options.seed, name).percent(TOOL_PERCENT);
+        names.extend(workloads::tools::NAMES.into_iter().filter(has_tool));
         let prefix_rules = workloads::tenants::Rules::of(names.iter().copied());
         let has_lasting_keys = prefix_rules.is_some() || names.contains(&workloads::v2::NAME);
         let clients = named_clients(options.seed, names.into_iter().map(Some));

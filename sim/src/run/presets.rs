@@ -28,21 +28,6 @@ pub mod service {
     }
 }
 
-/// Recovery runs: see [`crate::recovery`].
-pub mod recovery {
-    use crate::run::{Options, OtherWorld, RunReport};
-
-    /// Plays only the recovery run of a seed.
-    pub fn run(options: &Options) -> RunReport {
-        super::run(options, super::Kind::Recovery)
-    }
-
-    /// A world in which each seed plays only its recovery run.
-    pub fn world() -> OtherWorld {
-        OtherWorld(std::sync::Arc::new(run))
-    }
-}
-
 /// Failover runs, which measure outages over many seeds.
 pub mod outages {
     use crate::run::{Kind, Options, OtherWorld, RunReport, play, thread};

@@ -1,6 +1,7 @@
 //! Judges before healing, as TigerBeetle's liveness mode does. Only a quorum is healed, the *core*. The faults of the other
 //! members stay, except for a busy processor, and each gets one more. Each member of the core that the leader reaches must
-//! then serve. A watch at any member whose process runs must get the next write, or end.
+//! then serve. A watch at any member whose process runs must get the next write, or end. A member that
+//! knows that it is cut off is asked for a snapshot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +22,7 @@ use super::ending;
 use crate::actions::{Action, DiskErrorRates};
 use crate::cluster::MemberMachine;
 use crate::faults::{Stage, full_disk};
-use crate::workloads::SimClient;
+use crate::workloads::{SimClient, maintenance};
 
 /// The core must serve within this time.
 const LIMIT: Duration = Duration::from_secs(30);
@@ -65,6 +66,9 @@ pub(super) async fn judge(
         let (mut client, mut lacks) = (new_client(machine.machine), "");
         let serving = Box::pin(serves(stage, &mut client, machine, &core, has_quota, &mut lacks));
         let is_served = by(deadline, serving).await.is_some();
+        if is_served && maintenance::is_cut_off(machine) {
+            Box::pin(maintenance::save(&mut client, machine, 0)).await;
+        }
         (!is_served).then(|| format!("a client of {} lacks {lacks} ({})", machine.name, client.last_error))
     }));
     let striking = async {

@@ -5,14 +5,13 @@ use std::sync::Arc;
 use super::observer::Observer;
 use super::{Kind, Options, RunReport, play, thread};
 use crate::cluster::settings;
-use crate::{recovery, scripted, service};
+use crate::{scripted, service};
 
 pub(super) fn run(options: &Options, kind: Kind, observer: Option<Observer>) -> RunReport {
     let mut report = thread::run(options, async move |options, world: Arc<_>, log, notes| {
         let preset = match kind {
             Kind::Short | Kind::Long => None,
             Kind::Outages => Some(scripted::failover::preset(&world, true, |_| {})),
-            Kind::Recovery => Some(recovery::preset(&world)),
             Kind::Volumes => Some(scripted::volumes::preset()),
             Kind::Service => Some(service::preset(&world)),
             Kind::Scripted => Some(scripted::preset(&world)),

@@ -17,7 +17,7 @@ mod healing;
 mod limits;
 mod outage;
 mod proofs;
-pub(crate) mod verdict;
+pub mod verdict;
 pub(crate) mod volumes;
 mod warnings;
 mod wire;

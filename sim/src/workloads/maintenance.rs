@@ -2,7 +2,8 @@
 //!
 //! A saved snapshot contains all keys at one revision, as one member holds them. It is recorded as a serializable range
 //! over all keys, so the checker `linearizable` judges it like such a read. Whether the snapshot is complete (its
-//! sizes, its digest, a readable file) is checked here, and a defect fails the run as a complaint.
+//! sizes, its digest, a readable file) is checked here, and a defect fails the run as a complaint. A member that knows
+//! that its cluster goes on without it must give no old state, even to a client that cannot ask for a current one.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,6 +17,8 @@ use quorate_client::reclaim::erase_request;
 use quorate_proto::etcdserverpb as pb;
 use quorate_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::mvccpb::KeyValue;
+use quorate_sim_oracle::checkers::judges;
+use quorate_sim_oracle::history::tools::Claim;
 use quorate_sim_oracle::history::{KvRequest, KvResponse};
 use quorate_sim_world::clock;
 use quorate_sim_world::rng::Rng;
@@ -24,7 +27,7 @@ use tonic::Status;
 
 use super::calling::connection::Connection;
 use super::{SimClient, Workload};
-use crate::cluster::Depth;
+use crate::cluster::{Depth, MemberMachine};
 
 /// The length of a row's key in the snapshot file. The key of a tombstone is one byte longer.
 const ROW_KEY_BYTES: usize = 17;
@@ -32,7 +35,7 @@ const ROW_KEY_BYTES: usize = 17;
 /// The longest time that a maintenance call may take. These calls read or write the whole database.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The pause before a member that is far behind is defragmented again.
+/// The pause before a member that is far behind is defragmented again, and between two looks at one that is cut off.
 const AGAIN: Duration = Duration::from_millis(5);
 
 /// In core depth all actions except puts are this many times rarer, and no client defragments a member again and again.
@@ -79,7 +82,11 @@ impl Maintenance {
             Depth::Core => (CORE_TIMES, 0),
         };
         let drawn = client.rng.below(100 * times);
-        if drawn < self.defragments {
+        let members = client.stage.cluster.members();
+        // A job that saves each member also comes to one in trouble.
+        if let Some(machine) = members.iter().find(|it| is_cut_off(it)).filter(|_| client.rng.percent(20)) {
+            save(client, machine, self.dawdles).await;
+        } else if drawn < self.defragments {
             let request = if drawn % 4 == 3 { erase_request() } else { tonic::Request::new(pb::DefragmentRequest {}) };
             ask(client, async |maintenance| maintenance.defragment(request).await.map(drop)).await;
         } else if drawn < self.defragments + insists {
@@ -87,79 +94,101 @@ impl Maintenance {
         } else if drawn < self.defragments + insists + self.questions {
             ask(client, async |maintenance| maintenance.hash(pb::HashRequest {}).await.map(drop)).await;
         } else if drawn < self.defragments + insists + self.questions + self.saves {
-            self.save(client).await;
+            let machine = client.rng.pick(&members);
+            save(client, machine, self.dawdles).await;
         } else {
             let key = client.key();
             client.put(key).await;
         }
     }
+}
 
-    async fn save(&self, client: &mut SimClient) {
-        let Some(connection) = client.connection().await else { return };
-        // Only etcd's clients, which cannot ask for more, may get an old state.
-        let is_current = client.rng.percent(50);
-        let ticket = client.begin(KvRequest::Range(pb::RangeRequest { serializable: !is_current, ..everything() }));
-        let saving = self.receive(client, &connection, is_current);
-        let file = match clock::within(PATIENCE, saving).await {
-            Some(Ok(file)) => file,
-            failed => {
-                if let Some(Err(status)) = failed {
-                    client.heard(&status);
-                }
-                client.finish(ticket, None);
-                return;
-            }
-        };
-        match file.and_then(state) {
-            Ok(response) => {
-                client.finish(ticket, Some(Ok(KvResponse::Range(response))));
-            }
-            Err(what) => {
-                client.complain(format!("client {} got a snapshot that is not whole: {what}", client.number));
-                client.finish(ticket, None);
-            }
+/// True if the member on `machine` knows that its cluster goes on without it.
+pub(crate) fn is_cut_off(machine: &MemberMachine) -> bool {
+    machine.member().is_some_and(|member| member.is_bypassed())
+}
+
+/// Saves a snapshot of the member on `machine`. With the odds `dawdles`, in percent, the client pauses after a piece.
+pub(crate) async fn save(client: &mut SimClient, machine: &MemberMachine, dawdles: u64) {
+    let Some(connection) = client.connection_to(machine.client_address()).await else { return };
+    // Only etcd's clients, which cannot ask for more, may get an old state.
+    let (is_current, since, acknowledged) = (client.rng.percent(40), clock::now(), client.newest_revision());
+    let ticket = client.begin(KvRequest::Range(pb::RangeRequest { serializable: !is_current, ..everything() }));
+    // After a loss, the newest revision that clients know may be one that was given up.
+    let mut stays_cut_off = is_cut_off(machine) && client.recorder.losses().is_empty();
+    let watching = async {
+        while stays_cut_off {
+            clock::sleep(AGAIN).await;
+            stays_cut_off = is_cut_off(machine);
+        }
+        std::future::pending::<()>().await;
+    };
+    let received = quorate_runtime::select! {
+        biased;
+        received = clock::within(PATIENCE, receive(client, &connection, is_current, dawdles)) => received,
+        () = watching => None,
+    };
+    if stays_cut_off {
+        judges!("tools: snapshots of cut-off members", true);
+    }
+    let saved = match received {
+        Some(Ok(file)) => file.and_then(state).map_err(|what| {
+            client.complain(format!("client {} got a snapshot that is not whole: {what}", client.number));
+        }),
+        Some(Err(status)) => {
+            client.heard(&status);
+            Err(())
+        }
+        None => Err(()),
+    };
+    let response = saved.ok().map(KvResponse::Range);
+    if let Some(revision) = response.as_ref().map(KvResponse::revision).filter(|it| stays_cut_off && *it < acknowledged)
+    {
+        let what =
+            format!("{} knows that it is cut off, and saves revision {revision} of {acknowledged}", machine.name);
+        client.recorder.claim(since, Claim::Verdict(Err(what)));
+    }
+    client.finish(ticket, response.map(Ok));
+}
+
+/// Receives a snapshot. Returns the file, or an inner error that describes a defect in the messages.
+async fn receive(
+    client: &mut SimClient,
+    connection: &Connection,
+    is_current: bool,
+    dawdles: u64,
+) -> Result<Result<Vec<u8>, String>, Status> {
+    let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
+    let mut request = tonic::Request::new(pb::SnapshotRequest {});
+    if is_current {
+        request.metadata_mut().insert("quorate-snapshot", tonic::metadata::MetadataValue::from_static("current"));
+    }
+    let mut messages = maintenance.snapshot(request).await?.into_inner();
+    let (mut file, mut remaining_bytes, mut digest) = (Vec::new(), None, None);
+    while let Some(message) = messages.message().await? {
+        if digest.is_some() {
+            return Ok(Err("something comes after the digest".to_owned()));
+        }
+        if remaining_bytes == Some(0) {
+            digest = Some(message.blob);
+            continue;
+        }
+        let announced = message.remaining_bytes + message.blob.len() as u64;
+        if remaining_bytes.is_some_and(|remaining| remaining != announced) {
+            return Ok(Err(format!("{announced} bytes were to come, after {remaining_bytes:?}")));
+        }
+        remaining_bytes = Some(message.remaining_bytes);
+        file.extend_from_slice(&message.blob);
+        if client.rng.percent(dawdles) {
+            let pause_ms = client.rng.between(10, 500);
+            clock::sleep(Duration::from_millis(pause_ms)).await;
         }
     }
-
-    /// Receives a snapshot. Returns the file, or an inner error that describes a defect in the messages.
-    async fn receive(
-        &self,
-        client: &mut SimClient,
-        connection: &Connection,
-        is_current: bool,
-    ) -> Result<Result<Vec<u8>, String>, Status> {
-        let mut maintenance = MaintenanceClient::with_origin(connection.clone(), connection.origin());
-        let mut request = tonic::Request::new(pb::SnapshotRequest {});
-        if is_current {
-            request.metadata_mut().insert("quorate-snapshot", tonic::metadata::MetadataValue::from_static("current"));
-        }
-        let mut messages = maintenance.snapshot(request).await?.into_inner();
-        let (mut file, mut remaining_bytes, mut digest) = (Vec::new(), None, None);
-        while let Some(message) = messages.message().await? {
-            if digest.is_some() {
-                return Ok(Err("something comes after the digest".to_owned()));
-            }
-            if remaining_bytes == Some(0) {
-                digest = Some(message.blob);
-                continue;
-            }
-            let announced = message.remaining_bytes + message.blob.len() as u64;
-            if remaining_bytes.is_some_and(|remaining| remaining != announced) {
-                return Ok(Err(format!("{announced} bytes were to come, after {remaining_bytes:?}")));
-            }
-            remaining_bytes = Some(message.remaining_bytes);
-            file.extend_from_slice(&message.blob);
-            if client.rng.percent(self.dawdles) {
-                let pause_ms = client.rng.between(10, 500);
-                clock::sleep(Duration::from_millis(pause_ms)).await;
-            }
-        }
-        Ok(match digest {
-            None => Err("it ends without a digest".to_owned()),
-            Some(digest) if digest != Sha256::digest(&file)[..] => Err("it has another digest than it says".to_owned()),
-            Some(_) => Ok(file),
-        })
-    }
+    Ok(match digest {
+        None => Err("it ends without a digest".to_owned()),
+        Some(digest) if digest != Sha256::digest(&file)[..] => Err("it has another digest than it says".to_owned()),
+        Some(_) => Ok(file),
+    })
 }
 
 /// Finds a member that is far behind, and defragments it again and again until it has caught up. Some operators believe

@@ -16,7 +16,7 @@ mod elections;
 mod leases;
 mod lists;
 mod locks;
-mod maintenance;
+pub(crate) mod maintenance;
 mod operators;
 pub(crate) mod quota;
 mod ranges;
@@ -24,6 +24,7 @@ mod refusals;
 mod register;
 pub mod tap;
 pub(crate) mod tenants;
+pub(crate) mod tools;
 mod txns;
 pub(crate) mod v2;
 mod watch;
@@ -86,4 +87,7 @@ pub const ALL: &[(&str, Make)] = &[
     (auth::NAME, make::<auth::Auth>),
     (v2::NAME, make::<v2::V2>),
     (tenants::NAME, make::<tenants::Tenants>),
+    (tools::NAMES[0], make::<tools::undelete::Undeletes>),
+    (tools::NAMES[1], make::<tools::import::Imports>),
+    (tools::NAMES[2], make::<tools::reclaim::Reclaims>),
 ];

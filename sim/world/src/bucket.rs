@@ -177,12 +177,6 @@ impl SimBucket {
         lock(&self.state).lacking.iter().any(is_needed)
     }
 
-    /// Lets the troubles begin again after [`Self::heal`].
-    pub fn relapse(&self) {
-        let mut state = lock(&self.state);
-        (state.until, state.faithless_percent) = (clock::now(), *state.rng.pick(&FAITHLESS_PERCENTS));
-    }
-
     /// All objects, by their paths.
     pub fn objects(&self) -> BTreeMap<String, Bytes> {
         lock(&self.state).objects.clone()

@@ -5,6 +5,7 @@
 //!   acknowledged read under the chosen prefix, and a login.
 //! - A line that claims a successful put is true: the replayed history has that key at that revision.
 //! - A member that has come, left or got a vote has a line, whether a client or the cluster itself has caused that.
+//! - So has each database that a member has got from a peer.
 
 use std::collections::BTreeSet;
 
@@ -28,6 +29,8 @@ pub struct AuditEvidence {
     pub lines: Vec<String>,
     /// The prefix.
     pub read_prefix: String,
+    /// The operations that send a database to a peer, each with the number of databases that have arrived.
+    pub transfers: Vec<(&'static str, u64)>,
 }
 
 /// The operation or the action of a successful line, its key and its revision.
@@ -66,6 +69,13 @@ pub fn check(case: &Case) -> Result<(), String> {
     let (logins, recorded) = (logins.count(), lines.iter().filter(is_login).count());
     if recorded < logins {
         return Err(format!("clients have logged in {logins} times, and the audit log has {recorded} logins"));
+    }
+    for (operation, arrived) in audit.transfers.iter().filter(|(_, arrived)| *arrived > 0) {
+        judges!("audit_log: transfers", true);
+        let recorded = lines.iter().filter(|line| line["operation"] == *operation && line["result"] == "OK").count();
+        if (recorded as u64) < *arrived {
+            return Err(format!("members have got {arrived} databases, and the audit log has {recorded} {operation}"));
+        }
     }
     check_members(case, &lines)?;
     check_puts(case, &successes)
@@ -153,25 +163,27 @@ mod tests {
     use super::super::doctored::*;
     use super::*;
 
-    fn verdict(lines: &[&str]) -> Result<(), String> {
+    fn verdict(lines: &[&str], snapshots: u64) -> Result<(), String> {
         let mut history = DoctoredHistory::default();
         history.put("k", "a secret").read_all();
         let lines = lines.iter().map(|fields| format!("{{\"ts\":\"now\",\"result\":\"OK\",{fields}}}\n")).collect();
-        let audit = Some(AuditEvidence { lines, read_prefix: "k".to_owned() });
+        let audit =
+            Some(AuditEvidence { lines, read_prefix: "k".to_owned(), transfers: vec![("PeerSnapshot", snapshots)] });
         check(&Case::of(&Evidence { audit, ..history.evidence() }))
     }
 
     #[test]
     fn missing_invented_broken_and_telling_lines_are_reported() {
         let put = r#""operation":"Put","key":"k","revision":2"#;
-        assert_eq!(verdict(&[put]), Ok(()));
+        assert_eq!(verdict(&[put, r#""operation":"PeerSnapshot""#], 1), Ok(()));
+        assert!(verdict(&[put], 1).unwrap_err().contains("has 0 PeerSnapshot"));
         for (lines, said) in [
             (vec![], "lacks this call"),
             (vec![put, r#""operation":"Txn","action":"put","key":"x","revision":2"#], "was never made"),
             (vec![put, r#""key":"a"b""#], "not one line of JSON"),
             (vec![put, r#""request":"a secret""#], "has a value"),
         ] {
-            assert!(verdict(&lines).unwrap_err().contains(said), "{lines:?}");
+            assert!(verdict(&lines, 0).unwrap_err().contains(said), "{lines:?}");
         }
     }
 }

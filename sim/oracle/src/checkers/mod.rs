@@ -21,6 +21,7 @@ pub mod prefix_limits;
 mod replay;
 mod replicas;
 mod secrets;
+mod tools;
 mod turns;
 mod versions;
 
@@ -47,6 +48,7 @@ use crate::history::holdings::Comparison;
 use crate::history::lease::{self, LeaseCall, LeaseRequest};
 use crate::history::lock::LockCall;
 use crate::history::operator::OperatorCall;
+use crate::history::tools::DatedClaim;
 use crate::history::v2::V2Call;
 use crate::history::watch::{WatchHistory, event_revision};
 use crate::history::{CallSpan, Operation, Outcome, RevisionDiff, revision_of};
@@ -139,6 +141,8 @@ pub struct Evidence {
     pub v2_history_indexes: Option<u64>,
     /// All calls that were recorded with their users, in the order in which they ended.
     pub accesses: Vec<Access>,
+    /// What the tools of operators have done and said.
+    pub claims: Vec<DatedClaim>,
     /// The machines that had a file with a password at the end.
     pub machines_with_passwords: Vec<MachineId>,
     /// The objects of the archive at the end.
@@ -266,8 +270,8 @@ impl Evidence {
     }
 
     /// Adds a call with an unknown outcome for each committed write that no recorded call explains, and a grant and a
-    /// revocation for each unknown lease that these writes use.
-    pub fn adopt_other_writes(&mut self) {
+    /// revocation for each unknown lease that these writes use. Without `adopts_all`, only the writes of tools are added.
+    pub fn adopt_other_writes(&mut self, adopts_all: bool) {
         fn unknown<R, A>(request: R) -> Operation<R, A> {
             let start = SimTime::default();
             Operation { client: OTHER_WRITER, start, end: start, request, outcome: Outcome::Unknown }
@@ -275,7 +279,8 @@ impl Evidence {
         let claimed: BTreeSet<i64> = self.operations.iter().filter_map(Operation::written_revision).collect();
         let others = self.committed.iter().filter(|(revision, _)| !claimed.contains(revision));
         let requests = others.filter_map(|(_, entry)| replay::write_of(InternalRaftRequest::decode(&entry[..]).ok()?));
-        let requests = Vec::from_iter(requests);
+        let requests =
+            Vec::from_iter(requests.filter(|write| adopts_all || !tools::orders_for(&self.claims, write).is_empty()));
         for id in &BTreeSet::from_iter(requests.iter().flat_map(lease::attached_to)) - &lease::granted(&self.leases) {
             self.leases.push(unknown(LeaseRequest::Grant(LeaseGrantRequest { id, ttl: i64::MAX >> 32 })));
             self.leases.push(unknown(LeaseRequest::Revoke(LeaseRevokeRequest { id })));
@@ -356,6 +361,7 @@ pub const ALL: &[(&str, Check)] = &[
     ("alarms", alarms::check),
     ("prefix_limits", prefix_limits::check),
     ("operators", operators::check),
+    ("tools", tools::check),
     ("members", members::check),
     ("rights", clients::rights::check),
     ("secrets", secrets::check),

@@ -23,6 +23,7 @@ impl Recorder {
             alarms: state.uncertain(&state.alarms),
             auth: state.uncertain(&state.auth),
             accesses: state.accesses.clone(),
+            claims: state.claims.clone(),
             watchers: state.watchers.clone(),
             losses: state.losses.clone(),
             taps: state.taps.clone(),

@@ -20,6 +20,7 @@ pub mod operator;
 mod ops;
 pub mod queue;
 pub mod shown;
+pub mod tools;
 pub mod v2;
 pub mod watch;
 
@@ -228,6 +229,7 @@ pub struct RecordedHistory {
     v2: Vec<v2::V2Call>,
     v2_called: BTreeMap<(u64, SimTime), (MachineId, bool)>,
     accesses: Vec<access::Access>,
+    claims: Vec<tools::DatedClaim>,
     /// The user of each watch stream.
     watchers: BTreeMap<u64, access::Caller>,
     watches: Vec<watch::WatchHistory>,

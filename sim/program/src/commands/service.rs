@@ -1,11 +1,11 @@
-//! The commands `service`, `recovery` and `volumes`, which play only these runs of each seed.
+//! The commands `service` and `volumes`, which play only these runs of each seed.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::Ordering;
 
 use clap::{ArgMatches, Command};
 use indicatif::ProgressBar;
-use quorate_sim::run::{Options, OtherWorld, recovery, service, soak, volumes};
+use quorate_sim::run::{Options, OtherWorld, service, soak, volumes};
 
 use super::arguments::{amount, bug, chosen_bug, first_seed, jobs, number_of, seeds_from};
 use super::{Ending, exit_code};
@@ -13,10 +13,6 @@ use crate::interrupt;
 
 pub fn command() -> Command {
     with_arguments("service", "Checks that heavy clients and a faulty minority do not delay the other clients", "100")
-}
-
-pub fn recovery_command() -> Command {
-    with_arguments("recovery", "Checks point-in-time recovery, undelete, export and import under faults", "100")
 }
 
 pub fn volumes_command() -> Command {
@@ -31,10 +27,6 @@ pub fn with_arguments(name: &'static str, about: &'static str, seeds: &'static s
 
 pub fn execute(matches: &ArgMatches) -> Ending {
     play(matches, service::world())
-}
-
-pub fn execute_recovery(matches: &ArgMatches) -> Ending {
-    play(matches, recovery::world())
 }
 
 pub fn execute_volumes(matches: &ArgMatches) -> Ending {

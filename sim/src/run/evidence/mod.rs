@@ -3,6 +3,7 @@
 pub(super) mod archive;
 pub mod audit;
 pub(super) mod departures;
+pub(super) mod erasure;
 pub(super) mod inspection;
 pub(super) mod retention;
 pub(super) mod tellings;

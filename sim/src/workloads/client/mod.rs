@@ -3,6 +3,7 @@
 
 mod outcome;
 mod streams;
+pub(super) mod tool;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -31,6 +32,7 @@ use crate::workloads::calling::link::{self, MemberLink};
 use crate::workloads::calling::manners::Manners;
 use crate::workloads::calling::users::UserLogin;
 use crate::workloads::calling::{packed, values};
+use crate::workloads::tools::reclaim::Secret;
 use crate::workloads::v2;
 use crate::workloads::watch::OpenStream;
 
@@ -62,6 +64,8 @@ pub struct ClientOptions {
 pub struct Knowledge {
     /// The highest revision for which a compaction was requested.
     pub compacted: i64,
+    /// The values that must leave the members' files.
+    pub(crate) secrets: Vec<Secret>,
     /// The number of values written so far.
     values: u64,
     /// Which of the written values, counted from 1, gets a flipped bit.
@@ -96,8 +100,8 @@ pub struct SimClient {
     /// What all clients know together.
     pub knowledge: Arc<Mutex<Knowledge>>,
     manners: Manners,
-    stage: Arc<Stage>,
-    rt: Rt,
+    pub(super) stage: Arc<Stage>,
+    pub(super) rt: Rt,
     link: Option<MemberLink>,
     /// The connection of the newest watch stream. It is kept open here.
     watched: Option<Watched>,

@@ -1,35 +1,83 @@
-//! Asks the tools about the archive of a quiet cluster, whose states and their true times are known.
+//! Restores to a time, and asks the tools about the archive. That needs true clocks and an archive without a lag, which no
+//! random run has.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
 use quorate_archive::Point;
-use quorate_proto::etcdserverpb::RangeRequest;
+use quorate_member::{Member, MemberConfig};
+use quorate_proto::etcdserverpb::{InternalRaftRequest, PutRequest, RangeRequest};
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::Rt;
+use quorate_sim::cluster::{Cluster, Depth, Limits, settings};
+use quorate_sim::recovery::tools::{self, ARCHIVE};
+use quorate_sim::scripted::verdict::{Verdict, demand, same, wait};
+use quorate_sim_world::in_world;
 use quorate_sim_world::rng::Rng;
 use quorate_undelete::ArchivedPast as _;
 use quorate_utl::{ArchiveHistory, output_on};
 use serde_json::Value;
 
-use super::scene::{RETENTION, SNAPSHOT_INTERVAL, Scene, app, text};
-use super::tools::{self, ARCHIVE};
-use crate::scripted::verdict::{Verdict, demand, same, wait};
-
+const SNAPSHOT_INTERVAL: Duration = Duration::from_secs(8);
+const RETENTION: Duration = Duration::from_secs(30);
 /// The retention works after each snapshot, and keeps the last one before its limit.
 const KEPT_MS_MAX: u64 = (RETENTION.as_millis() + 2 * SNAPSHOT_INTERVAL.as_millis()) as u64 + 4000;
 
-/// The keys with their values and leases, at a time with no write within half a second.
-pub struct State {
-    pub revision: i64,
-    pub time_ms: u64,
-    pub keys: BTreeMap<Bytes, (Bytes, i64)>,
+/// The keys with their values, at a time with no write within half a second.
+struct State {
+    revision: i64,
+    time_ms: u64,
+    keys: BTreeMap<Bytes, Bytes>,
 }
 
-pub async fn question(scene: &Scene, rt: &Rt, states: &[State], rng: &mut Rng) -> Verdict {
-    wait(2000).await;
-    let (objects, now_ms) = (scene.cluster.bucket.as_ref().expect("it has an archive").objects(), tools::now_ms());
+#[test]
+fn the_archive_has_each_state_of_the_retention_at_its_time() {
+    for seed in 0..crate::share_of(8) {
+        in_world(seed, move |world| async move {
+            let archive = Some(settings::archive(SNAPSHOT_INTERVAL, RETENTION, 1 << 20));
+            let settings = MemberConfig { archive, wal_segment_bytes: 64 << 10, ..settings::defaults() };
+            let limits = Limits { depth: Depth::Full, reactors: 1, busy_percent: 0, has_tls: false, settings };
+            let (cluster, mut rng) = (Cluster::new(&world, 3, 0, &limits), world.rng("keys"));
+            let bucket = cluster.bucket.as_ref().unwrap();
+            bucket.heal();
+            cluster.machines.iter().for_each(|machine| _ = cluster.start(machine));
+            while cluster.machines.iter().any(|machine| machine.server().is_none()) {
+                wait(100).await;
+            }
+            let states = Box::pin(live(&cluster.machines[0].member().unwrap(), &mut rng)).await;
+            wait(2000).await;
+            let verdict = Box::pin(question(&tools::runtime(&world), bucket.objects(), &states, &mut rng)).await;
+            assert_eq!(verdict, Ok(()), "seed {seed}");
+            world.shut_down().await;
+        });
+    }
+}
+
+/// Writes keys, mostly for longer than the retention. Returns the states between the writes.
+async fn live(member: &Member, rng: &mut Rng) -> Vec<State> {
+    let (mut keys, mut states) = (BTreeMap::new(), Vec::new());
+    for revision in 2..rng.between(14, 52).cast_signed() {
+        let key = Bytes::from(format!("app/{}", rng.below(40)));
+        let value = Bytes::from(format!("{revision}{}", "-".repeat(rng.magnitude(1, 20_000) as usize)));
+        keys.insert(key.clone(), value.clone());
+        let put = Some(PutRequest { key, value, ..Default::default() });
+        assert!(member.propose(Box::new(InternalRaftRequest { put, ..Default::default() })).await.is_ok());
+        // Members apply an entry at slightly different times.
+        wait(rng.between(600, 1200)).await;
+        states.push(State { revision, time_ms: tools::now_ms(), keys: keys.clone() });
+        wait(rng.between(600, 1200)).await;
+    }
+    states
+}
+
+fn text(error: impl ToString) -> String {
+    error.to_string()
+}
+
+async fn question(rt: &Rt, objects: BTreeMap<String, Bytes>, states: &[State], rng: &mut Rng) -> Verdict {
+    let now_ms = tools::now_ms();
     tools::copy(rt, &objects).await;
     // The last state has no later change that shows how long it has lasted. The first ones may precede the first snapshot.
     let promised = &states[2..states.len() - 1];
@@ -85,8 +133,10 @@ async fn restores(rt: &Rt, state: &State, rng: &mut Rng) -> Verdict {
         .await
         .map_err(|error| format!("a restore {flag} fails: {error}"))?;
     let view = restored.store.reader().view();
-    let all = view.range(&RangeRequest { key: app().key, range_end: app().end, ..Default::default() }).map_err(text)?;
-    let pairs = all.kvs.into_iter().map(|pair| KeyValue::decode(pair).map(|pair| (pair.key, (pair.value, pair.lease))));
+    let all = view
+        .range(&RangeRequest { key: "app/".into(), range_end: "app0".into(), ..Default::default() })
+        .map_err(text)?;
+    let pairs = all.kvs.into_iter().map(|pair| KeyValue::decode(pair).map(|pair| (pair.key, pair.value)));
     same(&format!("the revision after a restore {flag}"), view.revision().0, state.revision + bump)?;
     demand(
         bump == 0 || view.compact_revision() == view.revision(),
