@@ -253,6 +253,7 @@ impl Source for ArchivedMember {
             voter_urls: urls(false),
             learner_urls: urls(true),
             is_only_voter: members(false).map(|voter| voter.id).eq([*own]),
+            was_raised: view.raised_to().is_some(),
         }
     }
 
