@@ -169,6 +169,7 @@ impl TimelineCaller {
             match self.call_once(call, about, at).await {
                 Err(why) if (must_work || needs_new_token(&why)) && clock::now() < deadline => {
                     self.client.hear(&why);
+                    self.client.call_in_turn();
                     clock::sleep(RETRY_AFTER).await;
                     // A member that removes itself may leave before it responds. Then only the others can tell.
                     if let (TimelineCall::Remove(_), Some(asked)) = (call, at)
@@ -362,7 +363,7 @@ impl TimelineCaller {
     async fn connect(&mut self, at: Option<MachineId>) -> Result<Connection, String> {
         let machine = match at {
             Some(machine) => Arc::clone(self.stage.cluster.machine(machine)),
-            None => Arc::clone(self.client.rng.pick(&self.stage.cluster.members())),
+            None => self.client.draw_member(),
         };
         if !self.client.has_logged_in().await {
             return Err(self.client.last_error.clone());

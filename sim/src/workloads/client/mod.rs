@@ -116,6 +116,8 @@ pub struct SimClient {
     ends_late: bool,
     /// The machine of the member to which the link leads.
     linked_to: MachineId,
+    /// The member that was drawn last, once the client takes them in turn.
+    turn: Option<MachineId>,
     /// The machine of the last [`SimClient::connection_to_any`].
     also_linked_to: Option<MachineId>,
     /// The user as whom the client calls.
@@ -157,6 +159,7 @@ impl SimClient {
             packs: manners.percent(PACKS_PERCENT) && !clock::is_followed(),
             ends_late: manners.percent(ENDS_LATE_PERCENT),
             linked_to: 0,
+            turn: None,
             also_linked_to: None,
             login: UserLogin::shared(ROOT),
             token: SharedToken::default(),
@@ -180,6 +183,20 @@ impl SimClient {
     pub(crate) fn prefer(&mut self, address: Address) {
         self.pin(Some(address));
         self.is_free_to_go = true;
+    }
+
+    /// From now on each new connection goes to the next member, as with etcd's client.
+    pub(crate) fn call_in_turn(&mut self) {
+        self.turn.get_or_insert(self.linked_to);
+    }
+
+    /// The member for a new connection.
+    pub(crate) fn draw_member(&mut self) -> Arc<MemberMachine> {
+        let members = self.stage.cluster.members();
+        let Some(last) = &mut self.turn else { return Arc::clone(self.rng.pick(&members)) };
+        let next = members.iter().find(|of| of.machine > *last).unwrap_or(&members[0]);
+        *last = next.machine;
+        Arc::clone(next)
     }
 
     /// From now on the client calls as this user. Returns the client's previous user.
@@ -642,8 +659,7 @@ impl SimClient {
             if let Some(link) = self.link.as_ref().filter(|link| !link.is_closed()) {
                 return link.clone();
             }
-            let cluster = &self.stage.cluster;
-            let drawn = self.rng.pick(&cluster.members()).clone();
+            let (drawn, cluster) = (self.draw_member(), &self.stage.cluster);
             let pinned = self.pinned.as_ref();
             let pinned = pinned.and_then(|address| cluster.machines.iter().find(|it| it.client_address() == *address));
             let to = pinned.cloned().unwrap_or(drawn);
