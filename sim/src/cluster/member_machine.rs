@@ -11,10 +11,6 @@ use quorate_types::MemberId;
 use super::{Depth, ForcedStart, MachineRole, MemberMachine, MemberServices, OTHER_PEER_PORT};
 
 impl MemberMachine {
-    pub(crate) fn is_on_busy_processors(&self) -> bool {
-        self.limits.busy_percent > 0
-    }
-
     pub(crate) fn has_desired_state(&self) -> bool {
         self.limits.settings.desired.is_some()
     }

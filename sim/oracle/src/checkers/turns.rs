@@ -1,6 +1,6 @@
 //! The checker `turns`: a member serves its connections in turn. In one turn it reads no more bytes from a connection
 //! than its threshold allows, however many have arrived. Then it lets other tasks run. So no client waits while another
-//! one is served again and again. Nor does a leader let a call starve: see [`quorate_sim::cluster::line`].
+//! one is served again and again. Nor does a member let a call starve: see [`quorate_sim::cluster::line`].
 
 use quorate_sim_world::net::conduct::LongTurn;
 

@@ -26,8 +26,8 @@ use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
 use quorate_sim_oracle::history::lock::{LockCallResponse, LockRequest};
 use quorate_sim_oracle::history::operator::{OperatorRequest, OperatorResponse};
 use quorate_sim_oracle::history::{KvRequest, KvResponse};
-use quorate_sim_world::clock;
-use quorate_sim_world::net::{MachineId, SimNet};
+use quorate_sim_world::net::MachineId;
+use quorate_sim_world::{World, clock};
 use tonic::Status;
 
 use crate::cluster::line::PendingCall;
@@ -50,7 +50,7 @@ pub enum MemberLink {
 /// A client's link to one process of a member, for calls that travel as values.
 #[derive(Clone)]
 pub struct DirectLink {
-    net: Arc<SimNet>,
+    world: Arc<World>,
     from: MachineId,
     to: Arc<MemberMachine>,
     /// The number of the process. After a restart of the member the link is closed.
@@ -82,7 +82,7 @@ impl MemberLink {
     /// process serves on `to`. Calls have the `token`. For `ends_late` see [`connect`].
     pub async fn open(
         rt: &Rt,
-        net: &Arc<SimNet>,
+        world: &Arc<World>,
         from: MachineId,
         to: &Arc<MemberMachine>,
         ends_late: bool,
@@ -96,14 +96,14 @@ impl MemberLink {
                 Some(Self::Grpc(connection, Box::new(kv)))
             }
             Depth::Core => {
-                if !net.travel(from, to.machine).await {
+                if !world.net.travel(from, to.machine).await {
                     // A machine without power does not even refuse a connection.
                     return std::future::pending().await;
                 }
                 let process = to.server().map(|server| server.process);
-                net.travel(to.machine, from).await;
-                let (net, to, token) = (Arc::clone(net), Arc::clone(to), token.clone());
-                Some(Self::Direct(DirectLink { net, from, to, process: process?, ends_late, token }))
+                world.net.travel(to.machine, from).await;
+                let (world, to, token) = (Arc::clone(world), Arc::clone(to), token.clone());
+                Some(Self::Direct(DirectLink { world, from, to, process: process?, ends_late, token }))
             }
         }
     }
@@ -274,16 +274,16 @@ impl DirectLink {
 
     /// Calls the KV service. As over gRPC, the member drops the call when its `limit` has passed.
     async fn kv(&self, request: KvRequest, limit: Option<Duration>) -> Result<KvResponse, Status> {
-        let (net, from, to) = (Arc::clone(&self.net), self.from, Arc::clone(&self.to));
+        let (world, from, to) = (Arc::clone(&self.world), self.from, Arc::clone(&self.to));
         let line = self.server().map(|server| server.line).unwrap_or_default();
         let kind = match &request {
-            KvRequest::Put(put) if put.key.starts_with(b"k") => Some("put"),
-            KvRequest::Range(range) if !range.serializable => Some("linearizable read"),
+            KvRequest::Put(put) if put.key.starts_with(b"k") => Some(Some((put.key.len() + put.value.len()) as u64)),
+            KvRequest::Range(range) if !range.serializable => Some(None),
             _ => None,
         };
         let handling = move |api| -> BoxFuture<'static, _> {
             Box::pin(async move {
-                let pending = kind.map(|kind| line.enter(net, to, from, kind));
+                let pending = kind.map(|put_bytes| line.enter(world, to, from, put_bytes));
                 let response = match limit {
                     Some(limit) => clock::by(clock::now().plus(limit), handle(api, request)).await,
                     None => Some(handle(api, request).await),
@@ -300,7 +300,7 @@ impl DirectLink {
         handle: impl FnOnce(Arc<Api>) -> BoxFuture<'static, Result<A, Status>>,
     ) -> Result<A, Status> {
         let broken = || Status::unavailable("the connection broke");
-        if !self.net.travel(self.from, self.to.machine).await {
+        if !self.world.net.travel(self.from, self.to.machine).await {
             return Err(broken());
         }
         let Some(server) = self.server() else { return Err(broken()) };
@@ -308,7 +308,7 @@ impl DirectLink {
         let credentials = Credentials { token: self.token.get().map(|token| token.to_string()), ..Default::default() };
         let caller = Address::Unix(self.from.to_string().into());
         let handling = handle(server.api.with_credentials(credentials).with_caller(caller));
-        let (net, from, to) = (Arc::clone(&self.net), self.from, self.to.machine);
+        let (net, from, to) = (Arc::clone(&self.world.net), self.from, self.to.machine);
         let call = Box::pin(async move {
             // A client that gives up resets its stream, and the member then drops the handler.
             let is_reset = async {
@@ -323,7 +323,7 @@ impl DirectLink {
         });
         server.rt.spawn_on(from as usize % server.rt.reactor_count(), Box::new(|| call));
         let Ok(response) = response.await else { return Err(broken()) };
-        match self.net.travel(self.to.machine, self.from).await {
+        match self.world.net.travel(self.to.machine, self.from).await {
             true => response,
             false => Err(broken()),
         }

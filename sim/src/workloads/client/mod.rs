@@ -666,7 +666,7 @@ impl SimClient {
             self.linked_to = to.machine;
             let opening = MemberLink::open(
                 &self.rt,
-                &self.stage.world.net,
+                &self.stage.world,
                 client_machine(self.number),
                 &to,
                 self.ends_late,

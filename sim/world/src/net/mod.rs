@@ -240,6 +240,13 @@ impl SimNet {
         self.state().counters
     }
 
+    /// A number that stays the same while the network loses and holds back nothing. `None` while it holds something back.
+    pub fn disturbances(&self) -> Option<u64> {
+        let state = self.state();
+        let is_held = !state.cut.is_empty() || state.past_cuts.iter().any(|cut| clock::now() < cut.end);
+        (!is_held).then_some(state.counters.cuts + state.counters.resets)
+    }
+
     /// Cuts the link from one machine to another, in this direction only.
     pub fn cut(&self, from: MachineId, to: MachineId) {
         let mut state = self.state();

@@ -311,7 +311,7 @@ impl Disk for SimRuntime {
 
 impl SimRuntime {
     fn start(&self, task: BoxFuture<'static, ()>) {
-        self.node.spawn(self.wakes.wrap(whose::of(self.machine, task)));
+        self.node.spawn(self.wakes.wrap(self.machine, whose::of(self.machine, task)));
     }
 
     async fn secure(&self, stream: BoxStream, server_name: String) -> io::Result<BoxStream> {

@@ -13,7 +13,7 @@
 //! that has woken the task may die meanwhile.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -23,6 +23,8 @@ use std::time::Duration;
 use madsim::runtime::NodeHandle;
 use quorate_runtime::BoxFuture;
 
+use crate::clock::SimTime;
+use crate::net::MachineId;
 use crate::rng::Rng;
 use crate::{clock, lock};
 
@@ -33,17 +35,22 @@ pub struct WakeOrder {
     node: NodeHandle,
 }
 
+/// The number of a task, and its machine.
+type TaskId = (u64, MachineId);
+
 #[derive(Default)]
 struct WakeState {
     next_task: u64,
     /// The tasks to wake, by number. A task may be there several times.
-    woken: Vec<(u64, Waker)>,
+    woken: Vec<(TaskId, Waker)>,
     dispatcher: Option<Waker>,
     busy: Option<StallOdds>,
     /// The numbers of unlucky tasks. A number is never used again.
-    unlucky: BTreeSet<u64>,
+    unlucky: BTreeSet<TaskId>,
     /// The numbers of tasks that wait for their turn. Each is woken when its wait is over.
-    stalled: BTreeSet<u64>,
+    stalled: BTreeSet<TaskId>,
+    /// For each machine: the end of its tasks' last wait, and for how long any of them has waited by then.
+    delays: BTreeMap<MachineId, (SimTime, Duration)>,
 }
 
 /// How often a woken task has to wait for its turn.
@@ -129,11 +136,11 @@ impl WakeOrder {
     }
 
     /// Gives `task` a number, so that it is woken in order.
-    pub fn wrap(self: &Arc<Self>, task: BoxFuture<'static, ()>) -> OrderedTask {
+    pub fn wrap(self: &Arc<Self>, machine: MachineId, task: BoxFuture<'static, ()>) -> OrderedTask {
         let number = {
             let mut state = lock(&self.state);
             state.next_task += 1;
-            let number = state.next_task;
+            let number = (state.next_task, machine);
             if state.busy.as_mut().is_some_and(|busy| busy.rng.percent(UNLUCKY_PERCENT)) {
                 state.unlucky.insert(number);
             }
@@ -153,12 +160,18 @@ impl WakeOrder {
         lock(&self.state).busy = None;
     }
 
+    /// The time so far in which any task of `machine` has waited for its turn.
+    pub fn delay_of(&self, machine: MachineId) -> Duration {
+        let (until, total) = lock(&self.state).delays.get(&machine).copied().unwrap_or_default();
+        total - until.max(clock::now()).since(clock::now())
+    }
+
     pub(crate) fn is_idle(&self) -> bool {
         lock(&self.state).busy.is_none()
     }
 
     /// Draws how long the task has to wait for its turn. `None` if it need not wait.
-    fn stalls(&self, task: u64) -> Option<Duration> {
+    fn stalls(&self, task: TaskId) -> Option<Duration> {
         let mut state = lock(&self.state);
         let is_unlucky = state.unlucky.contains(&task);
         let StallOdds { rng, per_million } = state.busy.as_mut()?;
@@ -170,7 +183,7 @@ impl WakeOrder {
     }
 
     /// Wakes a task, at once or after its wait.
-    fn pass_on(self: &Arc<Self>, task: u64, waker: Waker) {
+    fn pass_on(self: &Arc<Self>, task: TaskId, waker: Waker) {
         if lock(&self.state).stalled.contains(&task) {
             return;
         }
@@ -178,8 +191,14 @@ impl WakeOrder {
         self.wake_after(stall, task, waker);
     }
 
-    fn wake_after(self: &Arc<Self>, stall: Duration, task: u64, waker: Waker) {
-        lock(&self.state).stalled.insert(task);
+    fn wake_after(self: &Arc<Self>, stall: Duration, task: TaskId, waker: Waker) {
+        let (mut state, end) = (lock(&self.state), clock::now().plus(stall));
+        state.stalled.insert(task);
+        let (until, total) = state.delays.entry(task.1).or_default();
+        let from = clock::now().max(*until);
+        *until = end.max(from);
+        *total += until.since(from);
+        drop(state);
         let order = Arc::clone(self);
         self.node.spawn(async move {
             clock::sleep(stall).await;
@@ -220,7 +239,7 @@ impl WakeOrder {
 
 /// The state behind the waker of an [`OrderedTask`].
 struct TaskWaker {
-    number: u64,
+    number: TaskId,
     order: Arc<WakeOrder>,
     /// The waker that madsim gave at the last poll.
     task: Mutex<Option<Waker>>,
@@ -289,7 +308,6 @@ mod tests {
     use quorate_runtime::sync::watch;
 
     use super::*;
-    use crate::clock::SimTime;
     use crate::in_world;
 
     #[test]
@@ -301,10 +319,13 @@ mod tests {
             let (sender, receiver) = watch::channel(false);
             for number in 0..20 {
                 let (mut receiver, went_on) = (receiver.clone(), Arc::clone(&went_on));
-                node.spawn(world.wakes.wrap(Box::pin(async move {
-                    receiver.wait_for(|asked| *asked).await.expect("the sender lives");
-                    lock(&went_on).push((number, clock::now()));
-                })));
+                node.spawn(world.wakes.wrap(
+                    1,
+                    Box::pin(async move {
+                        receiver.wait_for(|asked| *asked).await.expect("the sender lives");
+                        lock(&went_on).push((number, clock::now()));
+                    }),
+                ));
             }
             clock::sleep(Duration::from_millis(1)).await;
             let woken_at = clock::now();
@@ -314,6 +335,8 @@ mod tests {
             assert_eq!(went_on.len(), 20, "each goes on, once");
             let times: BTreeSet<SimTime> = went_on.iter().map(|(_, at)| *at).collect();
             assert!(times.len() > 15 && times.iter().all(|at| *at > woken_at), "each for itself: {times:?}");
+            let longest = times.last().unwrap().since(woken_at);
+            assert!(world.wakes.delay_of(1).abs_diff(longest) < Duration::from_millis(1), "the waits overlap");
         });
     }
 
@@ -326,18 +349,24 @@ mod tests {
             let went_on: Arc<Mutex<u64>> = Arc::default();
             for _ in 0..20 {
                 let (mut receiver, went_on) = (receiver.clone(), Arc::clone(&went_on));
-                woken.spawn(world.wakes.wrap(Box::pin(async move {
-                    receiver.wait_for(|asked| *asked).await.expect("the sender lives");
-                    *lock(&went_on) += 1;
-                })));
+                woken.spawn(world.wakes.wrap(
+                    1,
+                    Box::pin(async move {
+                        receiver.wait_for(|asked| *asked).await.expect("the sender lives");
+                        *lock(&went_on) += 1;
+                    }),
+                ));
             }
             clock::sleep(Duration::from_millis(1)).await;
             let sender = Arc::new(sender);
             let theirs = Arc::clone(&sender);
-            waker.spawn(world.wakes.wrap(Box::pin(async move {
-                theirs.send_replace(true);
-                std::future::pending().await
-            })));
+            waker.spawn(world.wakes.wrap(
+                1,
+                Box::pin(async move {
+                    theirs.send_replace(true);
+                    std::future::pending().await
+                }),
+            ));
             clock::sleep(Duration::from_nanos(500)).await;
             assert!(*lock(&went_on) < 20, "some have to wait");
             Handle::current().kill(waker.id());
@@ -353,10 +382,13 @@ mod tests {
             let node = world.new_node("waiters");
             for number in 0..40 {
                 let (mut receiver, finished) = (receiver.clone(), Arc::clone(&finished));
-                node.spawn(world.wakes.wrap(Box::pin(async move {
-                    receiver.wait_for(|asked| *asked).await.expect("the sender lives");
-                    lock(&finished).push(number);
-                })));
+                node.spawn(world.wakes.wrap(
+                    1,
+                    Box::pin(async move {
+                        receiver.wait_for(|asked| *asked).await.expect("the sender lives");
+                        lock(&finished).push(number);
+                    }),
+                ));
             }
             clock::sleep(Duration::from_millis(1)).await;
             sender.send_replace(true);
