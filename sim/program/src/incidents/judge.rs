@@ -1,5 +1,7 @@
 //! Compares the answers of `explain` and `import` with the truth. It reads the JSON that a user's script would read.
 
+use std::collections::BTreeSet;
+
 use quorate_explain::{ClusterLogs, Micros, Reader, SECOND};
 use quorate_sim::scenario::budget::Impact;
 use quorate_sim_world::rng::Rng;
@@ -7,9 +9,6 @@ use serde_json::Value;
 
 use super::draw::{FAULTS, Fault, SKEW, Whose};
 use super::record::{Record, Struck};
-
-/// These kinds claim no more than that something was wrong.
-const OPEN: [&str; 4] = ["unknown", "overload", "member-unreachable", "lost-majority"];
 
 /// Harm can begin this long before its fault, by the error of an estimate, and this long after its end.
 const BEFORE: Micros = 5 * SECOND;
@@ -60,6 +59,20 @@ fn fits(record: &Record, cause: &Value, struck: &Struck, kinds: &[&str]) -> bool
         }
 }
 
+/// True if `cause` is a symptom that the faults `near` can have had. It names no reason, but it still claims something.
+fn is_true_symptom(record: &Record, cause: &Value, near: &[&Struck]) -> bool {
+    let near = Vec::from_iter(near.iter().filter(|struck| struck.name != SKEW.name));
+    let is_everywhere = near.iter().any(|struck| fault(struck).whose == Whose::Any);
+    let culprits = BTreeSet::from_iter(near.iter().flat_map(|struck| &struck.culprits));
+    match cause["kind"].as_str() {
+        Some("unknown") => true,
+        Some("overload") => !near.is_empty(),
+        Some(kind @ "member-unreachable") => near.iter().any(|struck| fits(record, cause, struck, &[kind])),
+        Some("lost-majority") => is_everywhere || 2 * culprits.len() >= record.logs.len(),
+        _ => false,
+    }
+}
+
 /// How long clients waited because of `struck`: from its beginning until the next fault.
 fn harm(record: &Record, struck: &Struck) -> Micros {
     let next = record.faults.iter().map(|other| other.from).find(|from| *from > struck.from).unwrap_or(Micros::MAX);
@@ -78,9 +91,8 @@ pub fn mark(record: &Record, logs: &ClusterLogs) -> Mark {
         };
         let is_named =
             |it: &Struck| fits(record, cause, it, fault(it).right) || fits(record, cause, it, fault(it).partly);
-        cause.is_null()
-            || OPEN.iter().any(|kind| cause["kind"] == *kind)
-            || record.faults.iter().filter(is_near).any(is_named)
+        let near = Vec::from_iter(record.faults.iter().filter(is_near));
+        cause.is_null() || is_true_symptom(record, cause, &near) || near.into_iter().any(is_named)
     };
     let shown = |cause: &Value| format!("{} of {}", cause["kind"], cause["members"]);
     let main = &response["cause"];
