@@ -22,6 +22,8 @@ fn has_happened(fault: &str, report: &RunReport) -> bool {
         "membership" => told("is to join"),
         "versions" => told("--server-version="),
         "lost_data" => report.marks.contains_key("database_repaired") || report.marks.contains_key("old_self_removed"),
+        "restore" => told("are restored from the snapshot"),
+        "mistakes" => told("by mistake") || told("are swapped") || told("gets a clone"),
         "marks" => told(" at the mark "),
         "tools" => told("done: "),
         other => panic!("this test does not know the effect of the fault {other}"),

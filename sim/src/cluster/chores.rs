@@ -43,7 +43,7 @@ impl Cluster {
             let is_done = next.go_on(&rt, config, &mut lock(&self.comparisons)).map_err(|error| error.to_string())?;
             let result = if is_done { "done" } else { "not possible" };
             self.world.tell(format!("{result}: {}", next.chore.of(&machine.name)));
-            lock(&machine.state).was_converted |= is_done && matches!(next.chore, Chore::Convert(..));
+            lock(&machine.state).has_lost_lineage |= is_done && matches!(next.chore, Chore::Convert(..));
             chores.pop_front();
         }
         Ok(())
@@ -53,14 +53,18 @@ impl Cluster {
 impl MemberMachine {
     /// Lets the next process do `chore` before it starts the member.
     pub fn add_chore(&self, chore: Chore) {
+        // etcd's files do not say that the flag is used up.
+        if matches!(chore, Chore::Convert(..)) {
+            self.drop_force_flag();
+        }
         lock(&self.chores).push_back(ChoreUnderWay::new(chore));
     }
 
-    /// True if the directory was converted, and no lineage with an id has been saved in it since (docs/format.md).
+    /// True if the directory has lost its lineage, and none with an id has been saved in it since (docs/format.md).
     pub(crate) fn lacks_its_lineage(&self) -> bool {
-        let saved = self.disk.content_of(&self.limits.settings.member_dir().join("quorate.history"));
+        let saved = self.disk.content_of(&self.lineage_path());
         let has_id = |word| Lineage::decode(word).is_some_and(|lineage| lineage.id() != 0);
-        lock(&self.state).was_converted && !String::from_utf8_lossy(&saved).split_whitespace().any(has_id)
+        lock(&self.state).has_lost_lineage && !String::from_utf8_lossy(&saved).split_whitespace().any(has_id)
     }
 
     /// True until all chores are done.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use quorate_member::Member;
 use quorate_runtime::net::Address;
+use quorate_sim_world::disk::VolumeImage;
 use quorate_sim_world::loss::DeclaredLoss;
 use quorate_sim_world::{clock, lock};
 use quorate_types::MemberId;
@@ -32,7 +33,7 @@ impl MemberMachine {
     /// Records that the member is ready to serve requests.
     pub(super) fn on_ready(&self, member: &Member) {
         let (mut state, view) = (lock(&self.state), member.view());
-        if state.forced == ForcedStart::Asked {
+        if matches!(state.forced, ForcedStart::Asked | ForcedStart::Restored) {
             state.forced = ForcedStart::Done(match quorate_runtime::witness::take_raise(member.id().0) {
                 Some((revision, to)) => DeclaredLoss { at: clock::now(), revision, raised_to: Some(to) },
                 None => DeclaredLoss::unraised(clock::now(), view.revision().0),
@@ -45,7 +46,7 @@ impl MemberMachine {
     pub fn kept_when_forced(&self) -> Option<DeclaredLoss> {
         match lock(&self.state).forced {
             ForcedStart::Done(kept) => Some(kept),
-            ForcedStart::No | ForcedStart::Asked => None,
+            ForcedStart::No | ForcedStart::Asked | ForcedStart::Restored => None,
         }
     }
 
@@ -123,7 +124,30 @@ impl MemberMachine {
     }
 
     pub(super) fn may_refuse(&self) -> bool {
-        lock(&self.state).process.as_ref().is_some_and(|process| process.may_refuse)
+        self.has_foreign_volume() || lock(&self.state).process.as_ref().is_some_and(|process| process.may_refuse)
+    }
+
+    /// Gives `--force-new-cluster` to each start from now on. It must have no effect.
+    pub(crate) fn keep_force_flag(&self) {
+        lock(&self.state).force_flag = Some(true);
+    }
+
+    pub(crate) fn drop_force_flag(&self) {
+        lock(&self.state).force_flag.iter_mut().for_each(|stands| *stands = false);
+    }
+
+    pub(crate) fn has_had_force_flag(&self) -> bool {
+        lock(&self.state).force_flag.is_some()
+    }
+
+    /// Mounts `volume` in place of the machine's present one. No process may run. No member may start on one that `is_foreign`.
+    pub(crate) fn mount(&self, volume: VolumeImage, is_foreign: bool) {
+        self.disk.put_back(volume);
+        lock(&self.state).has_foreign_volume = is_foreign;
+    }
+
+    pub(crate) fn has_foreign_volume(&self) -> bool {
+        lock(&self.state).has_foreign_volume
     }
 
     /// True if a start with `--force-new-cluster` was cut off, and the running process was started without this flag.
@@ -151,6 +175,14 @@ impl MemberMachine {
     /// The file in which the member keeps its database.
     pub fn database_path(&self) -> std::path::PathBuf {
         self.limits.settings.database_path()
+    }
+
+    pub(crate) fn lineage_path(&self) -> std::path::PathBuf {
+        self.limits.settings.member_dir().join("quorate.history")
+    }
+
+    pub(crate) fn record_path(&self) -> std::path::PathBuf {
+        self.limits.settings.member_dir().join("quorate.mending")
     }
 
     /// The token from which an initial member on this machine derives its ids, unless a flag gives another one.

@@ -31,9 +31,17 @@ impl Cluster {
                 let closed = names.iter().rev().nth(1);
                 closed.and_then(|name| disk.rot_anywhere(&machine.wal_path().join(name))).is_some()
             }
-            Mishap::DatabaseVanishes => {
+            Mishap::RecordRots | Mishap::LineageRots => {
                 self.kill(machine, Death::Kill);
-                let is_removed = disk.begin_process().remove_file(&machine.database_path()).is_ok();
+                let path = if mishap == Mishap::RecordRots { machine.record_path() } else { machine.lineage_path() };
+                disk.rot_anywhere(&path).is_some()
+            }
+            Mishap::DatabaseVanishes | Mishap::LineageVanishes => {
+                self.kill(machine, Death::Kill);
+                let is_lineage = mishap == Mishap::LineageVanishes;
+                lock(&machine.state).has_lost_lineage |= is_lineage;
+                let path = if is_lineage { machine.lineage_path() } else { machine.database_path() };
+                let is_removed = disk.begin_process().remove_file(&path).is_ok();
                 disk.end_process(Death::Exit, clock::now());
                 is_removed
             }
@@ -51,6 +59,7 @@ impl Cluster {
                 let Some((image, member)) = lock(&machine.state).image.clone() else { return false };
                 self.kill(machine, Death::Kill);
                 disk.put_back(image);
+                machine.drop_force_flag();
                 member.iter().for_each(|id| witness::release(id.0));
                 true
             }
@@ -130,14 +139,18 @@ impl MemberMachine {
         lock(&self.state).mishaps.iter().filter(|struck| struck.mishap.costs_the_log()).map(loss).collect()
     }
 
-    /// The last entry that the files of the stopped member prove committed, and its term. They are read from a copy, so
-    /// the member finds them as they are.
+    /// The last entry that the files of the stopped member prove committed, and its term.
     pub(crate) fn committed_on_disk(&self, world: &World) -> Result<(u64, u64), String> {
+        let found = self.open_copy(world)?;
+        Ok((found.hard_state.commit().max(found.store.applied().0.0), found.hard_state.term()))
+    }
+
+    /// Opens a copy of the files of the stopped member, so that the member finds them as they are.
+    pub(crate) fn open_copy(&self, world: &World) -> Result<StoppedMember, String> {
         let copy = SimDisk::new(self.machine, world.rng("copy of a disk"), Trace::default());
         copy.put_back(self.disk.image());
         let rt: Rt = Arc::new(SimRuntime::new(world, self.machine, "reader of a copy", &copy));
-        let found = StoppedMember::open(&rt, &self.limits.settings).map_err(|error| error.to_string())?;
-        Ok((found.hard_state.commit().max(found.store.applied().0.0), found.hard_state.term()))
+        StoppedMember::open(&rt, &self.limits.settings).map_err(|error| error.to_string())
     }
 
     /// Notes what a forced start must keep, if the files of the stopped member can be read.

@@ -211,12 +211,16 @@ struct MachineState {
     /// True if the last process ended because its member was removed.
     knows_of_removal: bool,
     forced: ForcedStart,
+    /// Whether a forgotten `--force-new-cluster` stands in the settings. `None` if it never has.
+    force_flag: Option<bool>,
+    /// True while the volume is that of another machine's member.
+    has_foreign_volume: bool,
     /// The release of the next process.
     release: &'static str,
     /// True once the member that is meant to run here has been started successfully.
     has_run: bool,
-    /// True once the directory was converted to etcd and back.
-    was_converted: bool,
+    /// True once the directory was converted to etcd and back, or the file of its lineage was deleted.
+    has_lost_lineage: bool,
     /// Gets the id of the next member that starts. That member waits until the other part is dropped.
     holder: Option<oneshot::Sender<(MemberId, oneshot::Sender<()>)>>,
     /// An image of the volume, and the member that it holds.
@@ -251,7 +255,9 @@ enum ForcedStart {
     No,
     /// The member was started with `--force-new-cluster`, and has not been ready since.
     Asked,
-    /// The member became ready after a start with `--force-new-cluster`. Holds the time and its revision then.
+    /// The member has got a backup, and has not been ready since.
+    Restored,
+    /// The member became ready after one of these. Holds the time and its revision then.
     Done(DeclaredLoss),
 }
 
@@ -466,7 +472,25 @@ impl Cluster {
         let mut state = lock(&machine.state);
         (state.role, state.is_restored, state.backup) = (MachineRole::Initial, false, Some(backup));
         // As after a forced start, what the member lacks can be declared lost.
-        (state.forced, state.committed_when_forced) = (ForcedStart::Asked, None);
+        (state.forced, state.committed_when_forced) = (ForcedStart::Restored, None);
+    }
+
+    /// Replaces the data of all members by `backup`, which `release` has written, and switches all other machines off.
+    pub(crate) fn restore_all(&self, backup: &KeptBackup, release: &'static str) {
+        self.forced_starts.fetch_add(1, Ordering::Relaxed);
+        for machine in &self.machines {
+            self.wipe(machine, Death::PowerFailure);
+        }
+        for machine in self.members() {
+            self.restore(&machine, backup.clone());
+            lock(&machine.state).has_run = true;
+            machine.install(release);
+            lock(&self.installed).push(Installed {
+                at: clock::now(),
+                machine: machine.machine,
+                release: Some(release),
+            });
+        }
     }
 
     /// Ends the process on `machine`, and gives the machine an empty disk.
@@ -474,12 +498,15 @@ impl Cluster {
         self.kill(machine, death);
         machine.disk.replace();
         lock(&machine.chores).clear();
+        machine.drop_force_flag();
     }
 
     /// Makes `machine` spare, because its member was removed. A process that still runs there is not told, and must
     /// learn of the removal by itself.
     pub(crate) fn retire(&self, machine: &MemberMachine) {
         lock(&machine.state).role = MachineRole::Spare;
+        // In a cluster of one the flag would count again.
+        self.machines.iter().for_each(|any| any.drop_force_flag());
         lock(&self.installed).push(Installed { at: clock::now(), machine: machine.machine, release: None });
         self.world.tell(format!("{} is no member any more", machine.name));
     }
@@ -558,12 +585,12 @@ impl Cluster {
         self.follows_changes.store(true, Ordering::Relaxed);
     }
 
-    /// True if a process was started with `--force-new-cluster`.
+    /// True if a process was started with `--force-new-cluster`, or all members were restored.
     pub(crate) fn was_forced(&self) -> bool {
         self.forced_starts() > 0
     }
 
-    /// The number of starts with `--force-new-cluster` so far.
+    /// The number of such starts and restores so far.
     pub(crate) fn forced_starts(&self) -> u64 {
         self.forced_starts.load(Ordering::Relaxed)
     }

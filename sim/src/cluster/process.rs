@@ -39,18 +39,26 @@ pub(super) async fn live(
         let others = cluster.machines.iter().filter(|other| other.machine != machine.machine);
         lock(&cluster.forced_out).extend(others.filter_map(|other| other.last_member()));
     }
+    let must_not_force = !settings.force_new_cluster && lock(&machine.state).force_flag == Some(true);
+    settings.force_new_cluster |= must_not_force;
     if let Some((archive, bucket)) = settings.archive.as_mut().zip(cluster.bucket.as_ref()) {
         archive.location = Location::Given(bucket.for_process((machine.machine, number)));
+    }
+    let (rt, backup): (Rt, _) = (process.clone(), lock(&machine.state).backup.take());
+    if let Some(backup) = backup
+        && let Err(error) = backup.restore(&rt, &settings)
+    {
+        let how = format!("cannot use the backup: {error}");
+        if machine.is_excused() || how.contains(NO_ROOM) {
+            lock(&machine.state).backup = Some(backup);
+            return cluster.ended(&machine, number, &how, true).await;
+        }
+        return cluster.exited(&machine, number, how).await;
     }
     match cluster.do_chores(&machine, &process, &settings) {
         Err(error) if error.contains(NO_ROOM) => return cluster.ended(&machine, number, &error, true).await,
         Err(error) => return cluster.exited(&machine, number, format!("fails at a chore: {error}")).await,
         Ok(()) => {}
-    }
-    let rt: Rt = process;
-    let backup = lock(&machine.state).backup.take();
-    if let Some(Err(error)) = backup.map(|backup| backup.restore(&rt, &settings)) {
-        return cluster.exited(&machine, number, format!("cannot use the backup: {error}")).await;
     }
     let is_restored = !machine.has_run() && lock(&machine.state).is_restored;
     if is_restored
@@ -94,6 +102,12 @@ pub(super) async fn live(
         Ok(server) => server,
         Err(failure) => return refused(&cluster, &machine, number, failure).await,
     };
+    if must_not_force && server.member().config().force_new_cluster {
+        cluster.complain(format!("a flag that was used up has made {} a cluster of its own", machine.name));
+    }
+    if machine.has_foreign_volume() {
+        cluster.complain(format!("{} runs on the volume of another member", machine.name));
+    }
     let holder = lock(&machine.state).holder.take();
     if let Some(holder) = holder {
         let (held, released) = oneshot::channel();

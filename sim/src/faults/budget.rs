@@ -57,6 +57,12 @@ impl Budget {
         is_member && lock(&self.seen_sound).get(&machine.machine) == Some(&now)
     }
 
+    /// From now on no member counts as sound, or as leaving, until it is seen so again.
+    pub(crate) fn forget_members(&self) {
+        lock(&self.seen_sound).clear();
+        lock(&self.leaving).clear();
+    }
+
     /// True if the member has met a mishap, and is not known to have overcome it.
     pub(crate) fn is_damaged(&self, cluster: &Cluster, machine: &MemberMachine) -> bool {
         !machine.mishaps().is_empty() && !self.is_sound(cluster, machine)

@@ -1,5 +1,5 @@
-//! The fault `lost_data`: bits rot, databases vanish, volumes are lost or rolled back, also while a repair is under way.
-//! Without `--auto-join` only databases are struck, because a member can repair no more than that.
+//! The fault `lost_data`: bits rot, files vanish, volumes are lost, rolled back or mounted late, also while a repair is under
+//! way. Without `--auto-join` only databases and the small files are struck, because a member can repair no more than that.
 //!
 //! Its budget: a majority stays sound, and a machine is struck at most three times. A volume goes back at any moment, but a
 //! member that misses this may not vote while a majority needs its promises. Nothing that was acknowledged may be lost, no id
@@ -9,12 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_runtime::witness;
-use quorate_sim_oracle::checkers::judges;
 use quorate_sim_world::clock;
 use quorate_sim_world::mishap::Mishap;
 use quorate_sim_world::rng::Rng;
 
+use super::rollback::roll_back;
 use super::{Fault, Stage, draw_mean_secs};
 use crate::actions::Action;
 use crate::cluster::{Cluster, MemberMachine};
@@ -45,8 +44,10 @@ pub struct LostData {
 impl LostData {
     /// False if nothing has happened.
     async fn strike(&self, stage: &Arc<Stage>, machine: &Arc<MemberMachine>, mishap: Mishap, rng: &mut Rng) -> bool {
-        let may = mishap != Mishap::ImageIsPutBack || guard_promises(stage, machine);
-        let has_struck = may && stage.act(&Action::Mishap(machine.machine, mishap));
+        let has_struck = match mishap {
+            Mishap::ImageIsPutBack => roll_back(stage, machine),
+            _ => stage.act(&Action::Mishap(machine.machine, mishap)),
+        };
         let mut cuts = Vec::new();
         if has_struck && mishap != Mishap::ImageIsTaken {
             stage.strike(NAME);
@@ -76,29 +77,20 @@ fn era_of(cluster: &Cluster, machine: &MemberMachine) -> (&'static str, usize, b
     (machine.release(), removals, cluster.was_forced(), term / TERMS_OF_AN_ERA)
 }
 
-/// Watches over the member on `machine`, whose volume is about to go back. False if it does not run.
-///
-/// Peers that are down or cut off cannot tell a member of its rollback (docs/self-healing.md). Its vote could then lose writes in any
-/// Raft cluster. So if it starts with its id before a majority has applied something later than its promises, its volume is emptied.
-fn guard_promises(stage: &Arc<Stage>, machine: &Arc<MemberMachine>) -> bool {
-    let Some((id, status)) = machine.member().map(|member| (member.id(), member.raft_status())) else { return false };
-    let (term, confirmed) = witness::promised(id.0);
-    let (term, index) = (term.max(status.term.0), confirmed.max(status.committed.0));
-    let (node, stage, machine) = (stage.world.new_node("guard of promises"), Arc::clone(stage), Arc::clone(machine));
-    let next_start = machine.hold_next_start();
-    node.spawn(async move {
-        let Ok((started, _held)) = next_start.await else { return };
-        let members = stage.cluster.members();
-        let applied = members.iter().filter_map(|other| Some(other.member()?.view().applied()));
-        let later = applied.filter(|applied| applied.0.0 > index && applied.1.0 >= term).count();
-        let has_missed_it = !machine.is_spare() && started == id;
-        if !judges!("durable_acks: rollbacks", !has_missed_it || later > members.len() / 2) {
-            stage.act(&Action::Mishap(machine.machine, Mishap::VolumeIsLost));
-            // After its end the stage starts no member of a minority.
-            _ = stage.act(&Action::Start(machine.machine)) || stage.cluster.start(&machine);
-        }
-    });
-    true
+/// Lets the member start on an empty volume, and mounts its own after a while, unless that has become another era's.
+async fn mount_late(stage: &Arc<Stage>, machine: &MemberMachine, rng: &mut Rng) {
+    let (number, era) = (machine.machine, era_of(&stage.cluster, machine));
+    let Some(_turn) = stage.budget.take_turn() else { return };
+    stage.act(&Action::Mishap(number, Mishap::ImageIsTaken));
+    stage.act(&Action::Mishap(number, Mishap::VolumeIsLost));
+    stage.strike(NAME);
+    stage.act(&Action::Start(number));
+    stage.pause(Duration::from_millis(rng.magnitude(10, 5000))).await;
+    if era == era_of(&stage.cluster, machine) && !machine.has_chores() && stage.budget.can_spare(&stage.cluster, number)
+    {
+        stage.act(&Action::Mishap(number, Mishap::ImageIsPutBack));
+        stage.act(&Action::Start(number));
+    }
 }
 
 /// Waits without a limit until all members are sound, and the cluster has no others.
@@ -125,12 +117,15 @@ impl Fault for LostData {
                 return;
             }
             let machine = again.unwrap_or_else(|| Arc::clone(rng.pick(&cluster.members())));
-            let is_free = machine.has_run() && !machine.is_spare() && !machine.has_chores();
+            let is_free =
+                machine.has_run() && !machine.is_spare() && !machine.has_chores() && !machine.has_foreign_volume();
+            // A flag to force counts until it is used up, for which its operator keeps the turn.
+            let is_free = is_free && (!machine.has_had_force_flag() || stage.budget.take_turn().is_some());
             let may = is_free && !stage.budget.is_leaving(machine.machine) && machine.mishaps().len() < MISHAPS_MAX;
             if !may || !stage.budget.can_spare(cluster, machine.machine) {
                 continue;
             }
-            use Mishap::{DatabaseRots, DatabaseVanishes, ImageIsPutBack, ImageIsTaken, LogRots, VolumeIsLost};
+            use Mishap::*;
             let era = era_of(cluster, &machine);
             let others = cluster.members().into_iter().map(|other| other.machine);
             let peers = Vec::from_iter(others.filter(|other| *other != machine.machine));
@@ -139,15 +134,21 @@ impl Fault for LostData {
                 Some((then, known)) if *then == era && peers.iter().any(|peer| known.contains(peer)) => ImageIsPutBack,
                 _ => ImageIsTaken,
             };
-            let kinds = [DatabaseRots, DatabaseRots, DatabaseVanishes, LogRots, VolumeIsLost, image, image, image];
-            let count = match cluster.joins_by_itself() {
-                true if stage.budget.is_sound(cluster, &machine) => kinds.len(),
-                true => 5,
-                false => 3,
-            };
-            let mishap = *rng.pick(&kinds[..count]);
+            let (joins, is_sound) = (cluster.joins_by_itself(), stage.budget.is_sound(cluster, &machine));
+            let mut kinds = vec![DatabaseRots, DatabaseRots, DatabaseVanishes];
+            kinds.extend([LogRots, VolumeIsLost].into_iter().filter(|_| joins));
+            kinds.extend([image; 3].into_iter().filter(|_| joins && is_sound));
+            let small = *rng.pick(&[RecordRots, RecordRots, LineageRots, LineageVanishes]);
+            kinds.extend([small; 2].into_iter().filter(|_| is_sound));
+            let mishap = *rng.pick(&kinds);
             // A converted directory learns its lineage from the peers. An image from before that proves nothing.
             let may_lack_a_lineage = machine.lacks_its_lineage();
+            let may_be_late = is_sound && !may_lack_a_lineage && machine.mishaps().len() + 2 <= MISHAPS_MAX;
+            if mishap == VolumeIsLost && may_be_late && rng.percent(60) {
+                images.remove(&machine.machine);
+                mount_late(stage, &machine, &mut rng).await;
+                continue;
+            }
             if !self.strike(stage, &machine, mishap, &mut rng).await {
                 continue;
             }

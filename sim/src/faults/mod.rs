@@ -15,10 +15,13 @@ mod kill;
 pub(crate) mod lost_data;
 mod marks;
 pub(crate) mod membership;
+mod mistakes;
 mod network;
 mod partition;
 mod pause;
 pub(crate) mod quorum_lost;
+mod restore;
+mod rollback;
 mod slow_disk;
 pub mod tools;
 pub(crate) mod versions;
@@ -276,6 +279,8 @@ pub const ALL: &[(&str, Make)] = &[
     (versions::NAME, make::<versions::Versions>),
     (tools::NAME, make::<tools::Tools>),
     (lost_data::NAME, make::<lost_data::LostData>),
+    (restore::NAME, make::<restore::Restore>),
+    (mistakes::NAME, make::<mistakes::Mistakes>),
     (marks::NAME, make::<marks::Marks>),
 ];
 

@@ -1,7 +1,7 @@
 //! The fault `quorum_lost`: all members but one are lost for ever, with their disks. An operator starts the survivor
 //! with `--force-new-cluster`, and it goes on alone.
 //!
-//! Its budget: at most once a run, if there are at least three members, and a sound one to survive. Before each try the
+//! Its budget: at most once a run, not beside a restore, and if a sound member can survive. Before each try the
 //! simulator reads from the survivor's disk which entries are committed. The survivor must keep these, and the checkers do not
 //! ask for later ones. It must be the only member, except for those that return empty with `--auto-join` and get new
 //! ids. Other faults go on meanwhile, so the survivor may die during the change; then the operator tries again.
@@ -51,15 +51,17 @@ pub struct QuorumLost {
 impl QuorumLost {
     async fn strike(&self, stage: &Arc<Stage>, rng: &mut Rng) {
         let cluster = &stage.cluster;
-        let (_turn, sound) = loop {
-            let (turn, (sound, others)) = (stage.budget.take_turn(), stage.budget.divide(cluster));
-            if let Some(turn) = turn.filter(|_| !sound.is_empty() && sound.len() + others.len() >= 3) {
-                break (turn, sound);
+        let (_turn, survivor, sound) = loop {
+            let (turn, (sound, _)) = (stage.budget.take_turn(), stage.budget.divide(cluster));
+            // A member that has used the flag up would have to start without it first.
+            let able = Vec::from_iter(sound.iter().copied().filter(|of| !cluster.machine(*of).has_had_force_flag()));
+            if let Some(turn) = turn.filter(|_| !able.is_empty() && !cluster.was_forced()) {
+                break (turn, *rng.pick(&able), sound);
             } else if !stage.pause(Duration::from_millis(200)).await {
                 return;
             }
         };
-        let (survivor, others_return) = (cluster.machine(*rng.pick(&sound)), cluster.joins_by_itself());
+        let (survivor, others_return) = (cluster.machine(survivor), cluster.joins_by_itself());
         let old_ids = member_ids(survivor);
         for lost in cluster.machines.iter().filter(|other| other.machine != survivor.machine) {
             if lost.is_spare() {

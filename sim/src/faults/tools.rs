@@ -39,7 +39,10 @@ impl Fault for Tools {
             let number = machine.machine;
             // The tools refuse damaged files, and rot may stay in bytes that no member reads.
             let is_damaged = stage.budget.is_damaged(&stage.cluster, &machine) || machine.has_a_rotten_file();
-            if is_damaged || !stage.act(rng.pick(&[Action::Kill(number), Action::Crash(number)])) {
+            if is_damaged
+                || machine.has_foreign_volume()
+                || !stage.act(rng.pick(&[Action::Kill(number), Action::Crash(number)]))
+            {
                 continue;
             }
             let convert = Chore::Convert(rng.pick(&Vintage::WORDS).0, rng.pick(&Layout::WORDS).0);

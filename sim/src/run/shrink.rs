@@ -95,12 +95,12 @@ pub fn is_fair(candidate: &Scenario, whole: &Scenario) -> bool {
             && machine_number(word).is_some_and(|number| number > candidate.members + candidate.spares)
     };
     let names_missing = |line: &TimelineLine| line.deed.to_string().split([' ', ',']).any(is_missing);
-    // A forced start loses writes on purpose. The lines that tell the checkers so must stay as long as it does.
+    // A forced start or a restore loses writes on purpose. The lines that tell the checkers so must stay as long as it does.
     let forces = |line: &TimelineLine| match &line.deed {
         Deed::Call { call: TimelineCall::Start(_, flags), .. } => {
             flags.iter().any(|flag| flag.name == FORCE_NEW_CLUSTER)
         }
-        _ => false,
+        deed => matches!(deed, Deed::RestoreSnapshot { .. }),
     };
     let losses = |scenario: &Scenario| {
         scenario.lines.iter().filter(|line| matches!(line.deed, Deed::Lose(_) | Deed::DeclareLost(_))).count()

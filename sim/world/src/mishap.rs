@@ -24,6 +24,12 @@ pub enum Mishap {
     LogRots,
     /// The member is killed, and its database is deleted.
     DatabaseVanishes,
+    /// The member is killed, and a bit of `quorate.mending` flips.
+    RecordRots,
+    /// The member is killed, and a bit of `quorate.history` flips.
+    LineageRots,
+    /// The member is killed, and `quorate.history` is deleted.
+    LineageVanishes,
     /// The machine loses its power, and gets an empty volume.
     VolumeIsLost,
     /// The member is killed, and an image of its volume is taken. That does no harm yet.
@@ -34,10 +40,13 @@ pub enum Mishap {
 
 impl Mishap {
     /// Each mishap with its words in a scenario. The machine follows them.
-    pub const WORDS: [(Self, &'static str); 6] = [
+    pub const WORDS: [(Self, &'static str); 9] = [
         (Self::DatabaseRots, "rot the database of"),
         (Self::LogRots, "rot the log of"),
         (Self::DatabaseVanishes, "delete the database of"),
+        (Self::RecordRots, "rot the record of"),
+        (Self::LineageRots, "rot the lineage of"),
+        (Self::LineageVanishes, "delete the lineage of"),
         (Self::VolumeIsLost, "empty the volume of"),
         (Self::ImageIsTaken, "take an image of"),
         (Self::ImageIsPutBack, "put back the image of"),

@@ -24,6 +24,7 @@ use quorate_sim_oracle::history::holdings::{Comparison, Holdings};
 use quorate_sim_world::release::Minor;
 
 use self::holdings::Parts;
+use super::backup::KeptBackup;
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -184,12 +185,8 @@ fn take(rt: &Rt, step: Step, config: &MemberConfig) -> Outcome {
         }
         Step::SaveSnapshot => {
             let member = holdings::look(rt, config)?;
-            let mut export = member.store.reader().view().snapshot()?;
-            let mut content = Vec::new();
-            while let Some(chunk) = export.next_chunk()? {
-                content.extend_from_slice(&chunk);
-            }
-            write(rt, Path::new(SNAPSHOT), &content)
+            let backup = KeptBackup::of(&member.store.reader().view()).ok_or("the database cannot be read")?;
+            write(rt, Path::new(SNAPSHOT), &backup.snapshot)
         }
         Step::Restore => command(rt, &["snapshot", "restore", SNAPSHOT, "--data-dir", NEW_DIR, "--skip-hash-check"]),
         Step::CopyAsNewCluster => {
@@ -222,7 +219,7 @@ pub(super) fn command(rt: &Rt, words: &[&str]) -> Outcome {
 }
 
 /// Removes `path`, if it exists. After a crash it is whole or gone.
-fn discard(rt: &Rt, path: &Path) -> Outcome {
+pub(super) fn discard(rt: &Rt, path: &Path) -> Outcome {
     let trash = path.with_added_extension("trash");
     remove_all(&**rt, &trash)?;
     if rt.exists(path)? {

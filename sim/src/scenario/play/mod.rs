@@ -223,7 +223,12 @@ impl Player {
                     None => machines.clone(),
                 };
                 let members = among.iter().map(|member| format!("{}={}", member.name, member.peer_url)).collect();
-                let backup = backup.as_snapshot(SnapshotRestore { members, bump: *bump, is_cut_short: *is_cut_short });
+                let backup = backup.as_snapshot(SnapshotRestore {
+                    members,
+                    bump: *bump,
+                    is_cut_short: *is_cut_short,
+                    token: None,
+                });
                 for machine in machines {
                     let is_apart = machine.is_spare();
                     self.processes.restore(machine.machine, backup.clone()).await;

@@ -92,6 +92,8 @@ mod simulated {
         /// For a member and a revision to which it has raised: the revision before, until `take_raise` has it.
         raises: BTreeMap<(u64, i64), Option<i64>>,
         v2_requests: BTreeMap<u64, V2Applied>,
+        /// The entries before a restore, after which those of `v2_requests` are counted on.
+        restored_entries: u64,
         promises: BTreeMap<u64, Promise>,
         /// The context of each request for a read index, with the member that sent it.
         contexts: BTreeMap<u64, u64>,
@@ -289,7 +291,7 @@ mod simulated {
         record(|state| {
             if !state.apart.contains(&member) {
                 let applied = V2Applied { index, request: request.to_vec() };
-                let first = state.v2_requests.entry(entry).or_insert_with(|| applied.clone());
+                let first = state.v2_requests.entry(state.restored_entries + entry).or_insert_with(|| applied.clone());
                 if *first != applied {
                     let what = format!("{member:x} applies another v2 request at {entry}, or at another index {index}");
                     state.contradictions.push(what);
@@ -408,6 +410,12 @@ mod simulated {
             state.promises.clear();
             state.held.clear();
         });
+    }
+
+    /// Forgets what a restore of the state after the entry `index` gives up. The new log has indexes and terms of its own.
+    pub fn restore(index: u64) {
+        forget_after(index, 0);
+        STATE.with_borrow_mut(|state| (state.entries, state.restored_entries) = (BTreeMap::new(), index));
     }
 
     /// The index of the newest entry that any member has applied.
@@ -550,5 +558,5 @@ pub use plain::{
 pub use simulated::{
     StateReport, V2Applied, applies, applies_v2, asks, confirms, contradiction_count, forget, forget_after, held,
     holds, ignore_all, is_noting, leaders_since, leads, makes, newest_entry, note, promised, raises, recovers, release,
-    repairs, requests, set_apart, take, take_raise, take_repair, v2_requests, votes,
+    repairs, requests, restore, set_apart, take, take_raise, take_repair, v2_requests, votes,
 };

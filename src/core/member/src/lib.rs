@@ -696,6 +696,11 @@ impl Member {
         self.parts.core.status.raft()
     }
 
+    /// The newest term and entry that `peer` has promised to this process.
+    pub fn promise_of(&self, peer: MemberId) -> Option<(u64, u64)> {
+        self.parts.core.status.promises.borrow().get(&peer.0).copied()
+    }
+
     /// Raft's state for clients: no crash takes its term back.
     pub fn durable_raft_status(&self) -> RaftStatus {
         self.parts.core.status.durable_raft()

@@ -1,5 +1,5 @@
 //! The checker `revisions`: the revision never goes back, the term of a member never goes back, and no two writes get
-//! the same revision. That holds across a loss of writes, too.
+//! the same revision. That holds across a loss of writes, too, after which the revision still fits into 31 bits.
 //!
 //! It works without the model. If a linearizable call begins after another one has ended, its response does not contain
 //! a smaller revision. Terms are compared for each member separately, because a member that campaigns without success
@@ -11,12 +11,18 @@ use crate::checkers::Case;
 use crate::checkers::monotonic::never_falls;
 use crate::history::Operation;
 
+/// What one recovery may add to the revision: the manual promises 31 bits through fifteen of them.
+const MARGIN_MAX: i64 = i32::MAX as i64 / 15;
+
 /// Checks that revisions and terms never go back.
 pub fn check(case: &Case) -> Result<(), String> {
     let evidence = case.evidence;
     for (loss, &told) in evidence.losses.iter().zip(&evidence.told_before_losses) {
         if told > loss.revision && loss.raised_to.is_none_or(|to| to <= told) {
             return Err(format!("a client was told of revision {told}, which is used again after {loss:?}"));
+        }
+        if loss.raised_to > Some(loss.revision + MARGIN_MAX) {
+            return Err(format!("some clients keep a revision in 31 bits, which {loss:?} uses up too fast"));
         }
     }
     let mut writers: BTreeMap<i64, &Operation> = BTreeMap::new();
@@ -63,7 +69,7 @@ mod tests {
             let losses = vec![DeclaredLoss { at: Default::default(), revision: 1, raised_to }];
             check(&Case::of(&Evidence { losses, told_before_losses: vec![9], ..Evidence::default() }))
         };
-        assert_eq!([None, Some(9), Some(10)].map(|to| verdict(to).is_ok()), [false, false, true]);
+        assert_eq!([None, Some(9), Some(10), Some(1 << 31)].map(|to| verdict(to).is_ok()), [false, false, true, false]);
     }
 
     #[test]
