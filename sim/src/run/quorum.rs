@@ -1,7 +1,7 @@
 //! Judges before healing, as TigerBeetle's liveness mode does. Only a quorum is healed, the *core*. The faults of the other
 //! members stay, except for a busy processor, and each gets one more. Each member of the core that the leader reaches must
-//! then serve. A watch at any member whose process runs must get the next write, or end. A member that
-//! knows that it is cut off is asked for a snapshot.
+//! then serve, and a lease that is not renewed must end. A watch at any member whose process runs must get the next write, or
+//! end. A member that knows that it is cut off is asked for a snapshot.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use quorate_client::WatchStream;
 use quorate_proto::etcdserverpb as pb;
 use quorate_runtime::net::Address;
 use quorate_sim_oracle::checkers::{QUORUM_SERVES, Violation, judges};
+use quorate_sim_oracle::history::lease::{LeaseRequest, LeaseResponse};
 use quorate_sim_oracle::history::{KvRequest, Outcome};
 use quorate_sim_world::clock::{self, by};
 use quorate_sim_world::net::MachineId;
@@ -170,6 +171,11 @@ async fn serves(
         }
         clock::sleep(AGAIN).await;
     }
+    // A full quota refuses a grant.
+    if watched.machine == core[0].machine && !has_quota {
+        *lacks = "the end of a lease that nobody renews";
+        Box::pin(outlives_a_lease(stage, client, watched, core)).await;
+    }
     *lacks = "an event on its open watch, or the end of that";
     // With `--fast-failover=false` a member that is cut off or behind keeps its clients, as in etcd.
     let must_tell = stage.cluster.settings(watched, &[]).fast_failover
@@ -184,6 +190,22 @@ async fn serves(
             Some(_) => return,
             None => {}
         }
+    }
+}
+
+/// Gets a lease with the shortest time to live, and waits until the leader has dropped it.
+async fn outlives_a_lease(stage: &Stage, client: &mut SimClient, own: &MemberMachine, core: &[Arc<MemberMachine>]) {
+    let id = loop {
+        turn_to_the_core(stage, client, own, core).await;
+        let grant = LeaseRequest::Grant(pb::LeaseGrantRequest { ttl: 1, id: 0 });
+        if let Outcome::Served(LeaseResponse::Grant(granted)) = client.lease(grant).await {
+            break granted.id;
+        }
+        clock::sleep(AGAIN).await;
+    };
+    let leader = || stage.cluster.machine(stage.cluster.leader()?).member();
+    while leader().is_none_or(|leader| leader.leases().iter().any(|lease| lease.0 == id)) {
+        clock::sleep(AGAIN).await;
     }
 }
 
