@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{mark, tunable};
+use quorate_runtime::{invariant_in_tests, mark, tunable};
 
 use crate::format::{Fingerprint, Record, RecordKind};
 
@@ -77,6 +77,7 @@ impl Backlog {
     /// replaced the state, all earlier entries are forgotten, but not since when they have waited.
     pub fn push(&self, record: &Record, now: MonoTime) {
         let mut state = self.state();
+        invariant_in_tests!(record.index > state.last, "the applied index never falls");
         if record.index != state.last + 1 {
             state.forget_entries();
         }
@@ -110,6 +111,7 @@ impl Backlog {
         state.opened.get_or_insert((record.index, now));
         state.last = record.index;
         record.encode(&mut state.open);
+        invariant_in_tests!(state.fingerprints.len() as u64 <= state.last + 1, "each fingerprint belongs to an entry");
     }
 
     /// Tells that a snapshot of the leader has brought the state to the entry `index` at `now`. The earlier entries are
@@ -209,6 +211,8 @@ impl State {
 
     fn seal(&mut self) {
         let Some((first, since)) = self.opened.take() else { return };
+        invariant_in_tests!(first <= self.last && !self.open.is_empty(), "a chunk has a record");
+        invariant_in_tests!(self.chunks.back().is_none_or(|before| before.last + 1 == first), "the chunks have no gap");
         let records = Bytes::from(std::mem::take(&mut self.open).into_boxed_slice());
         self.chunk_bytes += records.len() + size_of::<Chunk>();
         let before = self.fingerprint(first - 1).unwrap_or_default();
@@ -218,6 +222,7 @@ impl State {
     fn pop(&mut self) -> Chunk {
         let chunk = self.chunks.pop_front().expect("the caller has seen a chunk");
         self.chunk_bytes -= chunk.records.len() + size_of::<Chunk>();
+        invariant_in_tests!(self.chunks.is_empty() == (self.chunk_bytes == 0), "the bytes of the chunks add up");
         chunk
     }
 }

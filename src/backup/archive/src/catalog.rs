@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use quorate_runtime::invariant_in_tests;
 use quorate_types::ClusterId;
 use quorate_types::lineage::Lineage;
 
@@ -142,6 +143,11 @@ impl Series {
                 stretches.push(((*snapshot).into(), self.at_its_latest(self.pieces.iter().fold(*snapshot, extend))));
             }
         }
+        invariant_in_tests!(
+            stretches.iter().all(|(start, end)| start.index <= end.index),
+            "a stretch includes its snapshot"
+        );
+        invariant_in_tests!(stretches.len() <= 1 || !self.holes().is_empty(), "only a hole ends a stretch");
         stretches
     }
 
@@ -168,6 +174,10 @@ impl Series {
             }
             next = next.max(last + 1);
         }
+        invariant_in_tests!(
+            holes.iter().all(|&(first, last)| start.index < first && first <= last && last <= end.index),
+            "a hole has entries, and lies within the series"
+        );
         holes
     }
 
@@ -183,7 +193,8 @@ impl Series {
         Ok(lineage)
     }
 
-    /// The same with the term that the last piece has, if that can be read. The store may have lost the lineage of that term.
+    /// The lineage up to the last piece, with the term that this piece has if it can be read. The store may have lost the
+    /// lineage of that term.
     async fn checked_lineage(&self, archive: &Archive) -> Result<Lineage, ArchiveError> {
         let Some(name) = self.pieces.last() else { return self.whole_lineage(archive).await };
         let Some((last, _)) = readable(archive.piece(self.id, *name).await)?.and_then(|mut piece| piece.records.pop())

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_runtime::invariant_in_tests;
 use quorate_types::{ClusterId, Quoted};
 
 use crate::archive::Archive;
@@ -111,6 +112,11 @@ impl Catalog {
             }
         });
         let chosen = chosen.ok_or_else(|| ArchiveError::Refused(lacking(&all, point)))?;
+        invariant_in_tests!(point.includes(chosen.start), "a restore begins with a snapshot from before its point");
+        invariant_in_tests!(
+            is_by_time || !point.includes(chosen.end) || point.is_at(chosen.end),
+            "a restore reaches the revision or the entry that was asked for"
+        );
         for other in begun().filter(|other| other.series.id != chosen.series.id) {
             let competes = if is_by_time { !was_forced_from(archive, chosen, other).await? } else { has_point(&other) };
             if competes && !chosen.series.shares_log_with(other.series, archive).await? {
@@ -136,6 +142,10 @@ impl Catalog {
             }
         }
         let exact = ends.into_iter().min().map_or(point, Point::Index);
+        invariant_in_tests!(
+            !matches!(exact, Point::Index(index) if index < chosen.start.index),
+            "a replay ends after its snapshot"
+        );
         if point == Point::Latest {
             let flaws = flaws::of_cluster(wanted.iter().copied().filter(|one| one.cluster == chosen.series.cluster));
             if let Some(flaw) = flaws.iter().find(|flaw| matches!(flaw, Flaw::LostEnd { .. } | Flaw::Cut { .. })) {

@@ -21,8 +21,8 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use quorate_runtime::bug;
 use quorate_runtime::clock::MonoTime;
+use quorate_runtime::{bug, invariant_in_tests};
 use quorate_types::LogIndex;
 
 /// A question without a response is asked again after this time (etcd `server/etcdserver/v3_server.go`).
@@ -91,12 +91,18 @@ impl<W> ReadQueue<W> {
 
     /// Records that the caller asks the leader now, under `context`. All reads that wait for a question join it.
     pub fn ask(&mut self, context: u64, now: MonoTime) {
+        invariant_in_tests!(
+            self.asked.iter().all(|asked| asked.context != context),
+            "a context identifies one question"
+        );
         self.asked.push_back(PendingQuestion { context, at: now, waiters: std::mem::take(&mut self.gathering) });
         if self.asked.len() > QUESTIONS_MAX {
             let mut waiters = self.take_asked(1);
             waiters.append(&mut self.asked[0].waiters);
             self.asked[0].waiters = waiters;
         }
+        invariant_in_tests!(!self.asked[0].waiters.is_empty(), "the first question has reads");
+        invariant_in_tests!(self.asked.len() <= QUESTIONS_MAX, "the questions are bounded");
     }
 
     /// Gives up the questions that are under way, because they may be lost. Their reads wait for the next question.
@@ -126,6 +132,7 @@ impl<W> ReadQueue<W> {
     /// `index` is applied. Returns these reads, or `None` if no read waits for this response.
     pub fn on_confirmed(&mut self, context: u64, index: LogIndex) -> Option<&mut [W]> {
         let waiters = self.take_asked(self.asked.iter().position(|asked| asked.context == context)? + 1);
+        invariant_in_tests!(!waiters.is_empty(), "a known question has reads, or follows one that has");
         while self.asked.pop_front_if(|repeated| repeated.waiters.is_empty()).is_some() {}
         // Questions can overtake each other, so a later one may get a lower index. Its reads then wait with the earlier ones.
         self.confirmed.push_back((index, waiters));

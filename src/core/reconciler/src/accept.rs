@@ -5,7 +5,7 @@
 
 use quorate_member::ids;
 use quorate_member::inner::{Seat, standbys};
-use quorate_runtime::{bug, mark};
+use quorate_runtime::{bug, invariant_in_tests, mark};
 use quorate_store::Member as StoredMember;
 use quorate_types::Url;
 
@@ -113,6 +113,11 @@ async fn accept(parts: &Parts, request: Result<JoinRequest, Refusal>) -> Result<
     let beside = if was_voter { 0 } else { voters }..=voters;
     let seat = if as_learner { Seat::Learner } else { Seat::VoterBeside(beside) };
     let (_, members) = parts.members.add_as(id, peer_urls.clone(), seat, !old.is_empty()).await?;
+    invariant_in_tests!(members.iter().any(|member| member.id == id), "a grant lists the member that it admits");
+    invariant_in_tests!(
+        old.iter().all(|old| members.iter().all(|member| member.id != old.id)),
+        "a process never has two seats"
+    );
     core.metrics.healing.count("member_admitted");
     tracing::info!(name, added_member_id = %id, ?peer_urls, as_learner, "added a learner, as it has asked");
     Ok(grant(id.0, members))

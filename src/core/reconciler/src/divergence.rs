@@ -12,7 +12,7 @@ use quorate_member::AutoRepair;
 use quorate_member::inner::ask;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
-use quorate_runtime::{clock, select};
+use quorate_runtime::{clock, invariant_in_tests, select};
 use quorate_store::{Comparison, StateHashes};
 use quorate_types::MemberId;
 
@@ -73,6 +73,7 @@ async fn compare(parts: &Parts, needs_all: bool) -> bool {
             return false;
         }
     };
+    invariant_in_tests!(comparison.hashes.contains_key(&core.own.0), "a comparison includes this member");
     let (voters, members) = (core.reader.view().conf_state().voters.clone(), core.reader.view().members().len());
     if comparison.hashes.len() > 1 {
         core.metrics.healing.count("compared");

@@ -16,7 +16,7 @@ use quorate_member::inner::save::{self, SavedSnapshot, SnapshotPiece};
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_runtime::{clock, pin, select, spawn, tunable};
+use quorate_runtime::{clock, invariant_in_tests, pin, select, spawn, tunable};
 use quorate_store::{ReadError, SnapshotSource, StateHashes, StoreError, View};
 use quorate_types::{Error, HumanBytes, MemberId, Revision};
 
@@ -114,6 +114,10 @@ async fn prepare(parts: &Parts, request: RepairRequest, barrier: Option<Barrier>
         wire::call_back(&core.rt, &caller.peer_urls, core.config.peer_dial_timeout(), is_it).await?;
     }
     let (view, mut confirmation) = agreed_state(parts, request).await?;
+    invariant_in_tests!(
+        confirmation.revision == view.revision().0,
+        "the state that is given is the one that was confirmed"
+    );
     trust::check(parts, request.proof)?;
     confirmation.lineage = core.lineage.lock().up_to(view.applied().0.0).encode();
     if !request.wants_state {
@@ -228,6 +232,10 @@ async fn witnesses(parts: &Parts, request: RepairRequest) -> Result<(Vec<HashSou
             None => witnesses.push(witness(voter.peer_urls.clone())),
         }
     }
+    invariant_in_tests!(
+        witnesses.iter().all(|witness| ![core.own.0, request.id].contains(&witness.id.0)),
+        "neither the giver nor the taker of a state is its witness"
+    );
     // Damaged voters that are needed for the quorum leave one at a time.
     let may_lower = request.is_damaged && (is_first || request.wants_state);
     if witnesses.len() < needed && !may_lower {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_member::MemberConfig;
 use quorate_member::inner::{Finding, JoinPlan, is_compatible};
-use quorate_runtime::{Rt, witness};
+use quorate_runtime::{Rt, invariant_in_tests, witness};
 use quorate_types::lineage::Lineage;
 use quorate_types::{ClusterId, MemberId};
 
@@ -71,6 +71,10 @@ pub async fn ask(
 /// Makes the directory empty for the new member. `successor` is `None` if it has no files.
 pub async fn enter(starter: &Starter<'_>, grant: JoinGrant, successor: Option<Successor>) -> Result<JoinPlan, Refusal> {
     let JoinGrant { cluster, id, mut members, lineage, continued } = grant;
+    invariant_in_tests!(
+        members.iter().any(|member| member.id.0 == id),
+        "files are given up only for a seat in the cluster"
+    );
     if let Some(successor) = successor {
         let cleared = starter.on_disk(move |rt, config| clear(rt, config, successor)).await;
         cleared.map_err(|error| Refusal::Never(format!("the old files cannot be moved aside: {error}")))?;

@@ -18,7 +18,7 @@ use quorate_proto::raftpb::{self, ConfChangeType, EntryType};
 use quorate_proto::walpb;
 use quorate_raft::wal::{self, Batch, LoggedRecord, SnapshotPosition, Wal, WalError};
 use quorate_runtime::disk::{File, OpenMode, remove_all};
-use quorate_runtime::{Rt, clock, mark, witness};
+use quorate_runtime::{Rt, clock, invariant_in_tests, mark, witness};
 use quorate_store::{ImportOutcome, StoreError, import_snapshot, write_lineage};
 use quorate_types::lineage::Lineage;
 use quorate_types::{GoDuration, HumanBytes, LogIndex};
@@ -287,6 +287,7 @@ async fn receive(
             tracing::info!(received = %HumanBytes(offset), size = %HumanBytes(len_bytes), "still fetching the state");
         }
     }
+    invariant_in_tests!(offset == len_bytes, "the digest follows the whole state");
     let digest = digest.finalize();
     if response.take(digest.len()).await?[..] != digest[..] {
         return Err(Refusal::NotNow("its state was changed on the way".to_owned()));
@@ -319,6 +320,8 @@ fn install(rt: &Rt, config: &MemberConfig, state: ImportOutcome) -> Result<(), S
         let record = walpb::Snapshot { index: Some(index), term: Some(term), conf_state: Some(state.conf_state) };
         wal.record_snapshot(record).map_err(text)?;
     }
+    invariant_in_tests!(wal.last_index().0 >= index, "the WAL reaches the new database");
+    invariant_in_tests!(wal.is_synced(), "the WAL's record is durable before the new database is in its place");
     rt.rename(&work_files(config)[1], &config.database_path()).map_err(io)?;
     rt.sync_dir(&config.snap_dir()).map_err(io)
 }

@@ -252,6 +252,11 @@ impl Metrics {
         })
     }
 
+    /// The calls that have begun and not ended.
+    pub(crate) fn calls_in_flight(&self) -> usize {
+        Method::ALL.iter().map(|method| self.calls.of(*method).in_flight() as usize).sum()
+    }
+
     /// Counts a call of `method` that begins with a request of `received_bytes`.
     pub fn begin(self: &Arc<Self>, method: Method, headers: &HeaderMap, received_bytes: usize) -> MeteredCall {
         let call = self.begin_stream(method, headers);

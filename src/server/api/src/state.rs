@@ -289,6 +289,24 @@ impl Api {
         }
     }
 
+    /// What calls hold of this server and its member, by kind. Without calls, each number returns to 0.
+    pub fn in_use(&self) -> Vec<(&'static str, usize)> {
+        let own = [
+            ("calls", self.metrics.calls_in_flight()),
+            ("memory for requests", self.requests.in_use()),
+            ("memory for responses", self.responses.in_use()),
+            ("memory for streams", self.streams.in_use()),
+            ("turns of large responses", self.turns.in_use()),
+            ("holds on old states", Arc::strong_count(&self.holds) - 1),
+            ("bytes in spools", self.holds.claims().memory_bytes),
+            ("permits of the gateway", Arc::strong_count(&self.gateway_permits) - 1),
+            ("permits to leave locks", LEAVES_AT_ONCE - self.leave_permits.available_permits()),
+            ("reasons not to serve", *self.unwell.borrow()),
+            ("streams in top", self.watchers.stream_count()),
+        ];
+        own.into_iter().chain(self.member.parts().in_use()).collect()
+    }
+
     /// The caller's name. It is empty until a handler has checked the credentials, and without a login.
     pub(crate) fn user_name(&self) -> &[u8] {
         self.user.get().map_or(&[], |name| name)

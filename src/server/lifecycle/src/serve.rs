@@ -10,7 +10,7 @@ use quorate_member::{Member, StopReason};
 use quorate_reconciler::Reconciler;
 use quorate_runtime::net::Address;
 use quorate_runtime::sync::{oneshot, watch};
-use quorate_runtime::{BoxFuture, Rt, select, spawn};
+use quorate_runtime::{BoxFuture, Rt, invariant_in_tests, select, spawn};
 
 use crate::config::ServerConfig;
 use crate::listeners::BoundListener;
@@ -106,8 +106,10 @@ impl Server {
         }
         self.drain();
         self.clients.ended().await;
+        invariant_in_tests!(self.clients.tasks.is_empty(), "the member stops only after its clients' calls have ended");
         self.member.stop();
         let reason = self.reconciler.stopped().await;
+        invariant_in_tests!(self.member.is_stopping(), "the peers are served until the member stops");
         self.others.stop.send_replace(true);
         self.others.ended().await;
         if let Some(tracer) = &self.config.api.tracer {
@@ -142,6 +144,7 @@ impl Serving {
     where
         F: Future<Output = ()> + Send + 'static,
     {
+        invariant_in_tests!(!*self.stop.borrow(), "no listener begins after the stop");
         self.tasks.push(spawn::spawn_with_result(&**rt, serve(self.stop.subscribe())));
     }
 

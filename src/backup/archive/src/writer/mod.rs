@@ -24,7 +24,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{self, Worker};
-use quorate_runtime::{BoxFuture, Rt, clock, select, tunable};
+use quorate_runtime::{BoxFuture, Rt, clock, invariant_in_tests, select, tunable};
 use quorate_types::{ClusterId, MemberId};
 
 use crate::archive::Archive;
@@ -307,6 +307,7 @@ impl Archiver {
     fn lags_since(&self) -> MonoTime {
         let Knowledge { position, doubt_since, .. } = *self.knowledge();
         let (tail, seen) = position.map_or((0, 0), |position| (position.tail, position.seen));
+        invariant_in_tests!(seen <= tail, "a listing shows only what the store has accepted");
         let overdue = |since| since + self.settings.check_interval() + GRACE;
         let unchecked = position.and_then(|position| position.checked_at).map(overdue);
         // One step writes an entry, and a later one looks for it.

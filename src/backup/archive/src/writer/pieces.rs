@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{bug, invariant_in_tests, mark, tunable};
 use quorate_types::MemberId;
 use quorate_types::lineage::Lineage;
 
@@ -328,6 +328,7 @@ impl<'a> PieceWriter<'a> {
             of.doubt(of.backlog.since_after(seen).unwrap_or(of.started_at));
         }
         self.change(|position| {
+            invariant_in_tests!(seen >= position.seen, "what a listing has shown stays seen");
             if (position.seen + 1..=seen).contains(&position.dropped) {
                 of.wants_check.store(true, Ordering::Relaxed);
             }
@@ -429,6 +430,11 @@ impl<'a> PieceWriter<'a> {
             }
             let own = of.own;
             let (name, body) = of.on_worker(move || piece_of(chunks, tail + 1, own)).await;
+            invariant_in_tests!(name.first == tail + 1 && name.last.index > tail, "a piece continues its series");
+            invariant_in_tests!(
+                self.agrees_with(name.last) != Some(false),
+                "the name of a piece has the fingerprint of this member's log"
+            );
             let (version, body) = of.encrypted(body).await;
             of.first_written.fetch_min(name.last.index, Ordering::Relaxed);
             let written = of.put(format!("{}/{name}", series.changes()), version, body).await;
@@ -452,6 +458,7 @@ fn piece_of(chunks: Vec<Chunk>, first: u64, writer: MemberId) -> (PieceName, Vec
     const OWN: &str = "the backlog has encoded these records";
     let (head, tail) = (&chunks[0], &chunks[chunks.len() - 1]);
     assert!((head.first..=head.last).contains(&first), "the first chunk has the first entry");
+    invariant_in_tests!(chunks.is_sorted_by(|one, next| one.last + 1 == next.first), "a piece has no gap");
     let (mut before, mut records) = (head.before, head.records.clone());
     for index in head.first..first {
         before = before.then(&Record::decode(index, &mut records).expect(OWN));
@@ -462,6 +469,7 @@ fn piece_of(chunks: Vec<Chunk>, first: u64, writer: MemberId) -> (PieceName, Vec
         fingerprint = fingerprint.then(&record);
         last = Some(Stamp { index, fingerprint, revision: record.revision, time_ms: record.time_ms, writer });
     }
+    invariant_in_tests!(rest.is_empty(), "the name of a piece covers all its records");
     let later = chunks[1..].iter().map(|chunk| chunk.records.clone());
     let body = [Bytes::copy_from_slice(&before.0.to_be_bytes()), records].into_iter().chain(later).collect();
     (PieceName { last: last.expect("a chunk has a record"), first }, body)

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::mark;
+use quorate_runtime::{invariant_in_tests, mark};
 
 use super::{ArchiveSettings, Archiver, checks, ownership};
 use crate::archive::Archive;
@@ -109,6 +109,11 @@ async fn prune(of: &Archiver, ages: &mut Ages) -> Result<(), ArchiveError> {
         }
         let has_ended = |index| end.is_none_or(|end| end.index <= index && end.time_ms < cutoff_ms);
         if superseded_to.is_some_and(has_ended) {
+            invariant_in_tests!(Some(name.id) != own, "the series that this member writes is never removed");
+            invariant_in_tests!(
+                end.is_none_or(|end| Some(end.index) <= superseded_to),
+                "a later snapshot has all entries of a removed series"
+            );
             mark!("archive_series_removed");
             archive.delete(name.id.head()).await?;
             remove_before(archive, name.id, &snapshots, u64::MAX).await?;
@@ -132,6 +137,10 @@ async fn prune(of: &Archiver, ages: &mut Ages) -> Result<(), ArchiveError> {
             let age = ages.at_least(*snapshot, later, snapshot_interval, of.rt.mono_now());
             (next, old) = (Some((*snapshot, age)), if age < retention { old.min(at) } else { old });
         }
+        invariant_in_tests!(
+            snapshots[..old].iter().all(|snapshot| snapshot.time_ms <= cutoff_ms),
+            "every state within the retention stays"
+        );
         superseded_to = superseded_to.max(shorten(archive, name.id, &snapshots, old).await?);
         remove_unfinished(of, name.id, &snapshots, ages).await?;
         for head in archive.heads(name.id, 0).await?.iter().rev().skip(1).filter(|head| head.time_ms < cutoff_ms) {
@@ -183,6 +192,10 @@ async fn remove_before(
     snapshots: &[Stamp],
     index: u64,
 ) -> Result<(), ArchiveError> {
+    invariant_in_tests!(
+        index == u64::MAX || snapshots.iter().any(|kept| kept.index == index),
+        "what remains of a series begins with a snapshot"
+    );
     for folder in [series.snapshots(), series.parts(), series.changes()] {
         // Some servers end a listing among the markers of the objects that were removed earlier.
         if !remove_in(archive, &folder, 0, index).await?

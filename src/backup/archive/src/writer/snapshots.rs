@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{mark, tunable};
+use quorate_runtime::{invariant_in_tests, mark, tunable};
 
 use super::pieces::LOOK_EVERY;
 use super::{Archiver, Position, SnapshotReading};
@@ -159,6 +159,11 @@ async fn write(of: &Archiver, series: SeriesId, tail: u64) -> Result<bool, Archi
         }
         return written;
     }
+    invariant_in_tests!(manifest.parts > 0 && manifest.len_bytes > 0, "a manifest follows its parts");
+    invariant_in_tests!(
+        of.position().is_some_and(|position| position.series == series && position.tail >= index),
+        "a snapshot counts only when its series has its entry"
+    );
     let (version, body) = match &of.recipients {
         None => (Version::One, vec![manifest.encode()]),
         Some(keys) => (Version::Two, vec![manifest.encode(), keys.to_string().into()]),

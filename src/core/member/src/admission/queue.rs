@@ -11,6 +11,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use quorate_runtime::invariant_in_tests;
 use quorate_runtime::sync::oneshot;
 
 /// What a queue knows of a piece of work. The default costs nothing, and is a caller of its own.
@@ -31,6 +32,7 @@ type Position = (u64, u64);
 
 #[derive(Debug, Default)]
 struct State {
+    permits: usize,
     free: usize,
     /// By the number of their arrival.
     waiting: BTreeMap<u64, Waiter>,
@@ -66,7 +68,13 @@ struct Leaving<'a>(&'a Queue, u64);
 impl Queue {
     /// A queue whose `permits` are all free.
     pub fn new(permits: usize) -> Self {
-        Self(Arc::new(Mutex::new(State { free: permits, ..State::default() })))
+        Self(Arc::new(Mutex::new(State { permits, free: permits, ..State::default() })))
+    }
+
+    /// The permits that are taken, and the pieces of work that wait for some.
+    pub fn in_use(&self) -> usize {
+        let state = self.lock();
+        state.permits - state.free + state.waiting.len()
     }
 
     /// Takes `permits` if they are free and nobody waits.
@@ -81,6 +89,7 @@ impl Queue {
         if let Some(permit) = self.try_enter(permits) {
             return permit;
         }
+        invariant_in_tests!(permits <= self.lock().permits, "no work waits for more permits than there are");
         let (reply, permit) = oneshot::channel();
         let _leaving = Leaving(self, self.lock().add(ticket, permits, reply));
         self.change(|_| {});
@@ -91,7 +100,10 @@ impl Queue {
     fn change(&self, change: impl FnOnce(&mut State)) {
         let mut state = self.lock();
         change(&mut state);
+        invariant_in_tests!(state.free <= state.permits, "each permit is given back once");
         let next = Vec::from_iter(std::iter::from_fn(|| state.take_next()));
+        invariant_in_tests!(state.line.len() == state.callers.len(), "each caller stands in line once");
+        invariant_in_tests!(state.line.is_empty() == state.waiting.is_empty(), "all waiting work has a caller in line");
         // A permit takes the lock when it is dropped.
         drop(state);
         for Waiter { permits, has_passed, reply, .. } in next {
@@ -118,6 +130,11 @@ impl State {
     }
 
     fn stand(&mut self, caller: u64, position: Position, work: VecDeque<u64>) {
+        invariant_in_tests!(!self.line.contains_key(&position), "a caller takes no other caller's place");
+        invariant_in_tests!(
+            work.front().is_some_and(|first| self.waiting.contains_key(first)),
+            "the first work of a caller still waits"
+        );
         self.line.insert(position, caller);
         self.callers.insert(caller, (position, work));
     }
@@ -179,6 +196,7 @@ impl Permit {
 
     /// Adds the permits of `more`, which are of the same queue.
     pub fn merge(&mut self, mut more: Self) {
+        invariant_in_tests!(Arc::ptr_eq(&self.queue.0, &more.queue.0), "permits return to the queue that gave them");
         self.permits += std::mem::take(&mut more.permits);
     }
 

@@ -71,6 +71,11 @@ impl WriteBound {
         Self { queue: Queue::new(PERMITS), last_awaited: Arc::default() }
     }
 
+    /// See [`Queue::in_use`].
+    pub fn in_use(&self) -> usize {
+        self.queue.in_use()
+    }
+
     /// Waits until a write of `caller` may be proposed. Keep the result until the write is applied or lost.
     pub async fn enter(&self, caller: Option<u64>, WriteCost { known, awaited }: WriteCost) -> Option<Admitted> {
         if known == 0 || bug!("writes-enter-the-log-at-any-lag") {

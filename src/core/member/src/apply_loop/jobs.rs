@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{BoxFuture, Rt, invariant, select, spawn};
+use quorate_runtime::{BoxFuture, Rt, invariant, invariant_in_tests, select, spawn};
 use quorate_store::{Compacted, Defragmented, Finished, Job, JobOutcome, StoreError};
 use quorate_types::{GoDuration, HumanBytes, Revision};
 
@@ -157,6 +157,10 @@ impl ApplyLoop {
             match event {
                 Finished::Flushed { index, conf_state } => {
                     invariant!(index <= self.store.applied().0, "only applied entries are flushed");
+                    invariant_in_tests!(
+                        index == self.store.durable_index(),
+                        "the log is released only for what the database has"
+                    );
                     if !self.context.lineage.lock().is_in_database {
                         self.context.lineage.change(|lineage| lineage.is_in_database = true);
                     }
@@ -164,6 +168,7 @@ impl ApplyLoop {
                     let _ = self.context.to_raft.send(ApplyToRaft::Durable { index, conf_state });
                 }
                 Finished::Compacted(compacted) => {
+                    invariant_in_tests!(compacted.revision <= self.store.revision(), "no future revision is compacted");
                     sim_report::of_compaction(self.context.own, &compacted);
                     self.tell_compacted(&compacted);
                     self.publish_compacted(compacted.revision);

@@ -3,7 +3,7 @@
 //! Other tasks run between two slices, but the apply loop applies no entry. So a response describes one state.
 
 use bytes::Bytes;
-use quorate_runtime::{Rt, tunable};
+use quorate_runtime::{Rt, invariant_in_tests, tunable};
 use quorate_store::{AuthInfo, KeyAccess, Store};
 use quorate_types::{Error, LeaseId};
 
@@ -22,6 +22,7 @@ pub async fn list(rt: &Rt, store: &Store, id: LeaseId) -> Vec<Bytes> {
         let is_last = slice.len() < max;
         keys.extend(slice);
         if is_last {
+            invariant_in_tests!(keys.is_sorted_by(|one, next| one < next), "the slices list each key once");
             return keys;
         }
         rt.yield_now().await;

@@ -274,6 +274,7 @@ impl ApplyLoop {
     /// Replaces the store by the database that was built from the snapshot at `index`. Readers see the old state or the
     /// new one, never a mix.
     async fn install(&mut self, index: LogIndex) -> Result<(), StoreError> {
+        invariant_in_tests!(index >= self.store.applied().0, "a snapshot never takes the state back");
         let (rt, config) = (self.context.rt.clone(), Arc::clone(&self.context.config));
         self.context.metrics.snapshot_applies.set(1);
         tracing::info!(
@@ -302,6 +303,7 @@ impl ApplyLoop {
         }
         invariant_in_tests!(successor.applied().0 >= index, "a snapshot has the state up to its index");
         invariant_in_tests!(successor.revision() >= self.store.revision(), "a snapshot takes no revision back");
+        invariant_in_tests!(successor.applied().1 >= self.store.applied().1, "a snapshot takes no term back");
         if !(bug!("defragmentation-ignores-the-snapshot") && self.store.is_defragmenting()) {
             self.note_replaced(self.store.file_bytes());
             self.replaced.push(self.store.succeed_with(successor), old_file);
@@ -345,6 +347,7 @@ impl ApplyLoop {
         backlog: &mut VecDeque<Committed>,
         waiters: &mut Waiters,
     ) -> Result<(), StoreError> {
+        invariant_in_tests!(!self.store.pending_full(), "no entry is applied while too many rows wait for a flush");
         let start = self.context.rt.mono_now();
         let mut now = start;
         let mut end = Ok(());
@@ -370,13 +373,16 @@ impl ApplyLoop {
         self.context.metrics.keys.count(self.store.take_operations());
         self.context.watches.ring();
         self.follow_leases();
+        invariant_in_tests!(self.lease_changes.is_empty(), "the lessor knows of a grant before its caller");
         if std::mem::take(&mut self.membership_changed) {
             self.follow_membership();
         }
         let (index, term) = self.store.applied();
         invariant!(index.0 >= self.context.status.applied.load(Ordering::Relaxed), "the applied index never falls");
         self.context.lineage.lock().reach(index.0, term.0);
+        invariant_in_tests!(self.context.lineage.lock().end().0 >= index.0, "the lineage covers the applied entries");
         waiters.on_applied_in(term);
+        invariant_in_tests!(self.store.is_published(), "a caller can read its own write");
         waiters.send_due();
         self.context.status.applied.store(index.0, Ordering::Release);
         self.context.metrics.proposals_applied.set(index.0 as i64);
@@ -433,6 +439,10 @@ impl ApplyLoop {
                 changed
             }
         };
+        invariant_in_tests!(
+            waiters.bound_to(request_id).is_none_or(|bound| bound == term),
+            "a request is applied only in the term to which it is bound"
+        );
         let is_v2 = matches!(command, Command::V2(_));
         let id = if is_v2 || matches!(command, Command::Request(_)) { request_id } else { 0 };
         if term != self.noted_term {
@@ -472,11 +482,13 @@ impl ApplyLoop {
             }
         };
         invariant_in_tests!(self.store.applied() == (index, term), "a refused entry counts as applied, too");
+        invariant_in_tests!(!over_quota || result.is_err(), "a write beyond the quota gets an error");
         if id != 0 {
             self.store.note_request(id);
         }
         if let Some(Revision(from)) = raised_from {
             let to = self.store.revision().0;
+            invariant_in_tests!(to > from || from == i64::MAX, "a raise skips a revision");
             witness::raises(self.context.own.0, from, to);
             let _ = self.context.to_raft.send(ApplyToRaft::Raised(index));
             self.store.flush_soon();
@@ -559,6 +571,15 @@ impl ApplyLoop {
         let (reply, response) = oneshot::channel();
         let _ = self.context.to_raft.send(ApplyToRaft::ConfChange { change: change.clone(), reply });
         let conf_state = response.await.ok()?;
+        let is_listed = || conf_state.voters.iter().chain(&conf_state.learners).any(|id| *id == change.node_id());
+        invariant_in_tests!(
+            match change.r#type() {
+                raftpb::ConfChangeType::ConfChangeRemoveNode => !is_listed(),
+                raftpb::ConfChangeType::ConfChangeUpdateNode => true,
+                _ => is_listed(),
+            },
+            "Raft has made the change that the store makes"
+        );
         mark::fired(change.r#type().as_str_name());
         Some((id, Command::ConfChange { change, conf_state }))
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{Rt, bug, mark};
+use quorate_runtime::{Rt, bug, invariant_in_tests, mark};
 use quorate_types::{Error, Term};
 
 use crate::apply_loop::gates::Gates;
@@ -28,6 +28,11 @@ impl Waiters {
     /// Adds callers. Their entries are not applied yet.
     pub fn add(&mut self, waiters: Vec<ProposalWaiter>, bound_to: Option<Term>) {
         for waiter in waiters {
+            invariant_in_tests!(!self.has(waiter.request_id), "a request is proposed again only after it was lost");
+            invariant_in_tests!(
+                waiter.only_in.zip(bound_to).is_none_or(|(only_in, bound)| only_in == bound),
+                "a leader's decision is proposed in its own term"
+            );
             self.by_request.insert(waiter.request_id, (waiter, bound_to));
         }
     }
@@ -35,6 +40,7 @@ impl Waiters {
     /// Notes that an entry of `term` is applied. No entry of an earlier term can follow, so those that callers still wait
     /// for are lost.
     pub(crate) fn on_applied_in(&mut self, term: Term) {
+        invariant_in_tests!(term >= self.applied_term, "the terms of applied entries never fall");
         if std::mem::replace(&mut self.applied_term, term) == term {
             return;
         }
@@ -91,6 +97,11 @@ impl Waiters {
     /// How many callers wait.
     pub fn count(&self) -> usize {
         self.by_request.len()
+    }
+
+    /// The only term in which the entry of the request can be, if a caller waits for it and that term is known.
+    pub(super) fn bound_to(&self, request_id: u64) -> Option<Term> {
+        self.by_request.get(&request_id)?.1
     }
 
     /// True if a caller of this member waits for the request.

@@ -31,7 +31,7 @@ use prost::Message as _;
 use quorate_proto::raftpb;
 use quorate_raft::wal::Batch;
 use quorate_runtime::disk::OpenMode;
-use quorate_runtime::{Rt, bug};
+use quorate_runtime::{Rt, bug, invariant_in_tests};
 use quorate_store::{Member as StoredMember, Membership, Store};
 use quorate_types::{ClusterId, MemberId};
 
@@ -115,6 +115,11 @@ pub fn force(
         );
         log.entries.truncate(kept);
     }
+    invariant_in_tests!(commit >= known_commit, "a forced start keeps every committed entry");
+    invariant_in_tests!(
+        log.entries.last().is_none_or(|last| last.index() == commit),
+        "a forced start keeps only committed entries"
+    );
     let changes = changes(&membership, own);
     let dropped = membership.members().iter().map(|member| member.id).filter(|id| *id != own).collect();
     log.hard_state.commit = Some(commit);
@@ -123,6 +128,7 @@ pub fn force(
         set_marker(rt, config)?;
         append(own, log, &changes)?;
     }
+    invariant_in_tests!(!changes.is_empty() || is_only_voter(&membership, own), "a forced member is the only voter");
     remove_marker(rt, config)?;
     tracing::info!(
         cluster_id = %cluster_id,

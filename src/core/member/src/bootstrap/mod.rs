@@ -36,7 +36,7 @@ use quorate_raft::node::{Node, NodeConfig, Patience, Rank};
 use quorate_raft::wal::{Wal, WalOptions};
 use quorate_runtime::disk::{FileLock, remove_all};
 use quorate_runtime::spawn::{self, Worker};
-use quorate_runtime::{Rt, bug, random, witness};
+use quorate_runtime::{Rt, bug, invariant_in_tests, random, witness};
 use quorate_store::{Member as StoredMember, Store};
 use quorate_types::lineage::Lineage;
 use quorate_types::{ClusterId, LogIndex, MemberId};
@@ -228,6 +228,9 @@ fn restart(rt: &Rt, config: &MemberConfig, examined: Examined) -> Result<MemberD
             Vec::new()
         }
     };
+    invariant_in_tests!(!dropped.contains(&id), "a forced start keeps this member");
+    invariant_in_tests!(log.hard_state.commit() >= durable.0, "a start gives up no entry that the database has");
+    invariant_in_tests!(log.hard_state.term() <= log.wal.hard_state().term(), "Raft starts in a term that the WAL has");
     if !dropped.is_empty() {
         lineage.branch(log.hard_state.commit());
     }

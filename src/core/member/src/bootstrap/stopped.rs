@@ -4,7 +4,7 @@ use prost::Message as _;
 use quorate_proto::raftpb;
 use quorate_raft::log::EntryId;
 use quorate_raft::wal::{self, Recovered, SnapshotPosition, Wal};
-use quorate_runtime::Rt;
+use quorate_runtime::{Rt, invariant_in_tests};
 use quorate_store::Store;
 use quorate_types::lineage::Lineage;
 use quorate_types::{ClusterId, LogIndex, MemberId};
@@ -53,6 +53,7 @@ impl StoppedMember {
         let durable = store.durable_index();
         let wal_path = config.wal_path();
         let base = wal::newest_snapshot(rt, &wal_path, durable)?.unwrap_or(SnapshotPosition::START);
+        invariant_in_tests!(base.index <= durable, "the log is replayed from the database's last entry at the latest");
         let (wal, recovered) = Wal::open(rt.clone(), &wal_path, base, durable, wal_options(config))?;
         let Recovered { metadata, hard_state, entries, torn, .. } = recovered;
         if let Some(torn) = torn {
@@ -185,6 +186,7 @@ pub(super) fn recover_lineage(
         LineageFile::open(rt, config, owner).and_then(|file| file.save(&kept)).map_err(io)?;
     }
     lineage.adopt(&of_database);
+    invariant_in_tests!(lineage.end().0 <= last, "the lineage claims no entry that the log lacks");
     Ok(lineage)
 }
 

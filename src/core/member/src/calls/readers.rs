@@ -67,6 +67,11 @@ impl Readers {
         let ticket = Ticket { size_bytes: ticket.size_bytes.clamp(COST_BYTES_MIN, COST_BYTES_MAX), ..ticket };
         if length == ReadLength::Short { &self.short } else { &self.long }.run_for(ticket, read).await
     }
+
+    /// The workers that are taken.
+    pub(crate) fn in_use(&self) -> usize {
+        self.short.permits.in_use() + self.long.permits.in_use()
+    }
 }
 
 /// Workers that each run one job at a time. Callers wait in a [`Queue`] for a free one.

@@ -59,7 +59,7 @@ impl HealingMetrics {
 
     /// Counts a step.
     pub fn count(&self, step: &str) {
-        quorate_runtime::assert_in_tests!(STEPS.contains(&step));
+        quorate_runtime::invariant_in_tests!(STEPS.contains(&step), "each step has its metric from the start");
         self.steps.with_label_values(&[step]).inc();
     }
 

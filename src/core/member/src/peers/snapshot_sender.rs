@@ -10,7 +10,7 @@ use quorate_proto::raftpb;
 use quorate_raft::transport::{SnapshotBody, Transport};
 use quorate_runtime::spawn::{self, Worker};
 use quorate_runtime::sync::mpsc;
-use quorate_runtime::{Rt, select, tunable};
+use quorate_runtime::{Rt, invariant_in_tests, select, tunable};
 use quorate_store::{SnapshotExport, StoreReader, View};
 use quorate_types::MemberId;
 
@@ -45,6 +45,7 @@ impl SnapshotSender {
         let (worker, transport, reports) =
             (Arc::clone(&self.worker), Arc::clone(&self.transport), self.reports.clone());
         let timer = self.metrics.snapshot_begins(&self.rt);
+        let offered = super::incoming::index_of(&message);
         let kept =
             message.snapshot.take().and_then(|snapshot| snapshot.metadata).filter(|_| self.config.snapshots_are_ahead);
         let is_packed = self.transport.reads_packed_snapshots(peer) && tunable!("packed-snapshots", 1_u64, 0..=0) > 0;
@@ -55,6 +56,10 @@ impl SnapshotSender {
                 view = view_for(&rt, &reader, peer) => view,
                 () = stopping.asked() => return,
             };
+            invariant_in_tests!(
+                view.applied().0 >= offered,
+                "a snapshot has at least the entries that Raft was promised"
+            );
             config.audit_own(&rt, "PeerSnapshot", format_args!("ID:{peer} revision:{}", view.revision().0));
             sim_report::of_state(MemberId(message.from()), view.applied().0, || view.replicated());
             let made = spawn::run_on(&*worker, move || {

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 use quorate_proto::raftpb;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{mark, tunable};
+use quorate_runtime::{invariant_in_tests, mark, tunable};
 use quorate_types::{Error, LogIndex, MemberId, Term};
 
 use crate::services::membership::context::expected_voters;
@@ -210,6 +210,10 @@ impl HeldProposals {
 
     /// Removes the requests, which the caller has proposed, and returns their waiters.
     pub(crate) fn take_waiters(&mut self) -> Vec<ProposalWaiter> {
+        invariant_in_tests!(
+            self.request_bytes == self.requests.iter().map(|(data, _)| data.len()).sum::<usize>(),
+            "the bytes of a batch add up"
+        );
         self.request_bytes = 0;
         self.requests.drain(..).map(|(_, waiter)| waiter).collect()
     }
@@ -249,6 +253,10 @@ impl HeldProposals {
         {
             joined.entries.append(&mut self.pop_forwarded()?.entries);
         }
+        invariant_in_tests!(
+            joined.entries.iter().all(|entry| entry.r#type() != raftpb::EntryType::EntryConfChange),
+            "membership changes are proposed one at a time"
+        );
         Some(joined)
     }
 
@@ -273,6 +281,12 @@ impl HeldProposals {
         while self.forwarded.front().is_some_and(|(deadline, _)| *deadline <= now) {
             self.pop_forwarded();
         }
+        invariant_in_tests!(!self.requests.is_empty() || self.request_bytes == 0, "requests give their bytes back");
+        invariant_in_tests!(!self.is_empty() || self.forwarded_bytes == 0, "forwarded messages give their bytes back");
+        invariant_in_tests!(
+            self.has_bound || self.requests.iter().all(|(_, waiter)| waiter.only_in.is_none()),
+            "each request for one term is noticed"
+        );
         count
     }
 

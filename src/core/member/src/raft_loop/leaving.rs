@@ -14,7 +14,7 @@ use quorate_proto::raftpb::{ConfChangeType, MessageType};
 use quorate_raft::node::Node;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::oneshot;
-use quorate_runtime::{bug, tunable};
+use quorate_runtime::{bug, invariant_in_tests, tunable};
 use quorate_types::lineage::Lineage;
 use quorate_types::{LogIndex, MemberId};
 
@@ -134,6 +134,11 @@ impl RaftLoop {
     /// Applies a committed membership change, which the apply loop has reached. This member's own removal may have to
     /// wait.
     pub(super) fn on_conf_change(&mut self, change: raftpb::ConfChange, reply: oneshot::Sender<raftpb::ConfState>) {
+        invariant_in_tests!(
+            self.node.awaits_change(),
+            "Raft has handed out the change that the apply loop has reached"
+        );
+        invariant_in_tests!(self.own_removal.is_none(), "the apply loop waits for each change");
         if removes(&change, self.context.own) && !self.node.may_leave() {
             let deadline = self.context.rt.mono_now() + self.context.limits.request_timeout;
             self.own_removal = Some(OwnRemoval { change, reply, deadline });

@@ -11,7 +11,7 @@ use quorate_raft::log::EntryRange;
 use quorate_raft::node::Node;
 use quorate_raft::wal::{EntryReader, WalError};
 use quorate_runtime::spawn::{self, Worker};
-use quorate_runtime::{BoxFuture, Rt, tunable};
+use quorate_runtime::{BoxFuture, Rt, invariant_in_tests, tunable};
 
 /// The size of a chunk: enough entries for several messages.
 const CHUNK_BYTES: usize = 2 << 20;
@@ -68,6 +68,7 @@ impl OldEntryReader {
     /// Hands the entries of a chunk to the node, or tells it that they cannot be read.
     pub fn finish(&mut self, read: FinishedRead, node: &mut Node) {
         let FinishedRead { reader, wanted, result } = read;
+        invariant_in_tests!(self.idle.is_none(), "one chunk is read at a time");
         self.idle = Some(reader);
         let is_wanted = wanted.low > node.oldest();
         let entries = result
@@ -83,6 +84,10 @@ impl OldEntryReader {
                 );
             })
             .ok();
+        invariant_in_tests!(
+            entries.iter().flatten().zip(wanted.low.0..).all(|(entry, index)| entry.index() == index),
+            "the entries that are read back have no gap"
+        );
         if let Err(error) = node.on_read(&wanted, entries) {
             tracing::error!(error = %error, "an entry of the log cannot be decoded; followers that need it get a snapshot");
         }

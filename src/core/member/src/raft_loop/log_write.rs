@@ -3,7 +3,7 @@
 
 use quorate_proto::{raftpb, walpb};
 use quorate_raft::wal::{Batch, Wal, WalError};
-use quorate_runtime::bug;
+use quorate_runtime::{bug, invariant_in_tests};
 use quorate_types::LogIndex;
 
 /// The most segments that one write removes. Each removal takes a sync, for which the next entries wait.
@@ -63,6 +63,15 @@ impl NextWrite {
 pub fn write(wal: &mut Wal, next: NextWrite) -> Result<LogIndex, WalError> {
     let NextWrite { hard_state, entries, must_sync, snapshot_record, mut release_to, install, begins_segment, .. } =
         next;
+    let before = *wal.hard_state();
+    if let Some(first) = entries.first() {
+        invariant_in_tests!(must_sync, "entries are synced");
+        invariant_in_tests!(first.index() > before.commit(), "the WAL never replaces a committed entry");
+        invariant_in_tests!(
+            install.as_ref().is_none_or(|snapshot| snapshot.index() + 1 == first.index()),
+            "the entries follow the snapshot"
+        );
+    }
     if begins_segment {
         wal.begin_segment_if_prepared()?;
     }
@@ -76,6 +85,11 @@ pub fn write(wal: &mut Wal, next: NextWrite) -> Result<LogIndex, WalError> {
             let hard_state = raftpb::HardState { commit: Some(commit), ..*hard_state };
             wal.append(&Batch { hard_state: Some(hard_state), entries: Vec::new(), sync: true })?;
         }
+        invariant_in_tests!(metadata.term() <= wal.hard_state().term(), "a snapshot record follows its term");
+        invariant_in_tests!(
+            metadata.index() >= wal.hard_state().commit(),
+            "a received snapshot has all that the WAL calls committed"
+        );
         batch.sync = true;
         wal.record_snapshot(walpb::Snapshot {
             index: metadata.index,
@@ -84,8 +98,17 @@ pub fn write(wal: &mut Wal, next: NextWrite) -> Result<LogIndex, WalError> {
         })?;
     }
     wal.append(&batch)?;
+    let after = wal.hard_state();
+    invariant_in_tests!(!must_sync || wal.is_synced(), "a write that promises something is synced");
+    invariant_in_tests!(after.commit() <= wal.last_index().0, "the WAL has every committed entry");
+    invariant_in_tests!(after.commit() >= before.commit(), "the WAL's commit index never falls");
+    invariant_in_tests!(
+        after.term() > before.term() || [0, after.vote()].contains(&before.vote()),
+        "the WAL has one vote for each term"
+    );
     if let Some(record) = snapshot_record {
         let snapshot_index = record.index();
+        invariant_in_tests!(snapshot_index <= wal.last_index().0, "the WAL has the entry of its own snapshot record");
         release_to = release_to.min(LogIndex(snapshot_index));
         wal.record_snapshot(record)?;
         tracing::info!(snapshot_index, "saved snapshot to disk");

@@ -17,8 +17,8 @@ use quorate_raft::wal::{Batch, Wal, WalError, WriteCost};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::spawn::{self, Worker, WorkerGone};
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_runtime::{BoxFuture, Rt, tunable};
-use quorate_types::{GoDuration, LogIndex, Term};
+use quorate_runtime::{BoxFuture, Rt, invariant_in_tests, tunable};
+use quorate_types::{GoDuration, LogIndex, MemberId, Term};
 
 use crate::raft_loop::log_write::{self, NextWrite};
 use crate::shared::messages::RaftToApply;
@@ -49,6 +49,10 @@ pub struct LogWriter {
     pub segment_index: LogIndex,
     /// The term on the disk after the last write.
     pub term: Term,
+    /// The vote on the disk after the last write.
+    pub vote: MemberId,
+    /// See [`Wal::last_index`], after the last write.
+    pub last_index: LogIndex,
     /// How many segments there were after the last write.
     segment_count: usize,
     last: LastWrite,
@@ -110,6 +114,8 @@ impl LogWriter {
             segment_seq: wal.end().segment_seq,
             segment_index: wal.segment_index(),
             term: Term(wal.hard_state().term()),
+            vote: MemberId(wal.hard_state().vote()),
+            last_index: wal.last_index(),
             segment_count: wal.segment_count(),
             state: Some(LogWriteState::Idle(wal)),
             next: NextWrite::default(),
@@ -154,7 +160,12 @@ impl LogWriter {
         (self.segment_seq, self.segment_count) = (wal.end().segment_seq, wal.segment_count());
         self.segment_index = wal.segment_index();
         if finished.result.is_ok() {
+            invariant_in_tests!(
+                finished.is_given_up || finished.installed.is_none() || wal.is_synced(),
+                "an installed snapshot is durable"
+            );
             self.term = Term(wal.hard_state().term());
+            (self.vote, self.last_index) = (MemberId(wal.hard_state().vote()), wal.last_index());
         }
         self.state = Some(LogWriteState::Idle(wal));
         self.writing_since = None;
@@ -181,6 +192,7 @@ impl LogWriter {
         };
         let mut next = std::mem::take(&mut self.next);
         let (number, messages) = (next.number, std::mem::take(&mut next.messages));
+        invariant_in_tests!(messages.is_empty() || next.is_due(), "messages wait only for a write that they need");
         // The last write must have had one entry, too: under load, a single entry is only the beginning of a large
         // batch.
         let is_short = next.entries.len() == 1
@@ -255,6 +267,10 @@ impl LogWriter {
             let written = spawn::run_on(&*self.worker, move || {
                 if hard_state.is_some() {
                     wal.append(&Batch { hard_state, entries, sync: true })?;
+                    invariant_in_tests!(
+                        wal.hard_state().commit() <= wal.last_index().0,
+                        "the WAL has every committed entry"
+                    );
                 }
                 release_to.map_or(Ok(()), |to| wal.release_below(to))
             });

@@ -50,7 +50,7 @@ use quorate_raft::node::{Node, NodeStatus};
 use quorate_raft::read_index::{Contexts, ReadQueue};
 use quorate_runtime::clock::{MonoTime, WallTime};
 use quorate_runtime::sync::mpsc;
-use quorate_runtime::{BoxFuture, Rt, bug, invariant, select, tunable, witness};
+use quorate_runtime::{BoxFuture, Rt, bug, invariant, invariant_in_tests, select, tunable, witness};
 use quorate_types::{Error, LogIndex, MemberId, Term};
 
 use self::delays::{Delays, Tick};
@@ -322,6 +322,11 @@ impl RaftLoop {
                     if index > self.applied.0 {
                         invariant!(index <= self.node.status().committed, "only committed entries are applied");
                         invariant!(term >= self.applied.1, "the terms of applied entries never fall");
+                        invariant_in_tests!(index <= self.log.last_index, "the WAL has every applied entry");
+                        invariant_in_tests!(
+                            index < self.node.oldest() || self.node.term_of(index) == Some(term),
+                            "the applied entry is that of the log"
+                        );
                         self.node.on_applied(index);
                         self.applied = (index, term);
                     }
@@ -403,6 +408,10 @@ impl RaftLoop {
             let _ = reader.applied.send(Ok(()));
         }
         self.start_write_if_due();
+        if self.log.is_idle() {
+            invariant_in_tests!(self.log.next.messages.is_empty(), "no message waits for a write that does not come");
+            invariant_in_tests!(self.delayed_commit.is_none(), "no commit waits for a write that does not come");
+        }
     }
 
     fn ask_for_reads(&mut self) {

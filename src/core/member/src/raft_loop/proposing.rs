@@ -5,7 +5,7 @@ use bytes::Bytes;
 use quorate_proto::raftpb;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::mpsc;
-use quorate_runtime::{bug, mark};
+use quorate_runtime::{bug, invariant_in_tests, mark};
 use quorate_types::{Error, Term};
 
 use super::RaftLoop;
@@ -116,7 +116,7 @@ impl RaftLoop {
             match self.held.take_change() {
                 Some(ProposedChange::Ours(change, waiter)) => {
                     let taken = self.node.propose_conf_change(&change);
-                    quorate_runtime::assert_in_tests!(taken, "Raft said that it takes proposals");
+                    invariant_in_tests!(taken, "Raft said that it takes proposals");
                     // Never repeated: the change was checked against members that may be lost with the leader.
                     let _ = self.context.to_apply.send(RaftToApply::Proposed(vec![waiter], None));
                 }

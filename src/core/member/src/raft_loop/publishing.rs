@@ -21,6 +21,10 @@ impl RaftLoop {
         let has_applied_in_term = self.applied.1 == status.term;
         let shows_all = self.applied.0 >= self.configured_at;
         let no_round = status.is_leader && status.is_alone && has_applied_in_term && shows_all;
+        invariant_in_tests!(
+            !no_round || status.has_committed_in_term,
+            "a leader reads alone only after a commit in its term"
+        );
         self.context.status.reads_need_no_round.store(no_round, Ordering::Release);
         if status == self.raft_status {
             return;
@@ -28,8 +32,14 @@ impl RaftLoop {
         let before = std::mem::replace(&mut self.raft_status, status);
         invariant!(status.term >= before.term, "the term never falls");
         invariant!(status.committed >= before.committed, "the commit index never falls");
+        invariant_in_tests!(self.applied.0 <= status.committed, "only committed entries are applied");
         if status.is_leader {
             invariant_in_tests!(status.leader == Some(self.context.own), "a leader names itself");
+            invariant_in_tests!(!status.is_learner, "a learner never leads");
+            invariant_in_tests!(
+                before.is_leader || status.term > self.led_term,
+                "a term has one leader, and it is elected once"
+            );
             witness::leads(self.context.own.0, status.term.0);
             let transfers_in = if status.takes_proposals { 0 } else { status.term.0 };
             self.context.status.transfers_in.store(transfers_in, Ordering::Release);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate_proto::raftpb;
 use quorate_raft::node::{Committed, Payload};
-use quorate_runtime::{bug, tunable};
+use quorate_runtime::{bug, invariant_in_tests, tunable};
 use quorate_types::LogIndex;
 
 use crate::admission::shares;
@@ -59,6 +59,7 @@ impl Batches {
         while let Some((_, bytes)) = self.each.pop_front_if(|(last, _)| *last <= index) {
             self.bytes -= bytes;
         }
+        invariant_in_tests!(self.each.is_empty() == (self.bytes == 0), "the bytes of the batches add up");
     }
 }
 
@@ -70,6 +71,10 @@ impl EntryQueues {
 
     /// Notes entries that go to the apply loop.
     pub(crate) fn on_committed(&mut self, entries: &[Committed]) {
+        invariant_in_tests!(
+            entries.first().is_none_or(|first| first.index > self.committed),
+            "each entry goes to the apply loop once"
+        );
         let data_bytes = |entry: &Committed| if let Payload::Request(data) = &entry.payload { data.len() } else { 0 };
         let bytes = entries.iter().map(|entry| self.weight_bytes(data_bytes(entry))).sum();
         self.to_apply.push(entries.last().map(|last| last.index), bytes);
@@ -78,8 +83,10 @@ impl EntryQueues {
 
     /// Notes that everything up to `index` is applied.
     pub fn on_applied(&mut self, index: LogIndex) {
+        invariant_in_tests!(index >= self.applied, "the applied index never falls");
         self.to_apply.remove_to(index);
         self.unapplied.remove_to(index);
+        invariant_in_tests!(index < self.committed || self.to_apply.bytes == 0, "applied entries leave their queue");
         self.applied = index;
     }
 

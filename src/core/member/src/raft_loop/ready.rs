@@ -5,9 +5,10 @@ use std::sync::atomic::Ordering;
 
 use quorate_proto::raftpb;
 use quorate_raft::node::{Committed, ReadyWork};
+use quorate_runtime::assertion::IS_CHECKED;
 use quorate_runtime::spawn::WorkerGone;
 use quorate_runtime::{bug, invariant, invariant_in_tests};
-use quorate_types::LogIndex;
+use quorate_types::{LogIndex, Term};
 
 use super::RaftLoop;
 use super::log_writer::FinishedWrite;
@@ -36,6 +37,10 @@ impl RaftLoop {
             }
         }
         if work.commits_change {
+            invariant_in_tests!(
+                work.must_sync && work.hard_state.is_some(),
+                "the commit of a membership change is synced"
+            );
             let delayed_commit = self.delayed_commit.get_or_insert_with(|| DelayedCommit {
                 number: work.number,
                 messages: Vec::new(),
@@ -49,7 +54,7 @@ impl RaftLoop {
                 delayed_commit.committed.extend(work.committed);
             }
             None => {
-                self.outbox.send(work.messages);
+                self.send(work.messages);
                 self.hand_to_apply(work.committed);
             }
         }
@@ -64,6 +69,7 @@ impl RaftLoop {
         self.context.status.revocations.on_appended(&work.entries);
         let next = &mut self.log.next;
         if let Some(snapshot) = work.snapshot {
+            invariant_in_tests!(next.install.is_none(), "one snapshot is installed at a time");
             // The snapshot replaces everything that was to be written before it.
             next.entries.clear();
             next.snapshot_record = None;
@@ -94,12 +100,44 @@ impl RaftLoop {
         if writes_nothing && !self.log.next.is_due() && self.log.is_idle() {
             let messages = std::mem::take(&mut self.log.next.messages);
             self.node.on_persisted(work.number);
-            self.outbox.send(messages);
+            self.send(messages);
         }
+    }
+
+    /// Sends messages. What they promise must be durable by now.
+    fn send(&mut self, messages: Vec<raftpb::Message>) {
+        use raftpb::MessageType::{MsgAppResp, MsgPreVote, MsgPreVoteResp, MsgVote, MsgVoteResp};
+        for message in messages.iter().filter(|_| IS_CHECKED) {
+            let (kind, term, log) = (message.r#type(), Term(message.term()), &self.log);
+            invariant_in_tests!(
+                term <= log.term || matches!(kind, MsgPreVote | MsgPreVoteResp),
+                "a term is durable before a peer hears of it"
+            );
+            // A later term may have replaced what a message of an earlier one confirms.
+            if term == log.term && !message.reject() {
+                invariant_in_tests!(
+                    kind != MsgAppResp || message.index() <= log.last_index.0,
+                    "confirmed entries are durable"
+                );
+                invariant_in_tests!(
+                    kind != MsgVoteResp || message.to() == log.vote.0,
+                    "a vote is durable before it is sent"
+                );
+                invariant_in_tests!(
+                    kind != MsgVote || self.context.own == log.vote,
+                    "a candidate's own vote is durable"
+                );
+            }
+        }
+        self.outbox.send(messages);
     }
 
     fn hand_to_apply(&mut self, committed: Vec<Committed>) {
         invariant_in_tests!(committed.is_sorted_by(|one, next| one.index.0 + 1 == next.index.0), "commits have no gap");
+        invariant_in_tests!(
+            committed.last().is_none_or(|last| last.index <= self.log.last_index),
+            "an entry is in the WAL before it is applied"
+        );
         if !committed.is_empty() {
             self.queues.on_committed(&committed);
             // The apply loop ends only when the member stops.
@@ -149,17 +187,19 @@ impl RaftLoop {
         }
         self.context.status.durable_term.store(self.log.term.0, Ordering::Release);
         self.node.on_persisted(number);
-        self.outbox.send(messages);
+        self.send(messages);
         let now = self.context.rt.mono_now();
         if let Some(faster) = self.slow_disk.end(now, &self.context.limits) {
             self.look_at_health(now, Some(faster));
         }
         if let Some(confirmed) = self.delayed_commit.take_if(|delayed_commit| delayed_commit.number <= number) {
-            self.outbox.send(confirmed.messages);
+            self.send(confirmed.messages);
             self.hand_to_apply(confirmed.committed);
         }
         if let Some((index, term)) = installed {
             invariant!(index >= self.applied.0, "a snapshot never takes the state back");
+            invariant_in_tests!(index >= self.snapshot_index, "a received snapshot is newer than all snapshot records");
+            invariant_in_tests!(index <= self.log.last_index, "the WAL has the record of an installed snapshot");
             self.context.snapshot_slot.end();
             self.node.on_applied(index);
             self.applied = (index, term);
@@ -169,7 +209,7 @@ impl RaftLoop {
             // Raft's work that came during the write needs no write itself.
             self.node.on_persisted(self.log.next.number);
             let messages = std::mem::take(&mut self.log.next.messages);
-            self.outbox.send(messages);
+            self.send(messages);
         }
         true
     }

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use quorate_proto::raftpb;
-use quorate_runtime::mark;
+use quorate_runtime::{invariant_in_tests, mark};
 use quorate_types::MemberId;
 
 use super::RaftLoop;
@@ -70,6 +70,7 @@ impl RaftLoop {
     /// Hands a snapshot to Raft, once its database is built. Raft may refuse it because the log has reached beyond it.
     pub(super) fn on_snapshot(&mut self, message: raftpb::Message) {
         if self.node.awaits_change() {
+            invariant_in_tests!(self.held_snapshot.is_none(), "one snapshot is received at a time");
             self.held_snapshot = Some(Box::new(message));
             return;
         }

@@ -4,7 +4,7 @@
 use quorate_proto::{raftpb, walpb};
 use quorate_raft::log::EntryId;
 use quorate_runtime::{bug, invariant_in_tests, mark};
-use quorate_types::LogIndex;
+use quorate_types::{LogIndex, Term};
 
 use super::RaftLoop;
 
@@ -14,6 +14,7 @@ impl RaftLoop {
     pub(super) fn on_durable(&mut self, index: LogIndex, conf_state: raftpb::ConfState) {
         let index = if bug!("log-marked-past-the-database") { self.applied.0 } else { index };
         invariant_in_tests!(index <= self.node.status().committed, "the database has only committed entries");
+        invariant_in_tests!(self.durable.as_ref().is_none_or(|last| last.0 <= index), "the database never goes back");
         if let Some(term) = self.node.term_of(index) {
             self.node.offer_snapshot(EntryId { index: index.0, term: term.0 }, &conf_state);
         }
@@ -42,7 +43,13 @@ impl RaftLoop {
         if index <= self.snapshot_index {
             return;
         }
+        invariant_in_tests!(index <= self.applied.0, "a snapshot record covers only applied entries");
+        invariant_in_tests!(
+            self.durable.as_ref().is_none_or(|flushed| index <= flushed.0),
+            "a snapshot record covers only flushed entries"
+        );
         let Some(term) = self.node.term_of(index) else { return };
+        invariant_in_tests!((Term(1)..=self.applied.1).contains(&term), "a snapshot record has the term of its entry");
         mark!("snapshot_recorded");
         self.snapshot_index = index;
         self.snapshot_segment_seq = self.log.segment_seq;

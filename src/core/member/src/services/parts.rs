@@ -1,6 +1,7 @@
 //! Connects the parts that serve the calls of `Member`. All clones of `Member` share them.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use quorate_raft::transport::Transport;
 use quorate_runtime::sync::{mpsc, oneshot, watch};
@@ -74,6 +75,20 @@ impl MemberParts {
         let (reply, noted) = oneshot::channel();
         let _ = self.defragmenter.apply_commands.send(ApplyCommand::NoteComparison { comparison, reply });
         noted.await == Ok(true)
+    }
+
+    /// What calls hold of this member, by kind. Without calls, each number returns to 0.
+    pub fn in_use(&self) -> [(&'static str, usize); 7] {
+        let proposals = &self.proposer.proposals;
+        [
+            ("permits for writes", self.proposer.bound.in_use()),
+            ("queued proposals", proposals.max_capacity() - proposals.capacity()),
+            ("workers for reads", self.readers.in_use()),
+            ("windows of prefixes", self.prefix_limits.as_ref().map_or(0, |limits| limits.in_use())),
+            ("bytes of events", self.watches.held_bytes()),
+            ("v2 watchers", self.core.reader.v2_statistics().watchers as usize),
+            ("bytes in spool files", self.core.status.disk_use.spooled_bytes.load(Ordering::Relaxed) as usize),
+        ]
     }
 
     /// Makes all parts, and connects them to the loops' `queues` and to `transport`.

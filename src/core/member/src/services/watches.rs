@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::Notify;
-use quorate_runtime::{BoxFuture, Rt, select};
+use quorate_runtime::{BoxFuture, Rt, invariant_in_tests, select};
 use quorate_store::watch::{
     HistoryRead, HistoryReadOutcome, HubResponse, NewWatch, StreamId, WatchCounts, WatchHub, WatchLimits,
 };
@@ -94,6 +94,11 @@ impl WatchHubs {
         }
     }
 
+    /// The size of all events that still exist. All hubs share that count.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.hubs[0].lock().hub.held_bytes()
+    }
+
     /// Spawns the driver of each hub on the hub's reactor. The drivers run until the member stops.
     pub fn drive(
         &self,
@@ -167,6 +172,7 @@ impl HubDriver {
                 wait.filter(|(known, _)| *known == revision).unwrap_or_else(|| (revision, self.rt.mono_now()))
             });
             if let Some(read) = read {
+                invariant_in_tests!(reading.is_none(), "one read of a hub is out at a time");
                 // Only one read is out at a time, so the watchers in step may have waited for the last one, too.
                 let waited = wait.map_or(Duration::ZERO, |(_, since)| (self.rt.mono_now() - since).min(took));
                 reading = Some(Box::pin(self.read(read, waited)));
@@ -206,6 +212,11 @@ impl ReactorHub {
             }
         }
         let counts = state.hub.counts();
+        invariant_in_tests!(state.bells.len() == counts.streams, "each stream can be woken");
+        invariant_in_tests!(
+            counts.watchers == 0 || self.is_watched.load(Ordering::Relaxed),
+            "a hub with a watcher hears of each change"
+        );
         let before = std::mem::replace(&mut state.counted, counts);
         self.metrics.count_watches(before, counts);
         result

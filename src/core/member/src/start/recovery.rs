@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use quorate_archive::Highest;
 use quorate_proto::etcdserverpb::AlarmType;
 use quorate_proto::etcdserverpb::alarm_request::AlarmAction;
-use quorate_runtime::{clock, spawn, tunable};
+use quorate_runtime::{clock, invariant_in_tests, spawn, tunable};
 use quorate_store::Member as StoredMember;
 use quorate_types::{MemberId, Term};
 
@@ -190,6 +190,7 @@ async fn lead(
         (view.revision().0, view.v2_index().cast_signed())
     };
     let by = recovery.margin.rise(revision, highest, core.rt.wall_now());
+    invariant_in_tests!(by >= 0, "a recovery never lowers the revision");
     let to = match recovery.margin {
         Margin::Given(_) => 0,
         // A fixed target gives even members with different data one revision, so that their hashes can be compared.

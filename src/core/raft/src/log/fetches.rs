@@ -11,7 +11,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use quorate_runtime::{mark, tunable};
+use quorate_runtime::{invariant_in_tests, mark, tunable};
 use raft::GetEntriesContext;
 use raft::eraftpb::Entry;
 
@@ -51,6 +51,10 @@ impl Fetches {
         let from = usize::try_from(low - chunk[0].index).expect("the first entry is within the chunk");
         let wanted = chunk[from..].iter().take_while(|entry| entry.index < high);
         let taken: Vec<Entry> = within(bytes_max, wanted).cloned().collect();
+        invariant_in_tests!(
+            taken.first().is_some_and(|first| first.index == low),
+            "a follower gets the entry that it needs"
+        );
         if from + taken.len() == chunk.len() {
             self.chunks.remove(which);
         }
@@ -59,6 +63,7 @@ impl Fetches {
 
     /// Requests the entries from `low` on and below `high`. raft-rs identifies the request by `context`.
     pub(super) fn ask(&mut self, low: u64, high: u64, context: GetEntriesContext) {
+        invariant_in_tests!(low < high, "no read is for nothing");
         let asked =
             self.asked.entry(low).or_insert_with(|| RangeRequest { high, is_under_way: false, waiters: Vec::new() });
         if asked.waiters.len() < tunable!("log-chunk-waiters", WAITERS_MAX, 1..=8) {
@@ -79,6 +84,7 @@ impl Fetches {
     pub(super) fn arrived(&mut self, low: u64, entries: Vec<Entry>) -> Vec<GetEntriesContext> {
         let Some(asked) = self.asked.remove(&low) else { return Vec::new() };
         if !entries.is_empty() {
+            invariant_in_tests!(entries[0].index == low, "a chunk begins where it was asked for");
             if self.chunks.len() >= tunable!("log-chunks-kept", CHUNKS_MAX, 1..=4) {
                 mark!("log_chunk_makes_room");
                 self.chunks.pop_front();

@@ -26,6 +26,7 @@ mod terms;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 
+use quorate_runtime::invariant_in_tests;
 use quorate_types::LogIndex;
 use raft::eraftpb::{ConfState, Entry, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
@@ -162,10 +163,16 @@ impl LogStorage {
             self.entries_bytes -= weight_bytes(&entry);
             self.terms.push(EntryId { index: entry.index, term: entry.term });
         }
+        invariant_in_tests!(
+            self.entries.front().is_none_or(|first| first.index == self.base().index + 1),
+            "the entries in memory follow the base"
+        );
+        invariant_in_tests!(self.entries.is_empty() == (self.entries_bytes == 0), "the bytes of the entries add up");
     }
 
     /// Replaces the whole log by a snapshot at `base`.
     pub(crate) fn restart_at(&mut self, base: EntryId, conf_state: ConfState) {
+        invariant_in_tests!(base.index >= self.base().index, "a snapshot never takes the log back");
         self.entries.clear();
         self.entries_bytes = 0;
         self.terms = TermRuns::new(base);
@@ -176,6 +183,8 @@ impl LogStorage {
     /// Returns a range of entries that a follower waits for and that only the files have. Returns each range once.
     pub fn next_wanted(&mut self) -> Option<EntryRange> {
         let (low, high) = self.fetches.get_mut().next()?;
+        invariant_in_tests!(low > self.oldest().index, "no entry is read that was given up");
+        invariant_in_tests!(high <= self.base().index + 1, "no entry is read that is in memory");
         Some(EntryRange { low: LogIndex(low), high: LogIndex(high), terms: self.terms.runs_of(low, high) })
     }
 
@@ -215,6 +224,7 @@ impl LogStorage {
 
     /// Tells Raft that a snapshot can be made whose position is `position` or later.
     pub fn offer_snapshot(&mut self, position: EntryId, conf_state: ConfState) {
+        invariant_in_tests!(position.index >= self.offered_index(), "the offered snapshot never gets older");
         let mut offer = Snapshot::default();
         let metadata = offer.mut_metadata();
         metadata.set_index(position.index);
@@ -235,6 +245,7 @@ impl LogStorage {
 
     /// Replaces the hard state by the one that raft-rs hands out now.
     pub(crate) fn set_hard_state(&mut self, hard_state: HardState) {
+        invariant_in_tests!(hard_state.commit <= self.last().index, "the log has every committed entry");
         self.hard_state = hard_state;
     }
 

@@ -8,6 +8,8 @@
 
 use std::collections::VecDeque;
 
+use quorate_runtime::invariant_in_tests;
+
 use super::EntryId;
 
 /// The terms of a contiguous range of log positions, run-length encoded.
@@ -64,6 +66,10 @@ impl TermRuns {
             self.runs.pop_front();
         }
         self.runs.push_front(EntryId { index, term });
+        invariant_in_tests!(
+            self.runs.iter().is_sorted_by(|one, next| one.index < next.index && one.term < next.term),
+            "indexes and terms rise"
+        );
     }
 
     /// The term at `index`; `None` if `index` is before the oldest or after the newest position.

@@ -12,7 +12,7 @@
 
 use std::cmp::Reverse;
 
-use quorate_runtime::{bug, mark};
+use quorate_runtime::{bug, invariant_in_tests, mark};
 use quorate_types::MemberId;
 use raft::eraftpb::{Message, MessageType};
 use raft::{INVALID_ID, StateRole};
@@ -161,6 +161,7 @@ impl Node {
 
     /// Forgets the leader, and asks for pre-votes if this member may lead.
     fn stand(&mut self) {
+        invariant_in_tests!(self.raw.raft.pre_vote, "a doubt alone raises no term");
         self.ask_again_after(RETRY_TICKS);
         // Only a member of a second cluster with the same id can claim this member's term.
         if self.raw.raft.state == StateRole::Leader {

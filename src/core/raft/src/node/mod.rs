@@ -51,7 +51,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_proto::raftpb;
-use quorate_runtime::{bug, tunable};
+use quorate_runtime::{bug, invariant_in_tests, tunable};
 use quorate_types::{LogIndex, MemberId, Term};
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType};
 use raft::{Config, RawNode, SnapshotStatus, StateRole};
@@ -178,6 +178,12 @@ impl Node {
             ..Config::default()
         };
         raft_config.validate().map_err(|error| NodeError::Refused(error.to_string()))?;
+        invariant_in_tests!(config.base.index <= config.applied.0, "the log has every entry that is not applied");
+        invariant_in_tests!(config.applied.0 <= config.hard_state.commit(), "every applied entry is committed");
+        invariant_in_tests!(
+            config.entries.last().is_none_or(|last| last.term() <= config.hard_state.term()),
+            "no entry is of a later term than the member"
+        );
         let learners = config.conf_state.learners.clone();
         let entries: Vec<Entry> = config
             .entries
@@ -298,7 +304,7 @@ impl Node {
     }
 
     fn step_proposal(&mut self, entries: Vec<Entry>) -> bool {
-        quorate_runtime::assert_in_tests!(!entries.is_empty());
+        invariant_in_tests!(!entries.is_empty(), "a proposal has an entry");
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgPropose);
         message.set_from(self.id.0);
@@ -531,6 +537,10 @@ impl Node {
         if let Some(change) = ready.committed_entries().iter().rfind(|entry| is_change(entry)) {
             self.change_given_at = change.index;
         }
+        invariant_in_tests!(
+            self.term_given == self.raw.raft.term || hard_state.is_some(),
+            "a new term is handed out for writing"
+        );
         if self.term_given != self.raw.raft.term {
             (self.term_given, self.term_written_by) = (self.raw.raft.term, Some(ready.number()));
         }
@@ -551,6 +561,7 @@ impl Node {
         if self.term_written_by.is_some() {
             work.messages_when_durable.append(&mut work.messages);
         }
+        self.check_work(&work);
         // From now on the in-memory log serves raft-rs, even before the entries are on disk. raft-rs counts them as
         // written only after `on_persisted`.
         let log = self.raw.mut_store();
@@ -563,6 +574,44 @@ impl Node {
         }
         self.raw.advance_append_async(ready);
         Some(work)
+    }
+
+    /// Checks `work` against the log as it was before that work.
+    fn check_work(&self, work: &ReadyWork) {
+        let (before, log) = (self.raw.store().hard_state(), &self.raw.raft.raft_log);
+        invariant_in_tests!(
+            work.messages.is_empty() || self.leads_in().is_some(),
+            "only a leader sends before its sync"
+        );
+        invariant_in_tests!(
+            self.changes.first().is_none_or(|first| *first > log.committed),
+            "each commit of a configuration change is noticed"
+        );
+        if let Some(state) = &work.hard_state {
+            let is_same_term = state.term() == before.term;
+            invariant_in_tests!(state.term() >= before.term, "the term never falls");
+            invariant_in_tests!(state.commit() >= before.commit, "the commit index never falls");
+            invariant_in_tests!(
+                !is_same_term || [0, state.vote()].contains(&before.vote),
+                "a member votes once in a term"
+            );
+            invariant_in_tests!(
+                work.must_sync || is_same_term && state.vote() == before.vote,
+                "terms and votes are synced"
+            );
+        }
+        if let Some(first) = work.entries.first() {
+            invariant_in_tests!(work.must_sync, "entries are synced");
+            invariant_in_tests!(first.index() > before.commit, "a committed entry is never replaced");
+        }
+        if let Some(snapshot) = &work.snapshot {
+            invariant_in_tests!(snapshot.index() >= before.commit, "a snapshot has all committed entries");
+            invariant_in_tests!(work.must_sync && work.committed.is_empty(), "nothing is applied before the snapshot");
+        }
+        if let (Some(first), Some(last)) = (work.committed.first(), work.committed.last()) {
+            invariant_in_tests!(first.index.0 > log.applied, "each entry is handed out once");
+            invariant_in_tests!(last.index.0 <= log.persisted.min(log.committed), "only durable commits are applied");
+        }
     }
 
     /// Remembers which of the new `entries` are configuration changes. The entries replace all that had the same or a
@@ -753,6 +802,17 @@ impl Node {
         let raft = &self.raw.raft;
         let now = (raft.term, raft.state, raft.leader_id);
         if now != self.jitter_drawn_for {
+            invariant_in_tests!(
+                raft.state == StateRole::Follower || !self.is_aside,
+                "a member that stands aside does not campaign"
+            );
+            if raft.state == StateRole::Leader {
+                invariant_in_tests!(self.voters().contains(&self.id), "only a voter leads");
+                invariant_in_tests!(
+                    raft.raft_log.applied + 1 >= raft.raft_log.first_index(),
+                    "a leader has installed its snapshot"
+                );
+            }
             drain::log_leader(self.id, self.jitter_drawn_for.2, raft.leader_id, raft.term);
             self.jitter_drawn_for = now;
             self.draw_election_timeout();

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use quorate_proto::raftpb;
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::tunable;
+use quorate_runtime::{invariant_in_tests, tunable};
 
 use super::queue::{ByteLimit, MessageQueue};
 
@@ -87,6 +87,14 @@ impl Outbox {
     /// Queues `message` if a body is attached.
     pub fn push(&self, message: raftpb::Message, now: MonoTime) -> PushResult {
         let mut state = self.state();
+        invariant_in_tests!(
+            state.waiting_since.is_none() == state.queue.is_empty(),
+            "the time limit runs exactly while messages wait"
+        );
+        invariant_in_tests!(
+            state.attached.is_some() || state.queue.is_empty(),
+            "no message waits for a stream that nobody reads"
+        );
         if state.attached.is_none() {
             return PushResult::NotAttached(message);
         }

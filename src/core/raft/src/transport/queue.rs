@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use quorate_proto::raftpb;
 use quorate_runtime::sync::Notify;
-use quorate_runtime::tunable;
+use quorate_runtime::{invariant_in_tests, tunable};
 
 /// Messages up to this size need no room in the shared limit, so that a heartbeat never waits for room. All messages
 /// without entries are that small, and the limit on their number bounds them.
@@ -45,6 +45,12 @@ impl ByteLimit {
 
     fn give_back(&self, bytes: usize) {
         self.used_bytes.fetch_sub(bytes, Ordering::Relaxed);
+    }
+}
+
+impl Drop for ByteLimit {
+    fn drop(&mut self) {
+        invariant_in_tests!(*self.used_bytes.get_mut() == 0, "the queues have given all their bytes back");
     }
 }
 

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use prost::Message as _;
 use quorate_proto::raftpb;
 use quorate_runtime::disk::OpenMode;
-use quorate_runtime::{Rt, mark};
+use quorate_runtime::{Rt, invariant_in_tests, mark};
 use quorate_types::LogIndex;
 
 use super::assemble::RecordLocation;
@@ -96,6 +96,7 @@ impl EntryReader {
             let chain = taken.read_segment(&mut reader, resume)?;
             if taken.is_enough() {
                 mark!("entries_read_from_the_log");
+                invariant_in_tests!(!taken.entries.is_empty(), "a read finds at least one entry");
                 if let Some(chain) = chain {
                     let (next, offset_bytes) = (taken.next, reader.offset_bytes());
                     self.cursors.push_back(ReadCursor { next, segment: *name, offset_bytes, chain });

@@ -16,7 +16,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use quorate_proto::{raftpb, walpb};
 use quorate_runtime::disk::{File, FileLock, OpenMode};
-use quorate_runtime::{Rt, mark, tunable};
+use quorate_runtime::{Rt, invariant_in_tests, mark, tunable};
 use quorate_types::LogIndex;
 
 use super::assemble::{Assembler, RecordLocation, parse_entry, parse_snapshot, parse_state};
@@ -69,6 +69,10 @@ impl Wal {
         let tail = reader.into_file();
         let name = *names.last().expect("a segment was read");
         if let Some(torn) = &torn {
+            invariant_in_tests!(
+                torn.offset_bytes == offset_bytes,
+                "the cut begins at the end of the last intact record"
+            );
             cut_tail(&rt, dir, name, &*tail, torn, options)?;
         }
         recovered.torn = torn;

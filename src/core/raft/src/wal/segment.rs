@@ -20,7 +20,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use quorate_runtime::disk::{File, OpenMode, parent_dir};
 use quorate_runtime::spawn::Worker;
-use quorate_runtime::{Rt, mark, tunable};
+use quorate_runtime::{Rt, invariant_in_tests, mark, tunable};
 use quorate_types::LogIndex;
 
 use super::WalError;
@@ -212,6 +212,7 @@ impl Filling {
             FillProgress::Over => return Ok(None),
         };
         let to = target_bytes.min(prepared.len_bytes);
+        invariant_in_tests!(to >= prepared.written_bytes, "the zeros of a segment only grow");
         if let Err(error) = fill_zeros_unless(&*prepared.file, prepared.written_bytes, to, self.sync, abandoned) {
             // If the disk is full, other files need this space. An error of the removal is ignored: the error of the write
             // is the one to report.

@@ -13,7 +13,7 @@ use prost::Message;
 use quorate_proto::{raftpb, walpb};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::disk::{File, FileLock, OpenMode, parent_dir};
-use quorate_runtime::{Rt, bug, mark, tunable};
+use quorate_runtime::{Rt, bug, invariant, invariant_in_tests, mark, tunable};
 use quorate_types::LogIndex;
 
 use super::record::{OVERHEAD_BYTES_MAX, RECORD_BYTES_MAX, RecordEncoder, RecordType};
@@ -168,6 +168,11 @@ impl Wal {
         preallocator.remove_leftovers()?;
         let tail_allocated_bytes = tail.len_bytes().map_err(WalError::io("measure", &name.path(dir)))?;
         let tail_written_bytes = tail.written_len_bytes().map_err(WalError::io("measure", &name.path(dir)))?;
+        invariant_in_tests!(
+            recovered.entries.last().is_none_or(|last| last.index() <= last_index.0),
+            "appends follow all recovered entries"
+        );
+        invariant_in_tests!(offset_bytes <= tail_allocated_bytes, "appends leave no hole in the segment");
         Ok(Wal {
             rt,
             dir: dir.to_path_buf(),
@@ -205,6 +210,11 @@ impl Wal {
     /// nothing is synced.
     pub fn durable(&self) -> FilePosition {
         self.durable
+    }
+
+    /// True if no record waits for a sync.
+    pub fn is_synced(&self) -> bool {
+        self.options.unsafe_no_fsync || self.durable == self.end()
     }
 
     /// The first index that the last segment can have. Earlier segments can go once a snapshot record has reached it.
@@ -258,6 +268,10 @@ impl Wal {
                 for entry in &batch.entries {
                     wal.encoder.push(RecordType::Entry, entry);
                 }
+                invariant_in_tests!(
+                    wal.encoder.bytes().len() as u64 <= entries_bytes_max(&batch.entries),
+                    "the entries fit into the room that was made"
+                );
                 if let Some(last) = batch.entries.last() {
                     wal.last_index = LogIndex(last.index());
                 }
@@ -288,6 +302,7 @@ impl Wal {
             wal.last_index = wal.last_index.max(position.index);
             let written_at = wal.write_encoded()?;
             wal.sync(Some(written_at))?;
+            invariant_in_tests!(wal.is_synced(), "no segment is removed for a record that a crash could lose");
             wal.snapshots.push(position);
             Ok(())
         })
@@ -317,6 +332,11 @@ impl Wal {
             };
             let needed = wal.segments.iter().rposition(|segment| segment.name.index <= oldest.index).unwrap_or(0);
             for _ in 0..needed.min(count_max) {
+                invariant!(wal.segments.len() > 1, "the last segment is never removed");
+                invariant_in_tests!(
+                    wal.segments[1..].iter().any(|later| later.name.index <= oldest.index.min(index)),
+                    "later segments have all entries that are still needed"
+                );
                 let segment = wal.segments.remove(0);
                 // Each removal is durable before the next one begins, so that a crash leaves no gap between the
                 // segments.
@@ -358,6 +378,10 @@ impl Wal {
         } else if end_bytes > self.tail_bytes_max / 2 {
             self.preallocator.order_share(4.0 * end_bytes as f64 / self.tail_bytes_max as f64 - 2.0);
         }
+        invariant_in_tests!(
+            !self.tail_is_used || self.offset_bytes + records_bytes + STATE_BYTES_MAX <= self.tail_bytes_max,
+            "only its first batch may outgrow a segment"
+        );
         Ok(())
     }
 
@@ -376,8 +400,10 @@ impl Wal {
     /// Adds a state record to the batch and writes it. Returns the time at which the write ended, which is the start
     /// time of a following sync.
     fn write_encoded(&mut self) -> Result<MonoTime, WalError> {
+        invariant_in_tests!(self.durable <= self.end(), "a state record calls nothing durable that is not written");
         push_state(&mut self.encoder, &self.hard_state, self.durable);
         let (begun_at, written_bytes) = (self.rt.mono_now(), self.encoder.bytes().len() as u64);
+        invariant_in_tests!(written_bytes.is_multiple_of(8), "no sector's edge tears the length of a record");
         self.tail
             .write_all_at(self.encoder.bytes(), self.offset_bytes)
             .and_then(|()| self.write_zeros_after(self.offset_bytes + written_bytes))
@@ -410,7 +436,7 @@ impl Wal {
 
     /// Syncs the last segment. `begun_at` is the present time, if the caller has just read the clock.
     fn sync(&mut self, begun_at: Option<MonoTime>) -> Result<(), WalError> {
-        if self.options.unsafe_no_fsync || self.durable == self.end() {
+        if self.is_synced() {
             return Ok(());
         }
         let begun_at = begun_at.unwrap_or_else(|| self.rt.mono_now());
@@ -431,6 +457,7 @@ impl Wal {
 
     fn cut(&mut self) -> Result<(), WalError> {
         mark!("wal_segment_cut");
+        invariant_in_tests!(self.tail_is_used, "each segment but the last has records");
         let old = self.tail_name().path(&self.dir);
         self.tail.set_len(self.offset_bytes).map_err(WalError::io("cut", &old))?;
         if !self.options.unsafe_no_fsync {
@@ -439,8 +466,10 @@ impl Wal {
             self.count_sync(begun_at);
             self.durable = self.end();
         }
+        invariant_in_tests!(self.is_synced(), "recovery takes a bad record before the last segment for damage");
 
         let prepared = self.preallocator.take()?;
+        invariant_in_tests!(prepared.written_bytes <= prepared.len_bytes, "no zeros lie beyond the segment");
         (self.tail_bytes_max, self.tail_allocated_bytes) = (prepared.len_bytes, prepared.len_bytes);
         self.tail_written_bytes = prepared.written_bytes;
         let name = SegmentName { seq: self.tail_name().seq + 1, index: self.last_index.next() };

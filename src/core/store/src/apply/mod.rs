@@ -24,7 +24,7 @@ use quorate_proto::etcdserverpb::{
 };
 use quorate_proto::membershippb::DowngradeInfoSetRequest;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType, ConfState};
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{bug, invariant_in_tests, mark, tunable};
 use quorate_types::{Error, LeaseId, Revision};
 
 use crate::apply::response::Response;
@@ -363,6 +363,7 @@ fn start_request(
         let what = format!("entry {} of the log is a request of an unknown kind", state.applied_index.next());
         return Err(StoreError::Unsupported { what });
     };
+    invariant_in_tests!(result.is_ok() || writes.revision() == state.revision, "a refused entry makes no revision");
     let mut outcome = ApplyOutcome { result, over_quota: false };
     report_quota(&mut outcome, fits);
     Ok(SliceOutcome::Done(outcome))
@@ -375,12 +376,17 @@ fn start_sliced(
     fits: bool,
     show: &dyn Fn(&StoreState),
 ) -> Result<SliceOutcome, StoreError> {
-    if request.may_stop_halfway() {
+    let may_stop_halfway = request.may_stop_halfway();
+    if may_stop_halfway {
         show(state);
     }
     Ok(match step(state, &mut writes, &mut request, fits)? {
         Some(outcome) => SliceOutcome::Done(outcome),
         None => {
+            invariant_in_tests!(
+                may_stop_halfway || writes.revision() == state.revision,
+                "readers never see half of an entry"
+            );
             mark!("entry_applied_in_slices");
             SliceOutcome::Unfinished(Box::new(SlicedEntry::Keys { writes, request, fits }))
         }

@@ -12,7 +12,7 @@
 
 use quorate_proto::raftpb::ConfState;
 use quorate_runtime::disk::{Disk, File};
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{bug, invariant, invariant_in_tests, mark, tunable};
 use quorate_types::{LeaseId, LogIndex};
 use redb::{Database, WriteTransaction};
 
@@ -243,6 +243,7 @@ impl Job {
     /// Runs the transaction and commits it. `disk` is the disk of the database; the call blocks on it.
     pub fn run(self, disk: &(dyn Disk + '_)) -> JobOutcome {
         let Self { database, cache, file, work, rows_left } = self;
+        work.check();
         let result = guarded(&file, "writing", || {
             let (record, kind) = match work {
                 JobWork::Flush(flush) => {
@@ -291,6 +292,25 @@ impl Job {
             _ => &database,
         };
         JobOutcome { file_bytes: database.file().occupied_bytes().ok(), result, rows_left }
+    }
+}
+
+impl JobWork {
+    /// Checks the rows of a job against its state record. Within a transaction, a panic would count as damage.
+    fn check(&self) {
+        if let Self::Flush(flush) = self {
+            let count = flush.totals.rows as usize;
+            invariant_in_tests!(flush.rows.row(count).is_none(), "each row of a flush is counted");
+            invariant_in_tests!(
+                count == 0 || flush.rows.row(count - 1).is_some_and(|last| last.revision.main == flush.record.revision),
+                "the last row of a flush has its revision"
+            );
+        } else if let Self::Compact { slice, before } = self {
+            invariant!(
+                slice.to_delete.last().is_none_or(|last| last.main <= before.compact_scheduled),
+                "a compaction is durable before it deletes a row"
+            );
+        }
     }
 }
 

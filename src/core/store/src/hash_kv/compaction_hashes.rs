@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use quorate_runtime::{mark, tunable};
+use quorate_runtime::{invariant_in_tests, mark, tunable};
 
 use crate::hash_kv::CompactionHash;
 
@@ -56,6 +56,11 @@ impl CompactionHashes {
 
     /// Records a compaction at revision `at`, of a store with `row_bytes`. The one before it was at `before`.
     pub(crate) fn compacted(&mut self, before: i64, at: i64, row_bytes: u64) {
+        invariant_in_tests!(before < at, "each compaction goes further than the last");
+        invariant_in_tests!(
+            self.due.back().is_none_or(|last| last.at <= before),
+            "hashes are due in the order of their compactions"
+        );
         if row_bytes > tunable!("hashed-unasked-bytes", UNASKED_BYTES_MAX, 0..=64 << 10)
             && !self.are_wanted.load(Ordering::Relaxed)
         {

@@ -19,7 +19,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::tunable;
+use quorate_runtime::{invariant_in_tests, tunable};
 use quorate_types::Revision;
 
 use super::index::KeyIndex;
@@ -102,6 +102,7 @@ impl RunningCompaction {
 
     /// Takes back the last rows of the last slice, which were not deleted.
     pub(crate) fn put_back(&mut self, rows: Vec<RowRevision>) {
+        invariant_in_tests!(rows.is_empty() || self.is_round_complete, "only rows of a complete round were out");
         self.to_delete.extend(rows.into_iter().map(Reverse));
     }
 
@@ -116,6 +117,10 @@ impl RunningCompaction {
         if self.walks_next() {
             let keys_max = batch_rows.saturating_mul(tunable!("compaction-keys-per-row", KEYS_PER_ROW, 1..=10));
             let slice = index.compact(Revision(self.at), self.from.take(), keys_max);
+            invariant_in_tests!(
+                slice.dropped.iter().all(|row| row.main <= self.at),
+                "a compaction keeps all later rows"
+            );
             self.to_delete.extend(slice.dropped.into_iter().map(Reverse));
             self.walked = slice.next.is_none();
             self.from = slice.next;
@@ -133,6 +138,10 @@ impl RunningCompaction {
             parts += if is_neighbour { 1 } else { NEIGHBOUR_PART };
             to_delete.push(row);
         }
+        invariant_in_tests!(
+            to_delete.is_sorted_by(|one, next| one < next),
+            "each row is deleted once, and the oldest first"
+        );
         self.slice_rows = parts.div_ceil(NEIGHBOUR_PART);
         self.extra_rows = self.extra_rows.saturating_sub(self.slice_rows.saturating_sub(usual_rows));
         let finishes = (self.walked && self.to_delete.is_empty()).then_some(self.at);

@@ -24,6 +24,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse, ResponseHeader};
+use quorate_runtime::invariant_in_tests;
 use quorate_types::{Error, Revision};
 
 use super::KeySnapshot;
@@ -61,6 +62,10 @@ pub(crate) fn range(snapshot: &KeySnapshot<'_>, request: &RangeRequest) -> Resul
         if let Some(current) = snapshot.index.get(key) {
             response.count = 1;
             let _ = taken.newest(key, &current);
+            invariant_in_tests!(
+                taken.kvs.first().map(stored).is_none_or(|row| (row.key, row.version) == (key, current.version)),
+                "the row of a key is the one that the index names"
+            );
         }
     } else if newest {
         let count = snapshot.index.count(&keys);
@@ -75,6 +80,12 @@ pub(crate) fn range(snapshot: &KeySnapshot<'_>, request: &RangeRequest) -> Resul
     if let Some(failed) = failed {
         return Err(failed.into());
     }
+    invariant_in_tests!(
+        plan.filter.is_some()
+            || kvs.len() == plan.take_max.min(response.count as usize)
+            || snapshot.limits.is_some_and(|limits| limits.is_exceeded()),
+        "a walk finds as many keys as the index counts"
+    );
 
     plan.sort(&mut kvs);
     if plan.strip_after_sort {
@@ -127,6 +138,10 @@ pub(crate) fn list(
     let at = if request.revision <= 0 { snapshot.revision } else { request.revision };
     let keys = KeyRange::from_request(&request.key, &request.range_end);
     let mut chosen = plan.choose(snapshot, &keys, at)?;
+    invariant_in_tests!(
+        plan.filter.is_some() || chosen.len() == plan.take_max.min(response.count as usize),
+        "a walk finds as many keys as the index counts"
+    );
     match plan.sort {
         None => {}
         Some((SortTarget::Key, _)) => chosen.reverse(),

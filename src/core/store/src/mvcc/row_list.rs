@@ -9,6 +9,7 @@ use std::fmt;
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::response_op::Response as OpResponse;
 use quorate_proto::etcdserverpb::{DeleteRangeResponse, PutResponse, RangeResponse, TxnResponse};
+use quorate_runtime::invariant_in_tests;
 
 use super::revision::RowRevision;
 use crate::apply::response::Response;
@@ -90,6 +91,10 @@ impl RowList {
         rows: impl ExactSizeIterator<Item = RowRevision>,
     ) -> Result<(), StoreError> {
         self.keep_until(at);
+        invariant_in_tests!(
+            self.counts.last().is_none_or(|(last, _)| *last < operation),
+            "operations are listed in their order"
+        );
         self.counts.push((operation, rows.len()));
         let before = self.listed.len();
         self.listed.extend(rows.map(|row| ListedRow { main: row.main, sub: row.sub, len: 0 }));

@@ -19,6 +19,7 @@ use quorate_proto::etcdserverpb::response_op::Response;
 use quorate_proto::etcdserverpb::{
     Compare, RangeRequest, RangeResponse, RequestOp, ResponseHeader, ResponseOp, TxnRequest, TxnResponse,
 };
+use quorate_runtime::invariant_in_tests;
 use quorate_types::Error;
 
 use super::KeySnapshot;
@@ -292,6 +293,10 @@ impl TxnExecution {
                     None => {
                         let mut done = self.levels.pop().map(|level| level.response).unwrap_or_default();
                         if self.levels.is_empty() {
+                            invariant_in_tests!(
+                                self.path.0.as_slice().is_empty(),
+                                "a transaction takes each branch of its path"
+                            );
                             done.header = header(writes.revision());
                             return Ok(Some(done));
                         }

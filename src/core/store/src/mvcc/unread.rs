@@ -6,7 +6,7 @@
 use std::fmt;
 
 use quorate_proto::etcdserverpb::{RangeRequest, RangeResponse};
-use quorate_runtime::mark;
+use quorate_runtime::{invariant_in_tests, mark};
 
 use super::KeptKeys;
 use super::range;
@@ -39,6 +39,10 @@ impl fmt::Debug for UnreadResponse {
 
 impl UnreadResponse {
     pub(crate) fn add(&mut self, begin: i64, operation: u32, part: UnreadPart) {
+        invariant_in_tests!(
+            self.parts.last().is_none_or(|(last, _)| *last < operation && self.begin == begin),
+            "the parts are of one entry, and in its order"
+        );
         self.begin = begin;
         self.parts.push((operation, part));
     }

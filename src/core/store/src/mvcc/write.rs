@@ -10,6 +10,7 @@ use bytes::Bytes;
 use quorate_proto::etcdserverpb::{
     DeleteRangeRequest, DeleteRangeResponse, PutRequest, PutResponse, RangeRequest, RangeResponse,
 };
+use quorate_runtime::{invariant, invariant_in_tests};
 use quorate_types::{Error, LeaseId};
 
 use super::KeySnapshot;
@@ -119,10 +120,26 @@ impl EntryWrites {
         let value = kept.as_ref().map_or(&request.value[..], |kv| stored(kv).value);
         let lease = previous.filter(|_| request.ignore_lease).map_or(LeaseId(request.lease), |current| current.lease);
 
+        invariant_in_tests!(
+            request.ignore_lease || lease == LeaseId::NONE || state.leases.exists(lease),
+            "the lease of a put was checked"
+        );
         self.done.puts += 1;
         self.done.put_bytes += (request.key.len() + value.len()) as u64;
         let at = self.next_row();
         let put = state.index.put(&request.key, at, lease);
+        invariant_in_tests!(
+            put.previous.is_some() || (put.create, put.version) == (at.main, 1),
+            "a new key begins with version 1"
+        );
+        invariant_in_tests!(
+            put.previous.is_none_or(|old| (put.create, put.version) == (old.create, old.version + 1)),
+            "a put keeps the create revision and counts the version"
+        );
+        invariant_in_tests!(
+            previous.is_none() || previous == put.previous,
+            "the previous value is the one that is replaced"
+        );
         let encoded = KeyValueRef {
             key: &request.key,
             create_revision: put.create,
@@ -159,6 +176,10 @@ impl EntryWrites {
     pub(crate) fn delete_attached(&mut self, state: &mut StoreState, lease: LeaseId, budget_rows: &mut usize) -> bool {
         let keys = state.leases.first_keys(lease, *budget_rows);
         for key in &keys {
+            invariant_in_tests!(
+                state.index.get(key).is_some_and(|current| current.lease == lease),
+                "a revocation deletes only keys of its lease"
+            );
             let deleted = self.delete(state, key);
             assert!(deleted, "a key that is attached to lease {lease} exists");
         }
@@ -180,6 +201,7 @@ pub(crate) fn skip_to(state: &mut StoreState, revision: i64) {
 }
 
 fn append(state: &mut StoreState, row: KeyValueRow) {
+    invariant!(row.revision.main > state.revision, "no row is added to a revision that readers may have seen");
     let bytes = row.encoded.len() as u64 + ROW_OVERHEAD_BYTES;
     state.pending.row_bytes += bytes;
     state.pending.rows += 1;
@@ -262,6 +284,14 @@ impl RangeDelete {
             }
             return None;
         }
+        invariant_in_tests!(
+            state.index.count(&KeyRange::from_request(&self.request.key, &self.request.range_end)) == 0,
+            "the slices of a delete skip no key"
+        );
+        invariant_in_tests!(
+            !self.request.prev_kv || self.previous.len() as i64 == self.deleted,
+            "each deleted key has its previous value"
+        );
         writes.done.deletes += 1;
         let prev_kvs = Vec::from_iter(writes.respond_with_previous(state, &self.previous));
         Some(DeleteRangeResponse { header: header(writes.revision()), deleted: self.deleted, prev_kvs })

@@ -17,7 +17,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use quorate_runtime::{mark, work};
+use quorate_runtime::{invariant_in_tests, mark, work};
 use redb::{ReadOnlyTable, ReadTransaction, ReadableDatabase, ReadableTableMetadata, TableDefinition};
 
 use crate::database::backend::OpenDatabase;
@@ -312,6 +312,7 @@ impl Rows {
 
     /// Appends the next row.
     pub(crate) fn push(&mut self, row: KeyValueRow) {
+        invariant_in_tests!(row.revision.main > self.durable.revision, "each pending row is newer than the database");
         self.active.push(row);
     }
 
@@ -370,12 +371,22 @@ impl Rows {
 
     /// Records that the sealed generation, if any, is in the database. `durable` contains its rows.
     pub(crate) fn flushed(&mut self, durable: Arc<DurableRows>) {
+        invariant_in_tests!(
+            self.active.first().is_none_or(|first| first.main > durable.revision),
+            "each pending row is newer than the database"
+        );
+        invariant_in_tests!(
+            self.sealed.iter().filter_map(GenerationPrefix::first).all(|first| first.main <= durable.revision),
+            "rows leave memory only when the database has them"
+        );
         self.durable = durable;
         self.sealed = None;
     }
 
     /// Replaces the read transaction by a newer one. The newer one may lack only rows that no read can reach any more.
     pub(crate) fn replace_durable(&mut self, durable: Arc<DurableRows>) {
+        invariant_in_tests!(durable.revision == self.durable.revision, "only a flush adds revisions to the database");
+        invariant_in_tests!(durable.compact_finished >= self.durable.compact_finished, "deleted rows never return");
         self.durable = durable;
     }
 

@@ -12,6 +12,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use quorate_runtime::invariant_in_tests;
 
 use crate::database::pages::Tree;
 use crate::mvcc::revision::RowRevision;
@@ -139,6 +140,7 @@ impl Shard {
         set.revisions[way] = revision;
         set.rows[way] = row.clone();
         self.bytes += cost(row);
+        invariant_in_tests!(self.bytes <= self.bytes_max, "the cache stays within its memory");
     }
 
     /// Evicts the unused rows of one set. Its other rows count as unused from now on.

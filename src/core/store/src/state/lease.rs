@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use quorate_proto::leasepb;
+use quorate_runtime::invariant_in_tests;
 use quorate_types::{Error, LeaseId};
 
 use crate::sync::Arc;
@@ -165,6 +166,7 @@ impl LeaseTable {
         if self.exists(id) {
             return Err(Error::LeaseExist);
         }
+        invariant_in_tests!(!self.attached.contains_key(&id), "a new lease has no keys");
         let ttl_secs = ttl_secs.max(ttl_min_secs);
         self.grants.set(id, Some(Grant { ttl_secs, remaining_ttl_secs: 0 }));
         self.dirty.insert(id);
@@ -206,6 +208,7 @@ impl LeaseTable {
 
     /// Removes a lease. Its keys must be deleted first.
     pub(crate) fn revoke(&mut self, id: LeaseId) {
+        invariant_in_tests!(self.exists(id), "only a lease that exists is revoked");
         assert!(!self.attached.contains_key(&id), "lease {id} is revoked while keys are attached to it");
         self.grants.set(id, None);
         self.dirty.insert(id);

@@ -12,7 +12,7 @@
 
 use quorate_proto::membershippb::ClusterMemberAttrSetRequest;
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
-use quorate_runtime::bug;
+use quorate_runtime::{bug, invariant_in_tests};
 use quorate_types::{Error, MemberId};
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -238,6 +238,11 @@ impl Membership {
             }
             (MemberChange::Add { .. }, Ok(_)) | (_, Err(_)) => unreachable!("the change was checked"),
         }
+        invariant_in_tests!(self.is_consistent(), "the members stay ordered and unique");
+        invariant_in_tests!(
+            self.get(id).is_some() != self.is_removed(id),
+            "the member of a change is either present or removed"
+        );
         Ok(())
     }
 

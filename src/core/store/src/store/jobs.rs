@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{bug, invariant, mark, tunable};
+use quorate_runtime::{bug, invariant, invariant_in_tests, mark, tunable};
 use quorate_types::{LogIndex, Revision};
 
 use super::{Compacted, Defragmented, Finished, Retired, Store};
@@ -276,6 +276,7 @@ impl Store {
             (true, Some(other)) if self.jobs.last == JobKind::Flush => other,
             (true, Some(_)) => JobKind::Flush,
         };
+        invariant_in_tests!(self.may_begin_job(), "one job is out at a time, and none begins within an entry");
         let work = match kind {
             JobKind::Flush => {
                 self.jobs.flush_began_at = now;
@@ -293,6 +294,11 @@ impl Store {
 
     fn flush(&mut self) -> JobWork {
         let mut state = self.published.lock();
+        invariant_in_tests!(self.jobs.sealed == RowTotals::default(), "the last flush has ended");
+        invariant_in_tests!(
+            (state.applied_index, state.applied_term) == self.applied,
+            "a flush has the state after one entry"
+        );
         let sealed = std::mem::take(&mut state.pending);
         let ahead = u64::from(bug!("applied-index-ahead-of-the-rows"));
         let keeps_index = bug!("defragmentation-flushes-without-the-index") && self.is_defragmenting();
@@ -318,6 +324,12 @@ impl Store {
         invariant!(state.applied_index > self.durable.applied_index || notes.is_some(), "each flush holds news");
         self.written_notes.clone_from(&self.notes);
         invariant!(record.revision >= self.durable.revision, "the revision never falls");
+        invariant!(record.compact_scheduled >= self.durable.compact_scheduled, "a compaction is never taken back");
+        invariant_in_tests!(record.applied_term >= self.durable.applied_term, "the database's term never falls");
+        invariant_in_tests!(
+            (sealed.rows > 0) == (record.revision > self.durable.revision),
+            "each new revision has rows, and no other has new ones"
+        );
         assert_eq!(record.row_bytes, state.row_bytes, "all rows are durable or in this flush");
         self.jobs.sealed = sealed;
         self.jobs.compaction.iter_mut().for_each(|compaction| compaction.on_written(sealed.rows));
@@ -350,14 +362,23 @@ impl Store {
     fn compaction_slice(&mut self, now: MonoTime) -> Option<JobWork> {
         let compaction =
             self.jobs.compaction.get_or_insert_with(|| RunningCompaction::new(self.durable.compact_scheduled, now));
+        invariant_in_tests!(
+            (self.durable.compact_finished + 1..=self.durable.compact_scheduled).contains(&compaction.at),
+            "the running compaction is durable and unfinished"
+        );
         if !compaction.has_begun() {
             let at = compaction.at;
             if let Some(hashing) = self.jobs.hashing.take().or_else(|| self.next_hashing(at)) {
                 return Some(JobWork::Hash(hashing));
             }
         }
+        invariant_in_tests!(!self.is_copying(), "no row is deleted that a copy may have");
         let compaction = self.jobs.compaction.as_mut().expect("created above");
         let batch_rows = self.options.compaction_batch_rows;
+        invariant_in_tests!(
+            self.published.lock().compaction_hashes.next_due(compaction.at).is_none(),
+            "rows are hashed before they are deleted"
+        );
         self.jobs.index_walks += u64::from(compaction.walks_next());
         match compaction.next_slice(&mut self.published.lock().index, batch_rows) {
             Some(slice) => Some(JobWork::Compact { slice, before: self.durable }),
@@ -406,6 +427,7 @@ impl Store {
                 Vec::new()
             }
             JobResult::Copied(copying) => {
+                invariant_in_tests!(out == JobKind::Copy, "the outcome belongs to the job that was taken");
                 self.jobs.defragment = DefragmentState::Copying(copying);
                 Vec::new()
             }
@@ -414,6 +436,7 @@ impl Store {
                 Vec::new()
             }
             JobResult::Replaced(replacement) => {
+                invariant_in_tests!(out == JobKind::Copy, "the outcome belongs to the job that was taken");
                 self.finish_copy(*replacement);
                 Vec::new()
             }
@@ -423,11 +446,17 @@ impl Store {
                 Vec::new()
             }
             JobResult::Trimmed(trim) => {
+                invariant_in_tests!(out == JobKind::Upkeep, "the outcome belongs to the job that was taken");
                 self.jobs.upkeep.trimmed(trim, now);
                 Vec::new()
             }
         };
+        invariant_in_tests!(
+            !matches!(self.jobs.defragment, DefragmentState::SliceOut),
+            "a defragmentation goes on or ends after each slice"
+        );
         let state = self.published.lock();
+        self.check_sizes(&state);
         self.jobs.upkeep.look(state.db_size_in_use_bytes(), state.db_size_bytes(), self.file_bytes, now);
         self.in_use_bytes.store(state.db_size_in_use_bytes(), Ordering::Relaxed);
         if let Some(view) = self.published.shown() {
@@ -446,6 +475,21 @@ impl Store {
 
     fn finish_commit(&mut self, committed: CommittedJob, out: JobKind, now: MonoTime) -> Vec<Finished> {
         let CommittedJob { record, durable, kind } = committed;
+        invariant!(record.applied_index >= self.durable.applied_index, "the database never goes back");
+        invariant_in_tests!(record.applied_index <= self.applied.0, "the database has only applied entries");
+        invariant_in_tests!(
+            (self.durable.compact_finished..=record.compact_scheduled).contains(&record.compact_finished),
+            "compactions finish in order, and after they are durable"
+        );
+        invariant_in_tests!(
+            out == JobKind::Flush
+                || (record.applied_index, record.revision) == (self.durable.applied_index, self.durable.revision),
+            "only a flush adds entries"
+        );
+        invariant_in_tests!(
+            out != JobKind::Upkeep || record.row_count == self.durable.row_count,
+            "upkeep adds and deletes no row"
+        );
         let durable = Arc::new(durable);
         let mut finished = Vec::new();
         match kind {
@@ -483,6 +527,10 @@ impl Store {
                 let share = cost_rows as f64 / self.options.compaction_batch_rows.max(1) as f64;
                 self.jobs.compact_at = now + self.options.compaction_interval.mul_f64(share);
                 if let Some(revision) = through {
+                    invariant_in_tests!(
+                        revision == compaction.at && revision == record.compact_finished,
+                        "the finished compaction is the running one"
+                    );
                     let revision = Revision(revision);
                     let hash = state.compaction_hashes.left().iter().find(|stored| stored.hash_revision == revision);
                     let (rows, took) = (compaction.rows, now - compaction.begun_at);
@@ -513,6 +561,12 @@ impl Store {
     /// Switches to the copied database. Pending rows are in neither file yet, so they need no attention here.
     fn finish_copy(&mut self, replacement: ReplacementDatabase) {
         let ReplacementDatabase { database, record, durable, old_file } = replacement;
+        invariant!(record.applied_index == self.durable.applied_index, "a copy has the entries of its original");
+        invariant_in_tests!(
+            (record.revision, record.row_count, record.row_bytes)
+                == (self.durable.revision, self.durable.row_count, self.durable.row_bytes),
+            "a copy has the rows of its original"
+        );
         let old = std::mem::replace(&mut self.database, Arc::new(database));
         self.durable = record;
         self.jobs.upkeep = Upkeep::new(Carried::of_a_new_file(), 0);

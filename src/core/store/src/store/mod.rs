@@ -13,8 +13,8 @@ use arc_swap::ArcSwap;
 use bytes::Bytes;
 use quorate_proto::etcdserverpb::Request as V2Request;
 use quorate_proto::raftpb;
-use quorate_runtime::Rt;
 use quorate_runtime::disk::{Disk, File};
+use quorate_runtime::{Rt, invariant_in_tests};
 use quorate_types::lineage::Lineage;
 use quorate_types::{Error, LeaseId, LogIndex, Revision, Term};
 
@@ -189,6 +189,7 @@ impl Store {
     /// If a job was taken and has not finished: its result belongs to the old state.
     pub fn succeed_with(&mut self, successor: Store) -> Retired {
         assert!(self.jobs.out.is_none(), "a job is out");
+        invariant_in_tests!(self.under_way.is_none(), "a snapshot interrupts no entry");
         let (published, in_use_bytes) = (Arc::clone(&self.published), Arc::clone(&self.in_use_bytes));
         let auth = Arc::clone(&self.auth);
         let old = std::mem::replace(self, successor);
@@ -360,6 +361,7 @@ impl Store {
         assert_eq!(index, self.applied.0.next(), "each entry is applied once, and in order");
         assert!(term >= self.applied.1, "terms never decrease");
         assert!(self.under_way.is_none(), "one entry at a time");
+        invariant_in_tests!(self.published.lock().unread.is_empty(), "a response gets no rows of an earlier entry");
         self.apply_slice(index, term, |state, options, show| apply::start(state, options, command, show))
     }
 
@@ -389,6 +391,8 @@ impl Store {
             }
         };
         self.applied = state.complete(index, term);
+        invariant_in_tests!(state.compacted <= state.revision, "no future revision is compacted");
+        invariant_in_tests!(state.revision >= self.durable.revision, "the revision never falls");
         if !state.unread.is_empty() {
             let unread = std::mem::take(&mut state.unread);
             match &mut outcome.result {
@@ -417,6 +421,7 @@ impl Store {
         assert!(self.under_way.is_none(), "only complete entries are published");
         if !self.poisoned {
             let mut state = self.published.lock();
+            self.check_sizes(&state);
             self.in_use_bytes.store(state.db_size_in_use_bytes(), Ordering::Relaxed);
             if !Arc::ptr_eq(&self.auth.load(), &state.auth) {
                 self.auth.store(Arc::clone(&state.auth));
@@ -428,6 +433,24 @@ impl Store {
             // Watchers of v2 keys get their events now, because readers can see them from now on.
             state.v2.publish();
         }
+    }
+
+    /// True if a reader would now see the last applied entry.
+    pub fn is_published(&self) -> bool {
+        self.published.shown().is_none_or(|view| view.applied() == self.applied)
+    }
+
+    /// Checks the sizes from which the quota and the limit on pending rows follow.
+    fn check_sizes(&self, state: &StoreState) {
+        invariant_in_tests!(
+            state.row_bytes == self.durable.row_bytes + self.jobs.sealed.row_bytes + state.pending.row_bytes,
+            "each row is durable, in a flush, or pending"
+        );
+        invariant_in_tests!(state.row_bytes <= state.row_bytes_high, "the size in use is within the whole size");
+        invariant_in_tests!(
+            (state.pending.rows == 0) == (state.pending.row_bytes == 0),
+            "the bytes of pending rows add up"
+        );
     }
 
     /// The size of all rows and v2 keys that are applied and not yet in the database, in bytes.

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use prost::Message as _;
 use quorate_proto::etcdserverpb::Request;
-use quorate_runtime::mark;
+use quorate_runtime::{invariant_in_tests, mark};
 use quorate_types::MemberId;
 
 use super::checks::{Checked, RequestFailure, check, count_write, find};
@@ -128,11 +128,14 @@ impl V2State {
         }
         self.pending_bytes[0] += change_bytes;
         self.nodes.set(path, new);
+        invariant_in_tests!((self.totals.nodes == 0) == (self.totals.bytes == 0), "the bytes of v2 keys add up");
+        invariant_in_tests!(self.expirations.len() as u64 <= self.totals.nodes, "only keys that exist expire");
     }
 
     /// Completes a change: its event becomes a part of the history, and is queued for its watchers. `removed` are the
     /// watched keys that were removed with a directory.
     pub(super) fn complete(&mut self, event: &Event, removed: Vec<String>) {
+        invariant_in_tests!(!self.is_used || event.index >= self.index, "the v2 index never falls");
         self.is_used = true;
         self.index = event.index;
         let shared = self.history.push(event.clone(), event.index);
@@ -142,6 +145,7 @@ impl V2State {
     /// Sends events to watchers, because readers can see the state now.
     pub(crate) fn publish(&mut self) {
         if self.is_used && self.published != Some(self.index) {
+            invariant_in_tests!(self.published < Some(self.index), "readers never see the v2 index fall");
             self.published = Some(self.index);
             watch::lock(&self.watchers).send_due();
         }
@@ -423,6 +427,7 @@ impl V2State {
         if !self.is_used {
             return None;
         }
+        invariant_in_tests!(self.pending_bytes[1] == 0, "the last flush has ended");
         self.pending_bytes = [0, self.pending_bytes[0]];
         let history = self.history.take_changes(self.index);
         let record = self.view_at(self.index).record();

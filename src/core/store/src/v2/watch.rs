@@ -15,7 +15,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_runtime::sync::mpsc;
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{bug, invariant_in_tests, mark, tunable};
 
 use super::error::{Error, ErrorCode};
 use super::event::Event;
@@ -191,6 +191,7 @@ impl Watchers {
     /// Sends an event to a watcher. Returns false if the watcher has ended.
     fn send(&mut self, path: &str, id: u64, event: &Arc<SharedEvent>) -> bool {
         let Some(watcher) = self.by_path.get(path).and_then(|watchers| watchers.get(&id)) else { return false };
+        invariant_in_tests!(event.event.index >= watcher.since, "a watcher gets no event from before its start");
         let lags = watcher.events.capacity() < watcher.events.max_capacity();
         let is_full = lags && event.total_bytes().load(Ordering::Relaxed) > EVENT_BYTES_MAX;
         let is_sent = !is_full && watcher.events.try_send(Arc::clone(event)).is_ok();
@@ -213,6 +214,7 @@ impl Watchers {
         if watchers.is_empty() {
             self.by_path.remove(path);
         }
+        invariant_in_tests!(self.by_path.is_empty() == (self.count == 0), "the v2 watchers add up");
     }
 
     /// Ends all watches, because the events between the old state and the new one are not known.

@@ -151,6 +151,11 @@ impl View {
         &self.conf_state
     }
 
+    /// Walks through the whole index, and panics if its order or one of its counts is wrong. For the simulator.
+    pub fn check_index(&self) {
+        self.index.check_invariants();
+    }
+
     /// The number of keys.
     pub fn key_count(&self) -> u64 {
         self.index.count(&KeyRange::all())

@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use quorate_runtime::{bug, mark, tunable};
+use quorate_runtime::{bug, invariant_in_tests, mark, tunable};
 
 use super::event::{Event, Events};
 use super::gather::{GatheredEvents, Gathering, gather};
@@ -75,6 +75,7 @@ impl WatchHub {
         self.start_cursors();
         let Some(mut cursor) = self.cursors.pop_front() else { return Ok(()) };
         let until = self.revision;
+        invariant_in_tests!(cursor.next_revision >= recent.compacted, "no cursor reads compacted history");
         if cursor.next_revision <= until {
             let (interests, revisions) = (&cursor.interests, cursor.next_revision..=until);
             let (held, limits, leaves_previous) = (&self.held, self.limits, self.reads.leaves_previous);
@@ -176,6 +177,7 @@ impl WatchHub {
             for (next_revision, watcher) in group {
                 self.waiting.remove(&(next_revision, watcher));
                 let HubWatcher { keys, with_previous, state, .. } = &mut self.watchers[watcher];
+                invariant_in_tests!(*state == WatcherState::Waiting, "a watcher is on one cursor at most");
                 *state = WatcherState::CatchingUp;
                 Arc::make_mut(&mut cursor.interests).add(keys, watcher, *with_previous);
                 cursor.watchers.insert(watcher, EventBatch::default());
@@ -186,6 +188,7 @@ impl WatchHub {
 
     /// Gives the watchers of a cursor the events of its next revisions.
     fn add_to_batches(&mut self, cursor: &mut HistoryCursor, gathered: &GatheredEvents) {
+        invariant_in_tests!(gathered.through >= cursor.next_revision, "each turn takes a cursor further");
         for (event, interests) in gathered.events() {
             // A watcher may leave the cursor during this loop, and its interest may go with it. So the interests are
             // looked up again for each event.
@@ -214,6 +217,7 @@ impl WatchHub {
             self.cursors.extend((!cursor.watchers.is_empty()).then_some(cursor));
             return;
         }
+        invariant_in_tests!(!self.reads.is_out(), "no watcher arrives while a read has the old interests");
         for watcher in watchers {
             if self.tell_batch(&mut cursor, watcher) {
                 let next_revision = &mut self.watchers[watcher].next_revision;
@@ -233,6 +237,7 @@ impl WatchHub {
             return;
         }
         let Some(batch) = cursor.watchers.get(&watcher) else { return };
+        invariant_in_tests!(revision >= batch.last_revision, "the events of a batch are in order");
         if revision > batch.last_revision {
             let is_full =
                 batch.revisions >= self.limits.response_revisions_max || batch.bytes >= self.limits.response_bytes_max;
@@ -266,6 +271,8 @@ impl WatchHub {
         if batch.revisions == 0 {
             return true;
         }
+        invariant_in_tests!(batch.last_revision >= self.watchers[watcher].next_revision, "a watcher never goes back");
+        invariant_in_tests!(batch.last_revision <= self.revision, "a cursor never passes the hub");
         if !batch.events.is_empty() && !self.tell(watcher, Events::new(batch.events), self.revision) {
             mark!("watcher_catching_up_stalls");
             self.leave(cursor, watcher);

@@ -14,7 +14,7 @@ use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_runtime::{mark, tunable};
+use quorate_runtime::{invariant_in_tests, mark, tunable};
 
 use super::event::{Event, HeldBytes};
 use super::interests::Interests;
@@ -163,6 +163,15 @@ pub(super) fn gather(gathering: Gathering<'_>, may_wait: bool) -> Result<Option<
             None => break until,
         }
     };
+    invariant_in_tests!(
+        revisions.contains(&through),
+        "a read completes a revision, and only those that it was asked for"
+    );
+    invariant_in_tests!(
+        wanted.first().is_none_or(|first| revisions.contains(&first.revision)),
+        "a read begins at its revision"
+    );
+    invariant_in_tests!(wanted.last().is_none_or(|last| last.revision <= through), "a read ends with a whole revision");
     let bytes_max = leaves_previous.then_some(limits.step_bytes_max);
     let Some(previous) = previous_of(reader, recent, &wanted, may_wait, bytes_max)? else { return Ok(None) };
     let mut previous = previous.into_iter();
@@ -175,6 +184,7 @@ pub(super) fn gather(gathering: Gathering<'_>, may_wait: bool) -> Result<Option<
             (Arc::new(event), wanting)
         })
         .collect();
+    invariant_in_tests!(previous.len() == 0, "each previous value has its event");
     Ok(Some(GatheredEvents { found, wanting, through }))
 }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use quorate_runtime::{bug, mark};
+use quorate_runtime::{bug, invariant_in_tests, mark};
 use quorate_types::Error;
 
 use super::catch_up::HistoryCursor;
@@ -167,6 +167,16 @@ impl WatchHub {
         self.streams.remove(stream.0);
         self.woken.retain(|woken| *woken != stream);
         self.progress_due.retain(|(due, _)| *due != stream);
+        if self.streams.len() == 0 {
+            invariant_in_tests!(
+                (self.watchers.len(), self.slow, self.pending_events) == (0, 0, 0),
+                "the counts of a hub without streams are 0"
+            );
+            invariant_in_tests!(
+                self.in_step.is_empty() && self.waiting.is_empty() && self.cursors.is_empty(),
+                "no watcher outlives its stream"
+            );
+        }
     }
 
     /// Creates a watch. The queued response says whether it was created or refused.
@@ -340,6 +350,11 @@ impl WatchHub {
         let (recent, before) = (reader.recent(), self.revision);
         self.advance(reader, &recent)?;
         self.catch_up(reader, &recent)?;
+        invariant_in_tests!(self.revision >= before, "the hub's revision never falls");
+        invariant_in_tests!(
+            (self.waiting.len() + self.cursors.len()..=self.watchers.len()).contains(&self.slow),
+            "each watcher that is behind is counted"
+        );
         Ok((before + 1..recent.revision).contains(&self.revision) || self.has_work())
     }
 
@@ -410,6 +425,7 @@ impl WatchHub {
 
     /// Sends events to the watchers in step. They are those of the revisions that follow the hub's.
     pub(super) fn tell_in_step(&mut self, gathered: &GatheredEvents) {
+        invariant_in_tests!(gathered.through > self.revision, "each read for the watchers in step takes them further");
         for events in gathered.revisions() {
             self.tell_revision(events);
         }
@@ -438,6 +454,7 @@ impl WatchHub {
                 lists[*interest].push(event.clone());
             }
         }
+        invariant_in_tests!(revision > self.revision, "each revision is sent once");
         let mut stalled = Vec::new();
         for interest in wanting {
             let events = Events::new(std::mem::take(&mut lists[interest]));
@@ -479,6 +496,14 @@ impl WatchHub {
         if !self.has_room(watcher) {
             return false;
         }
+        invariant_in_tests!(
+            matches!(to.state, WatcherState::InStep | WatcherState::CatchingUp),
+            "a watcher that waits or has ended gets no event"
+        );
+        invariant_in_tests!(
+            events.iter().next().is_some_and(|first| (to.next_revision..=revision).contains(&first.revision())),
+            "a watcher gets no event twice, and none from the future"
+        );
         let HubWatcher { stream, id, with_previous, fragment, .. } = *to;
         self.pending_events += events.len();
         self.push(stream, HubResponse::Events { watch_id: id, revision, events, with_previous, fragment });
@@ -518,6 +543,7 @@ impl WatchHub {
 
     /// Puts a watcher in step: from now on it is sent each revision at once.
     pub(super) fn add_in_step(&mut self, watcher: usize) {
+        invariant_in_tests!(self.watchers[watcher].next_revision > self.revision, "a watcher in step lacks no event");
         let HubWatcher { keys, with_previous, state, .. } = &mut self.watchers[watcher];
         *state = WatcherState::InStep;
         Arc::make_mut(&mut self.in_step).add(keys, watcher, *with_previous);
@@ -525,12 +551,14 @@ impl WatchHub {
 
     /// Lets a watcher wait for a cursor. It must have left its previous state.
     fn wait(&mut self, watcher: usize) {
+        invariant_in_tests!(self.slow > self.waiting.len(), "a watcher that waits is counted as slow");
         self.watchers[watcher].state = WatcherState::Waiting;
         self.waiting.insert((self.watchers[watcher].next_revision, watcher));
     }
 
     /// Stalls a watcher: nothing more is queued for it until its client has read. It must have left its previous state.
     pub(super) fn stall(&mut self, watcher: usize) {
+        invariant_in_tests!(self.slow > 0, "a stalled watcher is counted as slow");
         self.watchers[watcher].state = WatcherState::Stalled;
         self.streams[self.watchers[watcher].stream.0].stalled.insert(watcher);
     }
@@ -543,6 +571,10 @@ impl WatchHub {
             self.slow -= 1;
             return self.add_in_step(watcher);
         }
+        invariant_in_tests!(
+            self.watchers[watcher].next_revision < compact_revision,
+            "a compaction ends only the watchers that it has overtaken"
+        );
         if !self.has_room(watcher) {
             mark!("compacted_watcher_stalls");
             self.stall(watcher);
@@ -561,11 +593,13 @@ impl WatchHub {
         match state {
             WatcherState::InStep => Arc::make_mut(&mut self.in_step).remove(&keys, watcher, with_previous),
             WatcherState::Waiting => {
-                self.waiting.remove(&(next_revision, watcher));
+                let has_waited = self.waiting.remove(&(next_revision, watcher));
+                invariant_in_tests!(has_waited, "the revision of a waiting watcher does not change");
             }
             WatcherState::CatchingUp => self.take_off_cursor(watcher, &keys, with_previous),
             WatcherState::Stalled => {
-                self.streams[stream.0].stalled.remove(&watcher);
+                let was_stalled = self.streams[stream.0].stalled.remove(&watcher);
+                invariant_in_tests!(was_stalled, "a stream knows its stalled watchers");
             }
             WatcherState::Compacted => {}
         }

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use quorate_runtime::invariant_in_tests;
 
 use super::intervals::{Interval, IntervalTree};
 use super::slots::Slots;
@@ -87,6 +88,10 @@ impl Interests {
         let was_there = interest.watchers.remove(&watcher);
         assert!(was_there, "only watchers that were added are removed");
         interest.with_previous -= usize::from(with_previous);
+        invariant_in_tests!(
+            interest.with_previous <= interest.watchers.len(),
+            "the watchers that want previous values add up"
+        );
         if interest.watchers.is_empty() {
             self.interests.remove(slot);
             match keys {

@@ -4,7 +4,7 @@
 //! come meanwhile: a cursor only loses watchers, no cursor arrives, and a new watcher in step begins after the newest
 //! revision.
 
-use quorate_runtime::mark;
+use quorate_runtime::{invariant_in_tests, mark};
 
 use super::gather::{Gathering, HistoryRead, HistoryReadOutcome};
 use super::hub::WatchHub;
@@ -75,6 +75,7 @@ impl WatchHub {
 
     /// Takes the outcome of the read that is out. Call [`WatchHub::step`] afterwards.
     pub fn finish_read(&mut self, reader: &StoreReader, outcome: HistoryReadOutcome) -> Result<(), StoreError> {
+        invariant_in_tests!(self.reads.untaken.is_none(), "only a read that was taken has an outcome");
         match self.reads.out.take().expect("a read is out") {
             ReadFor::InStep => {
                 self.tell_in_step(&outcome.0?);

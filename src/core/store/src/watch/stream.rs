@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use quorate_runtime::invariant_in_tests;
 use quorate_types::Error;
 
 use super::event::{Event, Events};
@@ -156,6 +157,10 @@ impl HubStream {
         let response = self.queue.pop_front()?;
         self.queued_events -= response.events();
         self.queued_bytes -= response.bytes();
+        invariant_in_tests!(
+            !self.queue.is_empty() || (self.queued_events, self.queued_bytes) == (0, 0),
+            "the events of a queue add up"
+        );
         Some(response)
     }
 

@@ -17,6 +17,7 @@ use quorate_proto::etcdserverpb::{
     LeaseGrantResponse, LeaseRevokeRequest, PutRequest, RangeRequest, TxnRequest, TxnResponse, WatchCreateRequest,
 };
 use quorate_proto::v3electionpb::LeaderRequest;
+use quorate_runtime::invariant_in_tests;
 use tonic::{Code, Status};
 
 use crate::calls::messages::Messages;
@@ -124,6 +125,14 @@ impl Drop for AuditedCall {
         let Some(mut lines) = Lines::of(&self.api, self.method, &self.remote, failure.as_ref()) else { return };
         lines.common.revision = revision;
         self.describe(&mut lines);
+        invariant_in_tests!(
+            lines.has_any
+                || !matches!(
+                    self.method,
+                    Method::Put | Method::DeleteRange | Method::LeaseGrant | Method::LeaseRevoke | Method::Authenticate
+                ),
+            "each write and each login has its line"
+        );
         if lines.is_refused && !lines.has_any {
             lines.add(lines.common);
         }

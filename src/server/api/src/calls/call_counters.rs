@@ -104,6 +104,12 @@ impl MethodCalls {
         self.sent.fetch_add(messages, Ordering::Relaxed);
     }
 
+    /// The calls that have begun and not ended.
+    pub fn in_flight(&self) -> u64 {
+        let handled: u64 = self.handled.iter().map(|calls| calls.load(Ordering::Relaxed)).sum();
+        self.started.load(Ordering::Relaxed).abs_diff(handled)
+    }
+
     /// Counts a call that ended with `code`.
     pub fn handle(&self, code: Code) {
         self.handled[code as usize].fetch_add(1, Ordering::Relaxed);

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use quorate_member::shares;
+use quorate_runtime::invariant_in_tests;
 
 /// A request of at most this size is not counted: its call takes as much.
 const TINY_BYTES: usize = 2 << 10;
@@ -48,8 +49,14 @@ impl Intake {
         let own = callers.entry(caller).or_default();
         let has_room = *own < self.bytes_max.saturating_sub(*all);
         (*all, *own) = (*all + bytes, *own + bytes);
+        invariant_in_tests!(*own <= *all, "the bytes of a caller are among those of all");
         *taken = Some(Taken { intake: Arc::clone(self), caller, bytes });
         has_room || !grows
+    }
+
+    /// The bytes of all callers.
+    pub fn held_bytes(&self) -> usize {
+        self.held().0
     }
 
     fn held(&self) -> MutexGuard<'_, (usize, BTreeMap<Caller, usize>)> {
@@ -64,6 +71,7 @@ impl Drop for Taken {
         if let Some(rest @ 1..) = callers.remove(&self.caller).map(|own| own - self.bytes) {
             callers.insert(self.caller, rest);
         }
+        invariant_in_tests!(callers.is_empty() == (*all == 0), "the bytes of the callers add up");
     }
 }
 

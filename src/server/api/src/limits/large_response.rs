@@ -14,7 +14,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, Bytes, BytesMut};
 use quorate_http_server::grpc::status;
 use quorate_runtime::sync::mpsc;
-use quorate_runtime::work;
+use quorate_runtime::{invariant_in_tests, work};
 use quorate_types::Error;
 use tonic::Status;
 
@@ -107,6 +107,7 @@ impl Content {
                 }
                 lock(&reservation).shrink_to(held_bytes + unread.as_ref().map_or(0, Unread::memory_bytes));
             }
+            invariant_in_tests!((held_bytes, begun_bytes) == (0, 0), "all bytes are sent before the next are read");
             let Some(rest) = unread else { return Ok(outlet) };
             (ready, unread) = rest.read(piece_bytes_max).await?;
         }

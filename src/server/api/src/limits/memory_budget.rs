@@ -20,7 +20,7 @@ use quorate_http_server::grpc::frame;
 use quorate_member::{Permit, Queue, Ticket};
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::watch;
-use quorate_runtime::{Rt, mark, select, tunable};
+use quorate_runtime::{Rt, invariant_in_tests, mark, select, tunable};
 use tonic::Status;
 
 use crate::limits::intake::{Intake, Taken};
@@ -75,6 +75,12 @@ impl MemoryBudget {
         Self { intake: intake.map(Arc::new), ..self }
     }
 
+    /// The permits that are taken, the calls that wait for some, and the bytes that the intake counts.
+    pub fn in_use(&self) -> usize {
+        let intake_bytes = self.intake.as_ref().map_or(0, |intake| intake.held_bytes());
+        self.queue.in_use() + self.overdraft.in_use() + *self.impatient.borrow() + intake_bytes
+    }
+
     /// Makes `reservation` fit a message of `bytes` without waiting. False if too little is free, or other calls wait.
     pub fn try_grow(&self, reservation: &mut Reservation, bytes: usize) -> bool {
         let missing = self.missing_permits(reservation, bytes);
@@ -99,6 +105,10 @@ impl MemoryBudget {
             right = self.overdraft.enter(ticket, 1), if holds_some => reservation.overdraft = Some(right),
             () = losing_patience => {}
         }
+        invariant_in_tests!(
+            self.missing_permits(reservation, ticket.size_bytes) == 0,
+            "a message has its memory after the wait"
+        );
     }
 
     /// Waits for the memory of the message of `ticket`.

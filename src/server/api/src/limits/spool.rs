@@ -11,7 +11,7 @@ use bytes::Bytes;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::disk::{self, File, OpenMode};
 use quorate_runtime::sync::OwnedSemaphorePermit;
-use quorate_runtime::{mark, select, spawn, tunable};
+use quorate_runtime::{invariant_in_tests, mark, select, spawn, tunable};
 use tonic::Status;
 
 use crate::limits::hold::{Hold, Holds, Rank};
@@ -109,6 +109,7 @@ impl Spool {
                 && claims.memory_bytes + piece.len() <= memory_bytes_max(&self.budget)
                 && self.budget.try_grow(&mut self.reservation, self.memory_bytes + piece.len())
             {
+                invariant_in_tests!(self.written.is_empty(), "the pieces in memory come before those in the file");
                 claims.memory_bytes += piece.len();
                 self.memory_bytes += piece.len();
                 self.memory.push_back(piece);
@@ -155,9 +156,11 @@ impl Spool {
                 return Ok(piece);
             }
         }
+        invariant_in_tests!(self.memory_bytes == 0, "the bytes of the pieces in memory add up");
         let (len, checksum) = self.written.pop_front().expect("the spool is not empty");
         let (file, offset) = (self.file.clone().expect("it has the piece"), self.read_bytes);
         self.read_bytes += len as u64;
+        invariant_in_tests!(self.read_bytes <= self.len_bytes, "a spool reads only what it has written");
         on_worker(&holds, move || {
             let mut piece = vec![0; len];
             file.file().read_exact_at(&mut piece, offset)?;

@@ -56,6 +56,11 @@ impl Turns {
         Self(Queue::new(PERMITS))
     }
 
+    /// See [`Queue::in_use`].
+    pub fn in_use(&self) -> usize {
+        self.0.in_use()
+    }
+
     /// Waits for the turn of a response that has at most `bytes_max`.
     pub async fn take(&self, ticket: Ticket, bytes_max: usize) -> Permit {
         mark!("answer_takes_a_turn");

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use prost::encoding::encode_varint;
 use quorate_http_server::grpc;
 use quorate_member::{Member, ReadLength, Ticket};
-use quorate_runtime::{mark, work};
+use quorate_runtime::{invariant_in_tests, mark, work};
 use quorate_store::{ReadError, RowList};
 use tonic::Status;
 
@@ -90,6 +90,14 @@ impl Unread {
         let list = self.listed.rows.take_first(count);
         self.memory_bytes -= list_bytes - self.listed.rows.memory_bytes();
         let size_bytes = left_bytes - self.left_bytes;
+        invariant_in_tests!(
+            (self.left_bytes == 0) == self.parts.is_empty(),
+            "the length of a response is that of its parts"
+        );
+        invariant_in_tests!(
+            self.left_bytes > 0 || self.listed.rows.lengths().len() == 0,
+            "each listed row has a place in the response"
+        );
         // Each row is copied and freed while the processor's cache has it.
         let encode = move || {
             let (mut rows, mut head) = (list.read(), Vec::new());
@@ -107,6 +115,7 @@ impl Unread {
                     }
                 }
             }
+            invariant_in_tests!(encoded.left_bytes == 0, "each row has its measured length");
             Ok(encoded.pieces.into_iter().map(Bytes::from).collect())
         };
         let Listed { member, caller, failed, .. } = &self.listed;

@@ -26,7 +26,7 @@ use quorate_proto::etcdserverpb::{
 use quorate_proto::mvccpb::KeyValue;
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::oneshot;
-use quorate_runtime::{select, tunable};
+use quorate_runtime::{invariant_in_tests, select, tunable};
 use quorate_store::{ReadError, View, is_read_only};
 use quorate_traces::Span;
 use quorate_types::Revision;
@@ -74,6 +74,12 @@ impl Api {
         let read = timed.read(&client, &request, request.serializable).await;
         timed.end(read.is_ok(), || range_detail(&request, read.as_ref().ok()));
         let mut response = read?;
+        invariant_in_tests!(response.kvs.len() as i64 <= response.count, "the count covers the keys of a response");
+        invariant_in_tests!(
+            request.limit <= 0 || response.kvs.len() as i64 <= request.limit,
+            "a response keeps to its limit"
+        );
+        invariant_in_tests!(request.limit > 0 || !response.more, "only a limit leaves keys out");
         self.member.metrics().keys.ranges_read(1);
         self.fill(&mut response.header);
         Ok(response)
@@ -201,6 +207,10 @@ impl Api {
                 self.member.compacted(Revision(request.revision)).await.map_err(status)?;
             }
             response.header = Some(ResponseHeader { revision: self.member.view().revision().0, ..Default::default() });
+            invariant_in_tests!(
+                response.header.is_some_and(|header| header.revision >= request.revision),
+                "no future revision is compacted"
+            );
             self.fill(&mut response.header);
             Ok(response)
         })
@@ -326,6 +336,7 @@ impl StreamedRange {
             piece.listed.as_ref().map_or((0, 0), |listed| (listed.rows.lengths().len(), listed.size_bytes()));
         let keys = i64::try_from(piece.kvs.len() + listed_keys).unwrap_or(i64::MAX);
         let piece_bytes = piece.encoded_len() + listed_bytes;
+        invariant_in_tests!(keys <= self.keys_left, "the pieces keep to the limit of their range");
         self.keys_left -= keys;
         let next_key = match next_key {
             Some(next_key) if piece.more && self.keys_left > 0 => next_key,
@@ -337,6 +348,7 @@ impl StreamedRange {
                 return Ok((last, None));
             }
         };
+        invariant_in_tests!(next_key > self.request.key, "each piece begins after the last one");
         self.keys_sent += keys;
         self.request.key = next_key;
         let target_bytes = self.api.member.config().max_request_bytes;

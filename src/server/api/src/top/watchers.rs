@@ -71,6 +71,11 @@ impl Watchers {
         RecordedStream { watchers: Arc::clone(self), number: *last_number, watches }
     }
 
+    /// The number of open streams.
+    pub fn stream_count(&self) -> usize {
+        lock(&self.streams).open.len()
+    }
+
     /// Passes the counted events to all viewers. Also counts the open watches for a viewer that is `leaving`.
     pub async fn collect(&self, rt: &Rt, leaving: Option<&Viewer<'_>>) {
         let streams: Vec<_> = lock(&self.streams).open.values().cloned().collect();

@@ -1,6 +1,7 @@
 //! The revision with which a recovered cluster begins.
 
 use quorate_runtime::clock::WallTime;
+use quorate_runtime::invariant_in_tests;
 
 /// What even a young cluster can have written since its backup: 14 hours of 1,000 writes a second.
 const MARGIN_MIN: u64 = 50_000_000;
@@ -32,6 +33,10 @@ impl Margin {
             Self::Added { .. } if highest < revision => revision,
             Self::Added { entries } | Self::ForEntries(entries) => above(revision.max(highest), default(entries)),
         };
+        invariant_in_tests!(
+            self == Self::Given(0) || to > highest || to == REVISION_MAX,
+            "a raise passes every revision of which there is evidence"
+        );
         (to - revision).max(0)
     }
 }

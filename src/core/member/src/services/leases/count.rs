@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{bug, tunable};
+use quorate_runtime::{bug, invariant_in_tests, tunable};
 use quorate_store::Grant;
 use quorate_types::{LeaseId, Term};
 
@@ -88,6 +88,7 @@ impl LeaseCount {
     /// Begins to count for `term`. Each lease gets the time that its last checkpoint has left, or its whole time if it
     /// has no checkpoint. Each lease also gets the `extension`, so that its holder has time to find the new leader.
     pub fn begin(&mut self, term: Term, leases: Vec<(LeaseId, Grant)>, now: MonoTime, extension: Duration) {
+        invariant_in_tests!(self.term <= Some(term), "the term of a count never falls");
         self.end();
         (self.term, self.extended_to) = (Some(term), Some(now + extension));
         let mut counted = Vec::with_capacity(leases.len());
@@ -109,6 +110,7 @@ impl LeaseCount {
         self.queue = counted.iter().map(|(id, lease)| (lease.look_at, *id)).collect();
         self.checkpoints = counted.iter().filter_map(|(id, lease)| Some((lease.checkpoint_at?, *id))).collect();
         self.leases = counted.into_iter().collect();
+        invariant_in_tests!(self.queue.len() == self.leases.len(), "each lease is counted once");
     }
 
     /// Stops counting, and forgets all leases.
@@ -153,6 +155,8 @@ impl LeaseCount {
                 self.checkpoints.remove(&(at, id));
             }
         }
+        invariant_in_tests!(self.queue.len() == self.leases.len(), "a lease leaves the queue with its count");
+        invariant_in_tests!(self.checkpoints.len() <= self.leases.len(), "a revoked lease is due for no checkpoint");
     }
 
     /// Renews a lease whose holder is alive, if that is possible now.
@@ -185,6 +189,10 @@ impl LeaseCount {
         {
             self.checkpoints.remove(&(at, id));
             let counted = self.leases.get_mut(&id).expect("only counted leases have a next checkpoint");
+            invariant_in_tests!(
+                counted.checkpoint != Checkpoint::OnItsWay,
+                "one checkpoint of a lease is written at a time"
+            );
             counted.checkpoint_at = None;
             if counted.ends_at > now {
                 counted.checkpoint = Checkpoint::OnItsWay;
@@ -248,6 +256,10 @@ impl LeaseCount {
             && let Some((look_at, id)) = self.queue.first().copied()
             && look_at <= now
         {
+            invariant_in_tests!(
+                self.ends_at(id).is_some_and(|ends_at| ends_at <= now),
+                "a lease is revoked only after its end"
+            );
             let again_at = now + tunable!("lease-revoke-retry-delay", LOOK_AGAIN_AFTER, ms = 200..=3_000);
             self.queue.remove(&(look_at, id));
             self.queue.insert((again_at, id));
@@ -258,6 +270,8 @@ impl LeaseCount {
     }
 
     fn insert(&mut self, id: LeaseId, ttl_secs: i64, ends_at: MonoTime, checkpoint: Checkpoint, now: MonoTime) {
+        invariant_in_tests!(self.term.is_some(), "only a leader counts leases");
+        invariant_in_tests!(!self.leases.contains_key(&id), "each lease is counted once");
         let counted = self.counted(ttl_secs, ends_at, checkpoint, now);
         self.leases.insert(id, counted);
         self.queue.insert((ends_at, id));

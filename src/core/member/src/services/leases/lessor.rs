@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use quorate_runtime::clock::MonoTime;
 use quorate_runtime::sync::{Notify, watch};
-use quorate_runtime::{Rt, bug, mark};
+use quorate_runtime::{Rt, bug, invariant_in_tests, mark};
 use quorate_store::{Command, Response, Store};
 use quorate_types::{Error, LeaseId, Term};
 
@@ -85,6 +85,10 @@ impl Lessor {
     ) {
         let mut count = self.lock();
         let counts = count.term();
+        invariant_in_tests!(
+            leads_in.is_none_or(|term| term == store.applied().1),
+            "a leader counts only when it has applied all earlier terms"
+        );
         if let Some(term) = leads_in.filter(|_| leads_in != counts) {
             let leases = store.reader().view().leases();
             if !leases.is_empty() {

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_runtime::{mark, tunable};
+use quorate_runtime::{invariant_in_tests, mark, tunable};
 use quorate_store::{Defragmented, Store, StoreError, StoreReader, View};
 use quorate_types::{Error, GoDuration, HumanBytes};
 
@@ -135,6 +135,7 @@ impl DefragmentQueue {
 
     /// Begins the next defragmentation, if there are requests and none is under way.
     pub fn begin(&mut self, store: &mut Store, now: MonoTime) {
+        invariant_in_tests!(self.current.is_some() == store.is_defragmenting(), "each defragmentation has its callers");
         if self.waiting.is_empty() || self.current.is_some() {
             return;
         }

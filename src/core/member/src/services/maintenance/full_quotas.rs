@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use quorate_runtime::clock::{self, MonoTime};
-use quorate_runtime::{mark, select, spawn};
+use quorate_runtime::{invariant_in_tests, mark, select, spawn};
 use quorate_store::{PrefixHistory, StoreError};
 use quorate_types::{AutoCompaction, Revision, escaped_key};
 
@@ -71,6 +71,7 @@ impl Ages {
     }
 
     fn old_enough(&mut self, now: MonoTime, newest: Revision) -> Revision {
+        invariant_in_tests!(self.young.back().is_none_or(|(_, last)| *last <= newest), "the revision never falls");
         if self.young.back().is_none_or(|(at, _)| now - *at >= self.kept / NOTES) {
             self.young.push_back((now, newest));
         }
@@ -217,6 +218,11 @@ impl FullQuotas {
             let Some((revision, prefix)) = due.filter(|_| reader.view().compact_revision() == compacted) else {
                 continue;
             };
+            invariant_in_tests!(revision > compacted, "a cure goes beyond the last compaction");
+            invariant_in_tests!(
+                prefix == WHOLE || Some(revision) <= due_for_prefixes,
+                "no prefix takes young history from the others"
+            );
             let prefix = escaped_key(&prefix);
             tracing::info!(revision = revision.0, prefix, "starting auto compaction, because history fills a quota");
             match compact(proposer, revision.0).await {

@@ -33,7 +33,7 @@ use prometheus::{IntCounter, IntCounterVec};
 use quorate_proto::raftpb::{ConfChange, ConfChangeType};
 use quorate_raft::transport::Transport;
 use quorate_runtime::sync::{mpsc, oneshot};
-use quorate_runtime::{Rt, bug, mark, tunable};
+use quorate_runtime::{Rt, bug, invariant_in_tests, mark, tunable};
 use quorate_store::{Member as StoredMember, Response, StoreReader};
 use quorate_types::{Error, LogIndex, MemberId};
 
@@ -303,6 +303,11 @@ impl Reconfigurer {
         let change = ConfChange { id: None, r#type: Some(change_type as i32), node_id: Some(id.0), context };
         match self.proposer.propose_conf_change(change).await? {
             Response::Members(members) => {
+                invariant_in_tests!(
+                    members.iter().any(|member| member.id == id)
+                        != (change_type == ConfChangeType::ConfChangeRemoveNode),
+                    "the caller gets the members after its own change"
+                );
                 tracing::info!(
                     local_member_id = %self.own,
                     raft_conf_change = change_type.as_str_name(),

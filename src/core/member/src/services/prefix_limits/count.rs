@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use prometheus::{IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry};
 use quorate_runtime::sync::watch;
-use quorate_runtime::{clock, join, mark, select, spawn, tunable};
+use quorate_runtime::{clock, invariant_in_tests, join, mark, select, spawn, tunable};
 use quorate_store::{RowLengths, StoreError, View};
 use quorate_types::{Revision, escaped_key};
 
@@ -83,6 +83,7 @@ impl Tally {
     /// Adds the rows of `newer`. Afterwards `newer` has the totals of its prefixes.
     fn extend(&mut self, newer: &mut Self) {
         assert!(newer.revision >= self.revision, "the store's revision never falls");
+        invariant_in_tests!(Arc::ptr_eq(&self.rules, &newer.rules), "rows are added to a count with the same rules");
         self.revision = newer.revision;
         for (prefix, stored) in &mut newer.stored {
             stored.bytes += self.stored.get(prefix).map_or(0, |before| before.bytes);
@@ -220,6 +221,7 @@ impl PrefixLimits {
         } else {
             let is_counted = *self.stage.borrow() == Stage::Counted;
             let mut books = self.books();
+            invariant_in_tests!(!is_counted || books.early.is_none(), "the rows from before the start count once");
             let had_few = books.tally.has_few();
             books.tally.extend(&mut newer);
             if is_counted && had_few && !books.tally.has_few() {

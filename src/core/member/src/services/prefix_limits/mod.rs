@@ -21,7 +21,7 @@ use quorate_proto::etcdserverpb::request_op::Request;
 use quorate_proto::etcdserverpb::{InternalRaftRequest, PutRequest, RequestOp, TxnRequest};
 use quorate_runtime::clock::{self, MonoTime};
 use quorate_runtime::sync::{Notify, watch};
-use quorate_runtime::{bug, mark, select, tunable};
+use quorate_runtime::{bug, invariant_in_tests, mark, select, tunable};
 use quorate_store::AuthInfo;
 use quorate_types::usage::LimitedPrefix;
 use quorate_types::{Error, Revision, escaped_key};
@@ -262,6 +262,10 @@ impl PrefixLimits {
             };
             held.push((window, permit));
         }
+        invariant_in_tests!(
+            held.len() == costs.values().filter(|cost| cost.rule.bytes.is_some()).count(),
+            "a write holds a part of each of its windows"
+        );
         self.books().check_room(costs)?;
         if bug!("prefix-window-freed-before-the-count") {
             held.clear();
@@ -295,6 +299,11 @@ impl PrefixLimits {
             limit_bytes: stored.limit_bytes,
         });
         shown.collect()
+    }
+
+    /// The bytes that writes hold of all windows, and the writes that wait for some.
+    pub(crate) fn in_use(&self) -> usize {
+        self.books().gates.values().map(|gate| gate.window.in_use()).sum()
     }
 }
 

@@ -239,7 +239,7 @@ impl ReceivedBytes {
         }
         let mut taken = vec![0; len_bytes];
         let whole = self.take_into(&mut taken);
-        quorate_runtime::assert_in_tests!(whole);
+        quorate_runtime::invariant_in_tests!(whole, "the bytes that were counted are there");
         Some(taken.into())
     }
 

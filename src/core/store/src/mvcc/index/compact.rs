@@ -6,6 +6,8 @@
 
 use std::sync::Arc;
 
+use quorate_runtime::assertion::IS_CHECKED;
+use quorate_runtime::invariant_in_tests;
 use quorate_types::Revision;
 
 use super::tree::{ChildNode, IndexTree, Leaf, LeafEdit, SubtreeSummary, TreeNode};
@@ -122,12 +124,17 @@ fn compact_leaf(
         }
         budget.left -= 1;
         let droppable = history.droppable(at);
+        let visible = IS_CHECKED.then(|| history.get_at(at));
         // Removes at least one row, even with a spent budget, so that each slice makes progress.
         let dropping = droppable.min(budget.left.max(1));
         budget.left -= dropping.min(budget.left);
         if dropping > 0 && !history.drop_oldest(dropping, dropped) {
             gone.push(index);
         }
+        invariant_in_tests!(
+            visible == Some(history.get_at(at).filter(|_| gone.last() != Some(&index))),
+            "a compaction keeps what a read at its revision sees"
+        );
         if dropping < droppable {
             progress = LeafProgress::Paused(leaf.keys.get(index).into());
             break;

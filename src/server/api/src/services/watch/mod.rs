@@ -30,7 +30,7 @@ use quorate_proto::etcdserverpb::watch_create_request::FilterType;
 use quorate_proto::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
 use quorate_runtime::clock::MonoTime;
-use quorate_runtime::{BoxFuture, select, tunable};
+use quorate_runtime::{BoxFuture, invariant_in_tests, select, tunable};
 use quorate_store::watch::{HubResponse, NewWatch};
 use quorate_types::Error;
 use tonic::{Code, Status};
@@ -135,6 +135,7 @@ impl WatchCall {
                 let Some(request) = self.request_now() else { break };
                 self.handle(request).await?;
             }
+            invariant_in_tests!(self.taken.is_empty(), "a response is sent before the next ones are taken");
             let responses_max = tunable!("watch-answers-at-once", RESPONSES_PER_TURN, 1..=256);
             self.watches.take(
                 responses_max,
