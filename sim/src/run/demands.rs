@@ -38,6 +38,7 @@ const CONDITIONS: &[&str] = &[
     "archive: prunings",
     "archive_claims: runs",
     "audit: compacted secrets",
+    "audit: idle clusters",
     "audit: leaders by priority",
     "audit: secrets at new members",
     "audit_log: calls",

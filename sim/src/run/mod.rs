@@ -304,6 +304,7 @@ async fn play(
         .as_ref()
         .is_none_or(|scenario| scenario.bugs.iter().any(|bug| bug.caught_by == checkers::AUDIT));
     let is_audited = wants_audit && told.is_some() && cluster.complaints().is_empty();
+    drop((clients, auditor, keeper));
     let broken_promise = if is_audited { Box::pin(promises.check(&cluster)).await } else { None };
     let numbered = workloads.iter().zip(0..).filter(|(workload, _)| workload.is_some());
     let client_numbers = numbered.map(|(_, number)| number).chain([auditor_number]).collect();
@@ -436,7 +437,6 @@ async fn play(
     for machine in &cluster.machines {
         disk += machine.disk.counters();
     }
-    drop((clients, auditor, keeper));
     let report = RunReport::of(&world, violations).await;
     RunReport {
         depth: Some(plan.limits.depth),

@@ -1,6 +1,6 @@
-//! The audit at the end of a run. While the healed members run, their databases must obey the manual's rule for volumes, and
-//! a token must end at its time. Then `quorateutl check` reads every byte of each stopped member's files, and
-//! one member gets an `inspection`.
+//! The audit at the end of a run. While the healed members run, their databases must obey the manual's rule for volumes, their
+//! counts must add up (`idle`), and a token must end at its time. Then `quorateutl check` reads every byte of each stopped
+//! member's files, and one member gets an `inspection`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use quorate_sim_world::{World, clock};
 use quorate_types::{Error, LogIndex};
 
 use crate::cluster::{Cluster, MemberMachine};
-use crate::run::evidence::{inspection, tellings};
+use crate::run::evidence::{idle, inspection, tellings};
 use crate::run::{Plan, RECOVERY_LIMIT};
 
 /// What the manual allows a database beside 1.7 times its `dbSize`. Where members give back space in small steps, the audit
@@ -51,7 +51,7 @@ impl Promises {
 
     /// Checks the promises at a healed cluster.
     pub async fn check(&self, cluster: &Cluster) -> Option<Violation> {
-        let mut fault = self.space(cluster).await;
+        let mut fault = self.space(cluster).await.or(Box::pin(idle::miscounted(cluster)).await);
         if let Some(ttl) = self.token_ttl {
             // Other checkers report a cluster that does not respond.
             fault = fault.or(by(clock::now().plus(RECOVERY_LIMIT), tokens(cluster, ttl)).await.flatten());

@@ -4,6 +4,7 @@ pub(super) mod archive;
 pub mod audit;
 pub(super) mod departures;
 pub(super) mod erasure;
+mod idle;
 pub(super) mod inspection;
 pub(super) mod retention;
 pub(super) mod tellings;
