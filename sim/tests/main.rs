@@ -9,6 +9,7 @@ mod discovery;
 mod documents;
 mod failed_reads;
 mod faults;
+mod imports;
 mod leaving;
 mod plans;
 mod point_in_time;

@@ -278,7 +278,11 @@ impl<'a, S: Server> Import<'a, S> {
                         }
                         (key.len(), key)
                     }
-                    _ => continue,
+                    Found::Same { wanted, .. } => {
+                        self.leases.note_existing(wanted.lease);
+                        continue;
+                    }
+                    Found::Extra(_) => continue,
                 };
                 if bytes > largest.0 {
                     *largest = (bytes, Bytes::copy_from_slice(key));

@@ -5,7 +5,7 @@
 //! another tenant: they would end together, and with authentication neither holder could renew it.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_proto::etcdserverpb::LeaseGrantRequest;
 use quorate_types::Error;
@@ -21,11 +21,21 @@ pub(crate) struct ImportLeases<'a, S> {
     keeps_prefix: bool,
     /// The cluster's id for each id of the file.
     granted: RefCell<BTreeMap<i64, i64>>,
+    /// The ids of the file for which the cluster has had a lease. `None` once they are too many to remember.
+    existed: RefCell<Option<BTreeSet<i64>>>,
 }
 
 impl<'a, S: Server> ImportLeases<'a, S> {
     pub fn new(cluster: &'a Live<S>, keys: &'a KeyRange, head: &ExportHead) -> Self {
-        Self { cluster, keys, keeps_prefix: keys.key == head.prefix, granted: RefCell::default() }
+        let existed = RefCell::new(Some(BTreeSet::new()));
+        Self { cluster, keys, keeps_prefix: keys.key == head.prefix, granted: RefCell::default(), existed }
+    }
+
+    /// Notes that the cluster has a lease for the file's lease `id`.
+    pub fn note_existing(&self, id: i64) {
+        let mut existed = self.existed.borrow_mut();
+        existed.iter_mut().for_each(|ids| _ = ids.insert(id));
+        existed.take_if(|ids| ids.len() > KNOWN_LEASES_MAX);
     }
 
     /// True if a key with the lease `present` has what the file calls `id`. 0 is no lease.
@@ -49,6 +59,7 @@ impl<'a, S: Server> ImportLeases<'a, S> {
                 self.grant(chosen, ttl).await?;
             }
         }
+        self.note_existing(id);
         let mut granted = self.granted.borrow_mut();
         if granted.len() > KNOWN_LEASES_MAX {
             granted.clear();
@@ -57,8 +68,11 @@ impl<'a, S: Server> ImportLeases<'a, S> {
         Ok(chosen)
     }
 
-    /// True if this import has provided a lease for `id`, and that lease has ended since.
+    /// True if the cluster has had a lease for `id`, and that lease has ended since.
     pub async fn has_ended(&self, id: i64, known: &mut BTreeMap<i64, bool>) -> Result<bool, UndeleteError> {
+        if self.existed.borrow().as_ref().is_some_and(|ids| !ids.contains(&id)) {
+            return Ok(false);
+        }
         let provided = self.granted.borrow().get(&id).copied();
         // Of a lease that is forgotten, or that an earlier run has granted, either id may be the right one.
         let ids = provided.map_or([derived(&self.keys.key, id), if self.keeps_prefix { id } else { 0 }], |id| [id, 0]);
