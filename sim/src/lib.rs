@@ -33,7 +33,6 @@ pub mod faults;
 mod log;
 mod log_files;
 mod preset;
-pub mod recovery;
 pub mod run;
 pub mod scenario;
 pub mod scripted;

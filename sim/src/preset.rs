@@ -26,8 +26,6 @@ pub(crate) struct Setup {
     pub has_users: bool,
     /// False if the script starts the initial members.
     pub starts: bool,
-    /// These clients wait until the script calls [`Stage::let_clients_in`].
-    pub workloads: &'static [&'static str],
     /// True if tools or other protocols write, whose calls are not recorded. The checkers get these writes from the log.
     pub has_other_writers: bool,
 }
@@ -36,15 +34,6 @@ impl Setup {
     /// A cluster of `members`, without clients and users.
     pub fn new(members: u64, limits: Limits) -> Self {
         let thresholds = Vec::new();
-        Self {
-            members,
-            spares: 0,
-            limits,
-            thresholds,
-            has_users: false,
-            starts: true,
-            workloads: &[],
-            has_other_writers: false,
-        }
+        Self { members, spares: 0, limits, thresholds, has_users: false, starts: true, has_other_writers: false }
     }
 }

@@ -11,6 +11,7 @@
 //! A start that fails, or a stop that was not asked for, becomes a complaint, and the run fails. There is an exception:
 //! if the simulator has injected errors into the member's disk, its supervisor just starts it again.
 
+pub mod archive_tools;
 pub(crate) mod audit_log;
 pub mod backup;
 mod bolt_file;

@@ -33,7 +33,6 @@ use std::time::Duration;
 
 use madsim::task::JoinHandle;
 use quorate_runtime::BoxFuture;
-use quorate_runtime::sync::Notify;
 use quorate_sim_oracle::history::Recorder;
 use quorate_sim_world::clock::{self, SimTime};
 use quorate_sim_world::net::MachineId;
@@ -61,9 +60,7 @@ pub struct Stage {
     pub(crate) budget: budget::Budget,
     /// The members whose faults are not repaired when the stage ends.
     minority: OnceLock<Vec<MachineId>>,
-    /// Set on the stage of a preset: true once its clients may begin. A `watch` channel would wake them in an order
-    /// that the seed does not decide.
-    are_clients_in: OnceLock<(AtomicBool, Notify)>,
+    is_preset: AtomicBool,
     pace: Mutex<Pace>,
     ends: Mutex<SimTime>,
     strikes: Mutex<Vec<(SimTime, &'static str)>>,
@@ -93,7 +90,7 @@ impl Stage {
         recorder: Recorder,
         deeds: DeedLog,
     ) -> Arc<Self> {
-        let (ends, (budget, minority, are_clients_in, strikes)) = (Mutex::new(SimTime::NEVER), Default::default());
+        let (ends, (budget, minority, is_preset, strikes)) = (Mutex::new(SimTime::NEVER), Default::default());
         Arc::new(Self {
             world,
             cluster,
@@ -102,7 +99,7 @@ impl Stage {
             deeds,
             budget,
             minority,
-            are_clients_in,
+            is_preset,
             pace: Mutex::default(),
             ends,
             strikes,
@@ -110,31 +107,17 @@ impl Stage {
     }
 
     /// Makes this the stage of a preset.
-    pub(crate) fn hold_clients(&self) {
-        self.are_clients_in.get_or_init(Default::default);
+    pub(crate) fn make_preset(&self) {
+        self.is_preset.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn is_preset(&self) -> bool {
-        self.are_clients_in.get().is_some()
-    }
-
-    pub(crate) fn let_clients_in(&self) {
-        if let Some((are_in, changed)) = self.are_clients_in.get() {
-            are_in.store(true, Ordering::Relaxed);
-            changed.notify_waiters();
-        }
-    }
-
-    pub(crate) async fn until_clients_are_in(&self) {
-        if let Some((_, changed)) = self.are_clients_in.get().filter(|(are_in, _)| !are_in.load(Ordering::Relaxed)) {
-            changed.notified().await;
-        }
+        self.is_preset.load(Ordering::Relaxed)
     }
 
     /// Ends the stage, and leaves the faults of `minority` as they are.
     pub(crate) fn end_without(&self, minority: Vec<MachineId>) {
         self.minority.get_or_init(|| minority);
-        self.let_clients_in();
         self.end();
     }
 

@@ -111,7 +111,7 @@ async fn play(
 ) -> RunReport {
     let has_other_writers = preset.as_ref().is_some_and(|(setup, _)| setup.has_other_writers);
     let (plan, script) = match preset {
-        Some((setup, script)) => (Plan::of_preset(setup, options.seed), Some(script)),
+        Some((setup, script)) => (Plan::of_preset(setup), Some(script)),
         None => (Plan::draw(options), None),
     };
     let is_random = options.scenario.is_none() && script.is_none();
@@ -152,7 +152,7 @@ async fn play(
         stage.act(&Action::Distances(plan.distance_max));
     }
     if script.is_some() {
-        stage.hold_clients();
+        stage.make_preset();
     }
     let knowledge = Arc::new(Mutex::new(Knowledge::new(options.flip_value)));
     let client_of = |number, recorder: &Recorder| {
@@ -170,9 +170,8 @@ async fn play(
         if !workload.needs_root && world.rng(&format!("user of client {number}")).percent(EVERYONE_PERCENT) {
             client.act_as(UserLogin::shared(accounts::EVERYONE));
         }
-        let (node, stage) = (world.new_node(&format!("workload {number}")), Arc::clone(&stage));
+        let node = world.new_node(&format!("workload {number}"));
         playing.push(node.spawn(async move {
-            stage.until_clients_are_in().await;
             (workload.run)(&mut client).await;
             client
         }));

@@ -341,15 +341,15 @@ impl Plan {
         }
     }
 
-    pub(super) fn of_preset(setup: Setup, seed: u64) -> Self {
-        let Setup { members, spares, limits, thresholds, has_users, starts, workloads, .. } = setup;
+    pub(super) fn of_preset(setup: Setup) -> Self {
+        let Setup { members, spares, limits, thresholds, has_users, starts, .. } = setup;
         let (think, timeout) = (Duration::from_millis(200), Duration::from_secs(8));
         Self {
             length: Length::default(),
             pace: Pace::default(),
             distance_max: Duration::ZERO,
             members,
-            clients: named_clients(seed, workloads.iter().copied().map(Some)),
+            clients: Vec::new(),
             client_options: ClientOptions {
                 think,
                 timeout,

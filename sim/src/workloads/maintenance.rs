@@ -112,7 +112,8 @@ pub(crate) fn is_cut_off(machine: &MemberMachine) -> bool {
 pub(crate) async fn save(client: &mut SimClient, machine: &MemberMachine, dawdles: u64) {
     let Some(connection) = client.connection_to(machine.client_address()).await else { return };
     // Only etcd's clients, which cannot ask for more, may get an old state.
-    let (is_current, since, acknowledged) = (client.rng.percent(40), clock::now(), client.newest_revision());
+    let percent = if is_cut_off(machine) { 10 } else { 50 };
+    let (is_current, since, acknowledged) = (client.rng.percent(percent), clock::now(), client.newest_revision());
     let ticket = client.begin(KvRequest::Range(pb::RangeRequest { serializable: !is_current, ..everything() }));
     // After a loss, the newest revision that clients know may be one that was given up.
     let mut stays_cut_off = is_cut_off(machine) && client.recorder.losses().is_empty();

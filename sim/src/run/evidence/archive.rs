@@ -21,7 +21,7 @@ use quorate_utl::ArchiveHistory;
 use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::recovery::tools::{self, ARCHIVE};
+use crate::cluster::archive_tools::{self as tools, ARCHIVE};
 use crate::run::evidence::retention::Retention;
 
 /// The longest time between two noted states.

@@ -10,7 +10,7 @@ use quorate_sim_world::bucket::SimBucket;
 use quorate_sim_world::clock::{self, SimTime};
 
 use crate::cluster::Cluster;
-use crate::recovery::tools;
+use crate::cluster::archive_tools as tools;
 
 /// Revisions and clocks are seen only at each look.
 const SLACK: Duration = Duration::from_secs(1);

@@ -18,8 +18,8 @@ use serde_json::json;
 
 use super::ledger::{self, Ledger, Writes};
 use super::lineages::Lineages;
+use crate::cluster::archive_tools as tools;
 use crate::cluster::{REMOVED, settings};
-use crate::recovery::tools;
 use crate::scripted::bench::Bench;
 use crate::scripted::verdict::{Verdict, demand, wait};
 use crate::scripted::wire::{Tester, base64};

@@ -29,8 +29,8 @@ use quorate_utl::ArchiveHistory;
 
 use super::SimClient;
 use super::client::tool::ToolLink;
+use crate::cluster::archive_tools::{self as tools, ARCHIVE};
 use crate::faults::Stage;
-use crate::recovery::tools::{self, ARCHIVE};
 use crate::scripted::verdict::{Verdict, wait};
 
 /// The names of the workloads in [`super::ALL`].

@@ -21,7 +21,9 @@ use quorate_sim_world::trace::Trace;
 
 /// The number of the machine on which the tools run. No client or operator has it.
 pub const TOOL_MACHINE: u64 = 77;
+/// The directory with the copy of the archive.
 pub const ARCHIVE: &str = "/archive";
+/// The data directory that a restore makes.
 pub const NEW_DIR: &str = "/restored.etcd";
 
 /// Makes the machine, with an empty disk.

@@ -1,3 +1,0 @@
-//! What an operator needs to get data back from the archive.
-
-pub mod tools;
