@@ -3,11 +3,13 @@
 
     scripts/reach.py SIMULATOR MINUTES FIRST_SEED
 
-The simulator must have been built with scripts/counted.sh, as `make reach` does. The minutes are CPU minutes of that build.
+The simulator must have been built with scripts/counted.sh, as `make reach` does, in the present folder.
+The minutes are CPU minutes of that build.
 """
 
 import argparse
 import itertools
+import os
 import re
 import shutil
 import subprocess
@@ -54,8 +56,10 @@ def read(simulator: Path, counts: Path) -> Lines:
     lines: dict[int, bool] = {}
     for record in subprocess.run(export, capture_output=True, text=True, check=True).stdout.splitlines():
         if record.startswith("SF:"):
-            lines = {}
-            files |= {record[record.index(folder) :]: lines for folder in FOLDERS if folder in record and "/registry/" not in record}
+            lines, name = {}, os.path.relpath(record[3:])
+            # Helpers of the unit tests are no part of the product.
+            if name.startswith(FOLDERS) and "/test_" not in name:
+                files[name] = lines
         elif record.startswith("DA:"):
             number, count = record[3:].split(",")
             lines[int(number)] = count != "0"
