@@ -9,6 +9,7 @@
 
 use std::collections::BTreeSet;
 
+use memchr::memmem;
 use quorate_types::escaped_key;
 use serde_json::Value;
 
@@ -115,7 +116,7 @@ fn check_call(call: &Operation, text: &str, successes: &BTreeSet<Told>, read_pre
     for op in call.request.ops() {
         if let KvOp::Put(put) = op
             && put.value.len() >= VALUE_BYTES_MIN
-            && text.contains(&escaped_key(&put.value[..put.value.len().min(24)]))
+            && memmem::find(text.as_bytes(), escaped_key(&put.value[..put.value.len().min(24)]).as_bytes()).is_some()
         {
             return Err("the audit log has a value of this call".to_owned());
         }
