@@ -17,6 +17,7 @@ mod leases;
 mod lists;
 mod locks;
 pub(crate) mod maintenance;
+mod monitor;
 mod operators;
 pub(crate) mod quota;
 mod ranges;
@@ -83,6 +84,7 @@ pub const ALL: &[(&str, Make)] = &[
     ("alarms", make::<alarms::Alarms>),
     ("bursts", make::<bursts::Bursts>),
     ("operators", make::<operators::Operators>),
+    ("monitor", make::<monitor::Monitor>),
     (quota::NAME, make::<quota::Quota>),
     (auth::NAME, make::<auth::Auth>),
     (v2::NAME, make::<v2::V2>),

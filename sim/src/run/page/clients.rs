@@ -19,6 +19,7 @@ const ROLES: &[(&str, &str)] = &[
     ("lists", "list appender"),
     ("locks", "lock holder"),
     ("maintenance", "maintainer"),
+    ("monitor", "monitor"),
     ("operators", "operator"),
     ("quota", "quota filler"),
     ("ranges", "range reader"),

@@ -2,7 +2,6 @@
 
 mod call;
 mod http;
-mod json;
 mod metrics;
 
 use std::cell::RefCell;
@@ -19,10 +18,11 @@ use quorate_runtime::net::{Address, BoxStream};
 
 pub use self::call::{Call, Door};
 pub use self::http::{Ask, Http, Page};
-pub use self::json::{described, message};
 pub use self::metrics::Metrics;
 use super::verdict::{Refusal, Verdict, patiently, same};
 use crate::preset;
+use crate::workloads::calling::json;
+pub use crate::workloads::calling::json::{described, message};
 use quorate_sim_world::World;
 use quorate_sim_world::net::{CLIENT_PORT, client_machine};
 

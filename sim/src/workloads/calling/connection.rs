@@ -33,7 +33,7 @@ impl SharedToken {
 #[derive(Clone, Debug)]
 pub struct Connection {
     connection: quorate_client::Connection,
-    token: SharedToken,
+    pub(super) token: SharedToken,
 }
 
 impl Connection {

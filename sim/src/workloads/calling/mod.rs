@@ -2,6 +2,8 @@
 
 pub mod connection;
 pub(crate) mod fields;
+pub(super) mod gateway;
+pub(crate) mod json;
 pub(crate) mod link;
 pub(super) mod manners;
 pub mod operate;

@@ -31,7 +31,7 @@ use crate::workloads::calling::connection::{Connection, SharedToken};
 use crate::workloads::calling::link::{self, MemberLink};
 use crate::workloads::calling::manners::Manners;
 use crate::workloads::calling::users::UserLogin;
-use crate::workloads::calling::{packed, values};
+use crate::workloads::calling::{gateway, packed, values};
 use crate::workloads::tools::reclaim::Secret;
 use crate::workloads::v2;
 use crate::workloads::watch::OpenStream;
@@ -112,6 +112,8 @@ pub struct SimClient {
     is_free_to_go: bool,
     /// True if the client compresses its calls of the KV service.
     packs: bool,
+    /// True if the client makes its calls of the KV service in JSON.
+    speaks_json: bool,
     /// True if the client ends each request's stream a moment after it has sent the message. See [`link::connect`].
     ends_late: bool,
     /// The machine of the member to which the link leads.
@@ -141,7 +143,10 @@ impl SimClient {
     ) -> Self {
         let rng = stage.world.rng(&format!("client {number}"));
         let mut manners = stage.world.rng(&format!("manners of client {number}"));
+        // The gateway refuses a client whose certificate names a user, and scenarios expect the errors of gRPC.
+        let may_speak_json = options.is_rude && !stage.world.has_client_certificates() && !clock::is_followed();
         Self {
+            speaks_json: may_speak_json && stage.world.rng(&format!("JSON of client {number}")).percent(JSON_PERCENT),
             number,
             rng,
             recorder,
@@ -394,6 +399,9 @@ impl SimClient {
         let access = self.begin_access(request.needs(), is_local);
         let ticket = self.recorder.begin(self.number, request.clone());
         let result = match &mut link {
+            MemberLink::Grpc(connection, _) if self.speaks_json => {
+                clock::within(patience, Box::pin(gateway::kv(connection, request))).await
+            }
             MemberLink::Grpc(connection, _) if self.packs => {
                 clock::within(patience, packed::kv(connection, request)).await
             }
@@ -580,6 +588,16 @@ impl SimClient {
         clock::within(self.options.timeout, link::connect(&self.rt, address, self.ends_late, &self.token)).await?.ok()
     }
 
+    /// The machine to which the client's connection leads.
+    pub(super) fn linked_machine(&self) -> Arc<MemberMachine> {
+        Arc::clone(self.stage.cluster.machine(self.linked_to))
+    }
+
+    /// True once a forced start or a restore may have given up revisions.
+    pub(super) fn may_have_lost_revisions(&self) -> bool {
+        self.stage.cluster.was_forced()
+    }
+
     /// How calls travel in this run.
     pub(super) fn depth(&self) -> Depth {
         self.stage.cluster.members()[0].depth()
@@ -683,6 +701,9 @@ impl SimClient {
         }
     }
 }
+
+/// The percentage of rude clients that call the KV service in JSON.
+const JSON_PERCENT: u64 = 20;
 
 /// The percentage of clients that compress their calls of the KV service.
 const PACKS_PERCENT: u64 = 10;

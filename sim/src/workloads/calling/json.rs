@@ -8,8 +8,6 @@ use prost_reflect::{DescriptorPool, DynamicMessage, MessageDescriptor, MethodDes
 use quorate_http_server::Method;
 use serde_json::Value;
 
-use crate::scripted::verdict::{Verdict, same};
-
 static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(quorate_proto::DESCRIPTORS).expect("the build has made them"));
 
@@ -51,26 +49,26 @@ pub fn message(method: Method, request: &Value) -> Bytes {
     message.unwrap_or_else(|error| panic!("{request} is no request of {method:?}: {error}")).encode_to_vec().into()
 }
 
-fn to_json(kind: MessageDescriptor, message: Bytes, has_proto_names: bool) -> Verdict<Value> {
+fn to_json(kind: MessageDescriptor, message: Bytes, has_proto_names: bool) -> Result<Value, String> {
     let message = DynamicMessage::decode(kind, message).map_err(|error| error.to_string())?;
     let options = SerializeOptions::new().use_proto_field_name(has_proto_names);
     message.serialize_with_options(serde_json::value::Serializer, &options).map_err(|error| error.to_string())
 }
 
 /// A request in JSON. The gateway must take both spellings of names, so the request's length chooses one.
-pub fn request(method: Method, request: Bytes) -> Verdict<Vec<u8>> {
+pub fn request(method: Method, request: Bytes) -> Result<Vec<u8>, String> {
     let has_proto_names = request.len().is_multiple_of(2);
     Ok(to_json(described(method).input(), request, has_proto_names)?.to_string().into())
 }
 
 /// Encodes a response of the gateway. Fails unless etcd would write it the same way.
-pub fn response(method: Method, response: &Value) -> Verdict<Bytes> {
+pub fn response(method: Method, response: &Value) -> Result<Bytes, String> {
     let kind = described(method).output();
     let message =
         DynamicMessage::deserialize(kind.clone(), response).map_err(|error| format!("{error} in {response}"))?;
     let message = Bytes::from(message.encode_to_vec());
-    same("the JSON", response, &to_json(kind, message.clone(), true)?)?;
-    Ok(message)
+    let wanted = to_json(kind, message.clone(), true)?;
+    if *response == wanted { Ok(message) } else { Err(format!("the JSON is {response}, and etcd's would be {wanted}")) }
 }
 
 pub fn request_for_story(method: Method, request: &Bytes) -> String {
