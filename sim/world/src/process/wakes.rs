@@ -24,7 +24,6 @@ use madsim::runtime::NodeHandle;
 use quorate_runtime::BoxFuture;
 
 use crate::clock::SimTime;
-use crate::net::MachineId;
 use crate::rng::Rng;
 use crate::{clock, lock};
 
@@ -36,7 +35,7 @@ pub struct WakeOrder {
 }
 
 /// The number of a task, and its machine.
-type TaskId = (u64, MachineId);
+type TaskId = (u64, u64);
 
 #[derive(Default)]
 struct WakeState {
@@ -50,7 +49,7 @@ struct WakeState {
     /// The numbers of tasks that wait for their turn. Each is woken when its wait is over.
     stalled: BTreeSet<TaskId>,
     /// For each machine: the end of its tasks' last wait, and for how long any of them has waited by then.
-    delays: BTreeMap<MachineId, (SimTime, Duration)>,
+    delays: BTreeMap<u64, (SimTime, Duration)>,
 }
 
 /// How often a woken task has to wait for its turn.
@@ -136,7 +135,7 @@ impl WakeOrder {
     }
 
     /// Gives `task` a number, so that it is woken in order.
-    pub fn wrap(self: &Arc<Self>, machine: MachineId, task: BoxFuture<'static, ()>) -> OrderedTask {
+    pub fn wrap(self: &Arc<Self>, machine: u64, task: BoxFuture<'static, ()>) -> OrderedTask {
         let number = {
             let mut state = lock(&self.state);
             state.next_task += 1;
@@ -161,7 +160,7 @@ impl WakeOrder {
     }
 
     /// The time so far in which any task of `machine` has waited for its turn.
-    pub fn delay_of(&self, machine: MachineId) -> Duration {
+    pub fn delay_of(&self, machine: u64) -> Duration {
         let (until, total) = lock(&self.state).delays.get(&machine).copied().unwrap_or_default();
         total - until.max(clock::now()).since(clock::now())
     }
