@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use quorate_sim_oracle::checkers::judges;
 use quorate_sim_world::clock;
+use quorate_sim_world::process::whose;
 use quorate_store::RowLengths;
 
 use crate::cluster::{Cluster, MemberMachine};
@@ -18,7 +19,11 @@ const EMPTY_BYTES: i64 = 16 << 10;
 /// Says what never adds up. A member's own tasks go on, so it is enough that each count is right at some moment.
 pub(super) async fn miscounted(cluster: &Cluster) -> Option<String> {
     let wrong_now = || BTreeMap::from_iter(cluster.members().iter().filter_map(|of| wrong_counts(of)).flatten());
-    cluster.members().iter().filter_map(|machine| machine.member()).for_each(|member| member.view().check_index());
+    for of in cluster.members() {
+        let Some(view) = of.member().map(|member| member.view()) else { continue };
+        // The limits of the index's nodes differ between machines.
+        whose::of(of.machine, Box::pin(async move { view.check_index() })).await;
+    }
     let (deadline, mut wrong) = (clock::now().plus(RECOVERY_LIMIT), wrong_now());
     while !wrong.is_empty() && clock::now() < deadline {
         clock::sleep(Duration::from_millis(300)).await;
