@@ -74,10 +74,11 @@ impl Node {
         result
     }
 
-    /// The term of the entry at `index`. The term of the last entry that was given up is still known. For earlier
-    /// entries, and for those that do not exist, raft-rs reports term 0, not `None`.
+    /// The term of the entry at `index`. The term of the last entry that was given up is still known. `None` for
+    /// earlier entries, and for those that do not exist.
     pub fn term_of(&self, index: LogIndex) -> Option<Term> {
-        self.raw.raft.raft_log.term(index.0).ok().map(Term)
+        // For those, raft-rs reports term 0, which no entry has.
+        self.raw.raft.raft_log.term(index.0).ok().filter(|term| *term != 0).map(Term)
     }
 
     /// The index of the log's last entry, durable or not.

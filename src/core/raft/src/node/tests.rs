@@ -166,6 +166,8 @@ fn a_member_that_installs_a_snapshot_does_not_campaign_but_votes() {
         node.on_persisted(work.number);
     }
     // The log begins at the snapshot, and the state machine is still behind it.
+    let terms = [1, 100, 101].map(|index| node.term_of(LogIndex(index)));
+    assert_eq!(terms, [None, Some(Term(5)), None], "a snapshot record must not get a made-up term");
     for _ in 0..100 {
         node.tick();
     }
