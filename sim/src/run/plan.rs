@@ -176,6 +176,11 @@ impl Plan {
         names.extend(workloads::tools::NAMES.into_iter().filter(has_tool));
         let prefix_rules = workloads::tenants::Rules::of(names.iter().copied());
         let has_lasting_keys = prefix_rules.is_some() || names.contains(&workloads::v2::NAME);
+        let mut thresholds = thresholds::draw(&mut Rng::new(options.seed, "thresholds"));
+        // A run cannot wait for an hour until its secrets are gone.
+        if names.contains(&workloads::tools::NAMES[2]) && thresholds.iter().all(|tuned| tuned.name != "erase-round") {
+            thresholds.extend(ThresholdOverride::new("erase-round", "3000000/5000000/8000000"));
+        }
         let clients = named_clients(options.seed, names.into_iter().map(Some));
         let drawn = if is_long { rng.between(25, 60) } else { rng.between(12, 30) };
         let calls_per_second = options.calls_per_second.unwrap_or(drawn).max(1);
@@ -298,7 +303,7 @@ impl Plan {
             starts: true,
             has_users,
             is_restored,
-            thresholds: thresholds::draw(&mut Rng::new(options.seed, "thresholds")),
+            thresholds,
             has_client_certificates: has_users && users.percent(40),
         }
     }

@@ -20,7 +20,7 @@ use quorate_sim_world::lock;
 use quorate_sim_world::rng::Rng;
 use tonic::{Response, Status};
 
-use crate::cluster::MemberMachine;
+use crate::cluster::{Cluster, MemberMachine};
 use crate::workloads::calling::connection::Connection;
 use crate::workloads::{SimClient, Workload, tap};
 
@@ -35,7 +35,7 @@ pub struct Secret {
     /// When its put began.
     pub since: SimTime,
     deleted_at: i64,
-    /// The members that there have been when all voters had compacted it.
+    /// The members that there have been when all were first seen to have finished its compaction.
     pub known_to: Option<BTreeSet<u64>>,
 }
 
@@ -43,6 +43,15 @@ impl Secret {
     /// True if the member on `machine` runs, and has applied a compaction of the secret.
     pub fn is_compacted_at(&self, machine: &MemberMachine) -> bool {
         machine.member().is_some_and(|member| member.view().compact_revision().0 >= self.deleted_at)
+    }
+
+    fn note_members(&mut self, cluster: &Cluster) {
+        let views = cluster.members().iter().map(|of| Some(of.member()?.view())).collect::<Option<Vec<_>>>();
+        if let Some(views) = views.filter(|_| self.known_to.is_none())
+            && views.iter().all(|view| view.finished_compact_revision().0 >= self.deleted_at)
+        {
+            self.known_to = Some(views.iter().flat_map(|view| view.members()).map(|member| member.id.0).collect());
+        }
     }
 
     /// Names a file of the running member that has the secret. The copies from before a repair may keep it, and so may those
@@ -75,31 +84,26 @@ impl Workload for Reclaims {
 async fn play(client: &mut SimClient) {
     let stage = Arc::clone(&client.stage);
     while client.goes_on() {
-        let Some(position) = Box::pin(keep_a_secret(client)).await else { continue };
-        let patience =
-            Duration::from_millis(if client.rng.percent(30) { client.rng.magnitude(1, 3000) } else { 60_000 });
-        let erases = client.rng.percent(40);
-        let mut operator = Reclaimer { client: &mut *client, erases };
-        let reclaiming = async {
-            operator.reclaim().await.ok()?;
-            let listed = operator.members().await.ok()?.into_iter().map(|member| member.id);
-            let members = stage.cluster.machines.iter().filter_map(|machine| machine.last_member());
-            Some(BTreeSet::from_iter(listed.chain(members.map(|id| id.0))))
-        };
-        let known_to = quorate_runtime::select! {
+        if Box::pin(keep_a_secret(client)).await.is_none() {
+            continue;
+        }
+        let patience_ms = if client.rng.percent(30) { client.rng.magnitude(1, 3000) } else { 60_000 };
+        let mut operator = Reclaimer { erases: client.rng.percent(40), client: &mut *client };
+        quorate_runtime::select! {
             biased;
-            known_to = Box::pin(reclaiming) => known_to,
-            _ = stage.pause(patience) => None,
-        };
+            _ = Box::pin(operator.reclaim()) => {}
+            _ = stage.pause(Duration::from_millis(patience_ms)) => {}
+        }
         client.pin(None);
-        lock(&client.knowledge).secrets[position].known_to = known_to;
-        // Each attempt copies all databases.
-        stage.pause(Duration::from_millis(client.rng.between(3000, 20_000))).await;
+        // Each attempt copies all databases, so the next one comes seconds later.
+        for _ in 0..client.rng.between(15, 100) {
+            lock(&client.knowledge).secrets.iter_mut().for_each(|secret| secret.note_members(&stage.cluster));
+            stage.pause(Duration::from_millis(200)).await;
+        }
     }
 }
 
-/// Returns the position of the new secret among those that the clients know.
-async fn keep_a_secret(client: &mut SimClient) -> Option<usize> {
+async fn keep_a_secret(client: &mut SimClient) -> Option<()> {
     client.think().await;
     let (key, since) = (Bytes::from(format!("a secret of {}", client.number)), clock::now());
     // No compression can hide these bytes.
@@ -110,9 +114,8 @@ async fn keep_a_secret(client: &mut SimClient) -> Option<usize> {
     client.stage.pause(Duration::from_millis(client.rng.magnitude(1, 3000))).await;
     let delete = KvRequest::Delete(pb::DeleteRangeRequest { key, ..Default::default() });
     let Outcome::Served(deleted) = client.call(delete).await else { return None };
-    let mut knowledge = lock(&client.knowledge);
-    knowledge.secrets.push(Secret { value, since, deleted_at: deleted.revision(), known_to: None });
-    Some(knowledge.secrets.len() - 1)
+    lock(&client.knowledge).secrets.push(Secret { value, since, deleted_at: deleted.revision(), known_to: None });
+    Some(())
 }
 
 /// Makes the calls of `reclaim` with a client, which may be pinned to a member afterwards.
