@@ -1,8 +1,8 @@
 """Plays drawn cases on etcd 3.7, on the previous release and on this build. No client may be worse off on this build.
 
 judge_cases.py draws a case, judge/ plays it on the three programs at the same time, and judge_verdict.py has the rules.
-Timing and elections are partly luck. So a case with a finding is played again, and fails only if in each of three plays
-the same client is worse off than on the same program. The way may differ: a call that is slow once can time out next.
+An error, a loss, spinning or a play that breaks off fails its case at once. Times are partly luck, so they fail a case
+only if the same client is slower than on the same program in each of three plays. Each run draws new seeds.
 """
 
 import argparse
@@ -14,12 +14,13 @@ import signal
 import subprocess
 import sys
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, as_completed
 from dataclasses import asdict, dataclass, field
 from pathlib import Path
 
 from groups.clusters.judge_cases import Case, draw
-from groups.clusters.judge_verdict import Figures, Finding, findings, repeated
+from groups.clusters.judge_verdict import WAYS_OF_TIME, Figures, Finding, findings, standing
 from harness import gotests, install
 from harness.report import Report
 
@@ -40,7 +41,7 @@ JAVA_FLAGS = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData",
 def add_options(parser: argparse.ArgumentParser) -> None:
     group = parser.add_argument_group("the group judge")
     group.add_argument("--cases", type=int, metavar="N", help=f"number of cases ({CASES_SHORT}, with --full {CASES_FULL})")
-    group.add_argument("--first-seed", type=int, default=1, metavar="N", help="seed of the first case (%(default)s)")
+    group.add_argument("--first-seed", type=int, metavar="N", help="seed of the first case (default: from the clock)")
     group.add_argument("--case", type=int, nargs="+", metavar="SEED", help="play only the cases of these seeds, and print their figures")
     group.add_argument("--cases-at-a-time", type=int, default=4, metavar="N", help="number of parallel cases, one of them heavy (%(default)s)")
     group.add_argument("--previous", type=Path, help="an optimised build of the previous release (default: it is built from the history)")
@@ -58,44 +59,70 @@ def worker(library: str) -> list[str]:
 @dataclass
 class Outcome:
     case: Case
-    # The figures of each play that came to its end, and the output of the others.
+    # The figures and the findings of each play that came to its end.
     plays: list[dict[str, list[Figures]]] = field(default_factory=list)
-    broken: list[str] = field(default_factory=list)
-    # The findings of the first play, and those whose client and program each play has named.
-    suspected: set[Finding] = field(default_factory=set)
-    repeated: set[Finding] = field(default_factory=set)
+    found: list[set[Finding]] = field(default_factory=list)
+    # The output of a play that broke off, for example because a member has ended.
+    broken: str = ""
     secs: float = 0
     cpu_secs: float = 0
 
     @property
     def replays(self) -> int:
-        return len(self.plays) + len(self.broken) - 1
+        return len(self.plays) + bool(self.broken) - 1
 
     @property
     def is_good(self) -> bool:
-        return len(self.broken) < PLAYS and not self.repeated
+        return not self.broken and not standing(self.found)
+
+    @property
+    def needs_play(self) -> bool:
+        ways = {finding.way for finding in standing(self.found)}
+        return not self.broken and (not self.plays or len(self.plays) < PLAYS and bool(ways) and ways <= WAYS_OF_TIME)
 
     def headline(self) -> str:
         case = self.case
         clients = ", ".join(f"{client.library} {client.pace} {client.verb}" for client in case.clients)
         notes = [f"{self.secs:.0f} s, {self.cpu_secs:.1f} CPU s"] + [f"{self.replays} replayed"] * bool(self.replays)
         if self.broken:
-            notes.append(f"{len(self.broken)} not played to the end")
-        if passing := self.suspected - self.repeated:
+            notes.append("not played to the end")
+        if passing := set().union(*self.found) - standing(self.found):
             notes.append(f"not repeated: {listed(passing)}")
         return f"seed {case.seed}: {case.condition.name}; {clients} ({'; '.join(notes)})"
 
     def story(self) -> str:
-        lines = [f"worse off in each of {PLAYS} plays: {listed(self.repeated)}"] * bool(self.repeated) + [str(self.case)]
+        counted = standing(self.found)
+        lines = [f"worse off: {listed(counted)}"] * bool(counted) + [str(self.case)]
         for n in range(len(self.case.clients)):
             for number, figures in enumerate(self.plays, 1):
                 lines.append(f"client {n + 1} in play {number}:")
                 lines += [f"    {title:10}  {figures[name][n]}" for name, title in PROGRAMS.items()]
-        return "\n".join(lines + self.broken[-1:])
+        return "\n".join(lines + [self.broken] * bool(self.broken))
 
 
 def listed(found: set[Finding]) -> str:
     return ", ".join(map(str, sorted(found)))
+
+
+def judged(case: Case, play: Callable[[Outcome], None]) -> Outcome:
+    """Plays the case until it is decided. `play` adds its figures to the outcome, or says why it broke off."""
+    outcome, began = Outcome(case), time.monotonic()
+    while outcome.needs_play:
+        play(outcome)
+        outcome.found = [findings(case, figures) for figures in outcome.plays]
+    outcome.secs = time.monotonic() - began
+    return outcome
+
+
+def seeds(options: argparse.Namespace) -> list[int]:
+    count = options.cases if options.cases is not None else CASES_FULL if options.full else CASES_SHORT
+    first = options.first_seed if options.first_seed is not None else int(time.time()) * 10_000
+    return list(dict.fromkeys(options.case or range(first, first + count)))
+
+
+def replay_command(options: argparse.Namespace, previous: Path, seed: int) -> str:
+    programs = ["--server", str(options.server), *(f"--server-flag={flag}" for flag in options.server_flags), "--previous", str(previous)]
+    return shlex.join([sys.argv[0], "--only", "judge", *programs, "--case", str(seed)])
 
 
 class Stage:
@@ -111,8 +138,11 @@ class Stage:
         install.run([install.go(), "test", "-c", "-o", str(player), "."], "building the judge", cwd=install.GROUPS / "clusters/judge")
         self.command = [*OWN_NETWORK, install.debian_tool("ip", "iproute2"), str(player), f"-test.timeout={PLAY_TIMEOUT_SECS}s"]
 
-    def play(self, outcome: Outcome) -> dict[str, list[Figures]] | None:
+    def play(self, outcome: Outcome) -> None:
         """Plays the case once. Its logs stay in the work folder."""
+        if self.is_stopped:
+            outcome.broken = "interrupted"
+            return
         case = outcome.case
         folder = self.work / f"{case.seed}-{outcome.replays + 2}"
         (folder / "data").mkdir(parents=True)
@@ -129,24 +159,9 @@ class Stage:
         if player.returncode != 0:
             lines = (folder / "output.log").read_text(errors="replace").splitlines()
             # The members' log lines would hide the cause.
-            outcome.broken.append("\n".join([f"from {folder}/output.log:", *[line for line in lines if not line.lstrip().startswith("{")][:25]]))
-            return None
-        figures = {name: [Figures(**each) for each in clients] for name, clients in json.loads((folder / "figures.json").read_text()).items()}
-        outcome.plays.append(figures)
-        return figures
-
-    def judge(self, case: Case) -> Outcome:
-        outcome, began = Outcome(case), time.monotonic()
-        while len(outcome.plays) < PLAYS and len(outcome.broken) < PLAYS and not self.is_stopped:
-            if figures := self.play(outcome):
-                found = findings(case, figures)
-                if len(outcome.plays) == 1:
-                    outcome.suspected = outcome.repeated = found
-                outcome.repeated = repeated(outcome.repeated, found)
-                if not outcome.repeated:
-                    break
-        outcome.secs = time.monotonic() - began
-        return outcome
+            outcome.broken = "\n".join([f"from {folder}/output.log:", *[line for line in lines if not line.lstrip().startswith("{")][:25]])
+            return
+        outcome.plays.append({name: [Figures(**each) for each in clients] for name, clients in json.loads((folder / "figures.json").read_text()).items()})
 
     def stop(self) -> None:
         """Kills the players that still run. Their members and workers end with them."""
@@ -157,18 +172,16 @@ class Stage:
 
 
 def check(report: Report, options: argparse.Namespace, work: Path) -> None:
-    count = options.cases if options.cases is not None else CASES_FULL if options.full else CASES_SHORT
-    cases = [draw(seed) for seed in dict.fromkeys(options.case or range(options.first_seed, options.first_seed + count))]
+    cases = [draw(seed) for seed in seeds(options)]
     stage, outcomes = Stage(options, work, cases), []
-    again = [sys.argv[0], "--only", "judge", "--server", str(options.server), "--previous", str(stage.previous), "--case"]
     # Heavy cases take turns. Together they would saturate the machine, and hide the differences between the programs.
     heavy = ThreadPoolExecutor(1)
     light = ThreadPoolExecutor(options.cases_at_a_time - 1) if options.cases_at_a_time > 1 else heavy
     try:
-        begun = [(heavy if any(client.is_heavy for client in case.clients) else light).submit(stage.judge, case) for case in cases]
+        begun = [(heavy if any(client.is_heavy for client in case.clients) else light).submit(judged, case, stage.play) for case in cases]
         for ended in as_completed(begun):
             outcomes.append(outcome := ended.result())
-            why = f"{outcome.story()}\nto play it again: {shlex.join(again)} {outcome.case.seed}"
+            why = f"{outcome.story()}\nto play it again: {replay_command(options, stage.previous, outcome.case.seed)}"
             if report.check(f"{len(outcomes)}/{len(cases)} {outcome.headline()}", outcome.is_good, why) and options.case:
                 print("      " + outcome.story().replace("\n", "\n      "), flush=True)
     finally:
