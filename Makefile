@@ -22,7 +22,11 @@ tool-links = ln -sf quorate $(TARGET)/$(1)/quoratectl && ln -sf quorate $(TARGET
 # would build most crates twice.
 BUILD := env OUTER_RUSTC_WRAPPER=$(RUSTC_WRAPPER) RUSTC_WRAPPER=$(abspath scripts/rustc.sh) $(CARGO) build $(WORKSPACE) --examples
 
-# The debug build of the simulator, because it builds fastest. `make nightly` uses the build that runs fastest.
+# The settings of the gate's build, which the tests and `make nightly` share. It lints each crate as it compiles it.
+# Writing the state for incremental builds takes longer than it saves. jemalloc ignores cargo's profile, and would compile
+# each of its files twice with -O3 -g3.
+GATE := env RUSTC_WORKSPACE_WRAPPER=$(abspath scripts/clippy.sh) CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=1 EXTRA_CFLAGS="-Og -g0"
+
 SIMULATOR := $(TARGET)/debug/quorate-sim
 # The program for the scenarios that need real processes.
 REAL_SERVER := --server $(TARGET)/debug/quorate-with-bugs --logs $(TARGET)/logs
@@ -38,11 +42,11 @@ VERSION ?= $(shell sed -n '/^version = /{s/.*"\(.*\)"/\1/p;q}' Cargo.toml)
 
 # Three groups run at a time. The longest come first, so that all end together. Groups that mainly wait alternate with those
 # that keep a core busy.
-SHORT := mixed utl http watch compare packages maintenance tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls judge-rules
+SHORT := mixed utl http watch compare packages maintenance tls lease etcdctl concurrency ctl go python bolt wal tokens durability syscalls judge-rules nightly
 
 .PHONY: help demo quick run cluster doc release program sim-program install packages dist deb rpm image sim-image reference test \
     clippy check unit slow-tests scenarios bugs fuzz-smoke fuzz lint deny advisories server debug-server sim-binary server-with-bugs \
-    interop-tools interop interop-full-judge measured growth instructions bench profiled soak soak-plain soak-membership nightly
+    interop-tools interop interop-full-judge measured growth instructions bench sim-optimised soak soak-plain soak-membership nightly nightly-plan
 
 help:
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
@@ -112,28 +116,25 @@ reference: $(if $(BINARY),,quick)
 
 test: clippy unit fuzz-smoke ## lints and tests that need only a Rust toolchain
 
-# With CLIPPY_IN_BUILD, as in the gate, scripts/rustc.sh lints each crate as it is built. No dependency is then compiled twice.
-clippy: $(if $(CLIPPY_IN_BUILD),debug-server)
+clippy: debug-server
 	$(STEP) "rustfmt" $(CARGO) fmt --all --check
 	$(STEP) "clippy, the hooks as released" $(CARGO) clippy --locked -p quorate-runtime -- -D warnings
-ifndef CLIPPY_IN_BUILD
-	$(STEP) "clippy" $(CARGO) clippy $(WORKSPACE) --all-targets -- -D warnings
-endif
 
 check: clippy
 	$(STEP) "clippy, as released" $(CARGO) clippy --workspace --locked --features libraries --lib --bins --examples -- -D warnings
 	$(STEP) "documentation" env RUSTDOCFLAGS="-D warnings --cfg madsim" $(CARGO) doc $(WORKSPACE) --no-deps --quiet
 
+# `make nightly` plays all 200 fixed seeds, and new ones.
 unit: debug-server
-	$(STEP) "tests" $(CARGO) test $(WORKSPACE) --no-fail-fast
+	$(STEP) "tests" $(GATE) SIM_SEEDS=$(or $(SIM_SEEDS),40) $(CARGO) test $(WORKSPACE) --no-fail-fast
 
 slow-tests: debug-server
-	$(STEP) "slow tests" $(CARGO) test $(WORKSPACE) --tests -- --ignored
+	$(STEP) "slow tests" $(GATE) $(CARGO) test $(WORKSPACE) --tests -- --ignored
 
-scenarios: sim-binary server-with-bugs ## every scenario on 10 seeds (SEEDS=n), then with each seeded bug that it must catch
+scenarios: server-with-bugs ## every scenario on 10 seeds (SEEDS=n), then with each seeded bug that it must catch
 	$(SIMULATOR) scenario scenarios --seeds $(or $(SEEDS),10) --bug-seeds 200 $(REAL_SERVER)
 
-bugs: sim-binary server-with-bugs
+bugs: server-with-bugs
 	$(SIMULATOR) bugs $(REAL_SERVER)
 
 fuzz-smoke: debug-server
@@ -170,33 +171,40 @@ server:
 	$(STEP) "build of the server" $(CARGO) build --profile optimised --locked --bin quorate --examples
 	@$(call tool-links,optimised)
 
+# Cargo does not know that the lints depend on these files.
+$(TARGET)/lints: scripts/clippy.sh $(wildcard */clippy.toml src/*/clippy.toml src/*/*/clippy.toml sim/*/clippy.toml)
+	@[ ! -e $@ ] || $(CARGO) clean --workspace --quiet
+	@mkdir -p $(TARGET) && touch $@
+
 # Debug builds of all programs, with the simulator's hooks, and of the tests.
-debug-server:
-	$(STEP) "build" $(BUILD) --tests --bins
+debug-server: $(TARGET)/lints
+	$(STEP) "build and clippy" $(GATE) $(BUILD) --tests --bins
 	@$(call tool-links,debug)
 
+# Incremental, and without lints.
 sim-binary:
 	$(BUILD) --bin quorate-sim
 
-# A server whose seeded bugs can be switched on.
-server-with-bugs:
-	$(CARGO) build $(WORKSPACE) --bin quorate --examples
+# The gate's build without its tests: the simulator, and a server whose seeded bugs can be switched on.
+server-with-bugs: $(TARGET)/lints
+	$(GATE) $(BUILD) --bins
 	cd $(TARGET)/debug && { cmp -s quorate quorate-with-bugs || cp --remove-destination quorate quorate-with-bugs; }
 
 interop-tools: $(TOOLS)/installed
 	$(STEP) "tools for interop" python3 interop/prepare.py
 
-# `make nightly` does the same with optimised builds.
+# `make nightly` does the same with an optimised server.
 interop: lint debug-server ## test with etcd's own tools and clients, and with etcd and quorate in one cluster
 	python3 interop/interop.py $(call programs,debug) --at-a-time 3 --only $(SHORT)
 
 # A part of `interop.py --list-parts`, with more rounds and data.
-interop-full-%: server sim-binary server-with-bugs
+interop-full-%: server server-with-bugs
 	python3 interop/interop.py --full $(call programs,optimised) --part $*
 
 # The judge compares times.
 interop-full-judge: server
-	python3 interop/interop.py --full --part judge --server $(TARGET)/optimised/quorate $(if $(BEFORE),--previous "$(BEFORE)") $(OPTIONS)
+	python3 interop/interop.py --full --part judge --server $(TARGET)/optimised/quorate $(if $(BEFORE),--previous "$(BEFORE)") \
+	    $(if $(FIRST),--first-seed $(FIRST)) $(OPTIONS)
 
 # The path of a program that interop installs or builds.
 interop-path = $$(cd interop && python3 -c 'from harness import install; print(install.$(1)($(2)))' | tail -1)
@@ -211,8 +219,6 @@ growth: measured
 	$(BENCH) growth $(OPTIONS)
 
 # The counts are those of the gate's build.
-instructions: export CARGO_INCREMENTAL = 0
-instructions: export CARGO_PROFILE_DEV_CODEGEN_UNITS = 1
 instructions: debug-server
 	@command -v valgrind >/dev/null || { apt-get update && apt-get install -y valgrind; }
 	$(STEP) "instructions" $(TARGET)/debug/quorate-bench instructions --expected src/programs/bench/instructions.json $(OPTIONS)
@@ -234,13 +240,16 @@ bench-%: measured
 	"$(BEFORE_PROGRAM)" --version
 	$(BENCH) $(if $(filter catch-up,$*),catch-up $(BESIDE),costs $(BESIDE) $(ETCDS) --rows $* $(OPTIONS))
 
-profiled:
-	scripts/profiled.sh $(TARGET) $(WORKSPACE)
+sim-optimised:
+	$(CARGO) build --profile optimised --locked -p quorate-sim --features sim
 
 soak: soak-plain soak-membership ## simulate 10,000 new seeds, then as many with membership changes (SEEDS=n, FIRST=n)
 
-soak-plain soak-membership: profiled
-	$(TARGET)/profiled/quorate-sim soak --first $(or $(FIRST),$(shell date +%s)0000) --seeds $(or $(SEEDS),10000) $(if $(filter %-membership,$@),--membership)
+soak-plain soak-membership: sim-optimised
+	$(TARGET)/optimised/quorate-sim soak --first $(or $(FIRST),$(shell date +%s)0000) --seeds $(or $(SEEDS),10000) $(if $(filter %-membership,$@),--membership)
 
-nightly: ## the tests that take too long for the gate, in parts whose results are kept in target/nightly (PARTS="fuzz slow-tests")
+nightly: ## today's share of the tests that take too long for the gate (DAY=mon, PARTS="fuzz slow-tests"); nightly-plan prints the week
 	@scripts/nightly.sh $(TARGET) $(PARTS)
+
+nightly-plan:
+	@scripts/nightly.sh --plan

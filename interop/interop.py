@@ -47,7 +47,7 @@ from groups.packaging import chart, packages, take_over, upgrade
 from groups.restore import recovery, utl
 from groups.security import flaws, tls, tokens
 from groups.simulator import browser, cures, incidents, programs, real, sim_manual, soak_job
-from groups.tools import ctl, ctl2, doctor, top, v2_guides
+from groups.tools import ctl, ctl2, doctor, nightly, top, v2_guides
 from harness.install import ROOT
 from harness.report import Report
 from harness.server import port_shares
@@ -102,6 +102,7 @@ GROUPS = {
     "bystanders": ("one member's or client's trouble stays its own", bystanders.check),
     "judge": ("drawn cases: no client is worse off than on etcd or the previous release", judge.check),
     "judge-rules": ("the rules by which drawn cases are judged", judge_rules.check),
+    "nightly": ("the plan and the script of make nightly", nightly.check),
     "healing": ("members with damaged, lost or rolled-back data are repaired or replaced", healing.check),
     "doctor": ("quoratectl doctor, du and reclaim in staged troubles", doctor.check),
     "procfile": ("the cluster of the Procfile", procfile.check),
@@ -116,12 +117,12 @@ GROUPS = {
     "control-planes": ("docs/control-planes.md with two real kube-apiservers", control_planes.check),
     "chaos": ("clusters under faults", chaos.check),
 }
-# The parts of `make nightly`.
+# The parts of `make nightly`. scripts/nightly.txt gives each its day.
 PARTS = {
     "api": ["watch", "lease", "maintenance", "concurrency", "http", "v2", "traces"],
     "compare": ["compare"],
     "clients": ["python", "go", "python-asyncio", "node", "rust", "embed", "tonic", "java", "v2-clients", "patroni", "own-tests", "logins"],
-    "tools": ["etcdctl", "ctl", "ctl2", "v2-guides", "top", "doctor", "tls", "flaws", "tokens"],
+    "tools": ["etcdctl", "ctl", "ctl2", "v2-guides", "top", "doctor", "tls", "flaws", "tokens", "nightly"],
     "files": ["wal", "bolt", "syscalls", "durability", "utl", "recovery"],
     "clusters": ["bootstrap", "discovery", "cluster", "proxy", "procfile", "bystanders", "healing"],
     "mixed": ["mixed", "migration"],
@@ -210,13 +211,13 @@ def main():
         "ctl": ["ctl", "ctl2", "doctor", "top", "traces", "recovery", "bystanders", "healing", "control-planes"],
         "utl": ["utl", "moves", "incidents", "doctor", "recovery", "chart", "healing"], "server_with_bugs": ["flaws", "real"],
     }
-    needed |= dict.fromkeys(["wal_dump", "bolt_copy", "snapshot_copy", "many_calls"], set(GROUPS) - {"judge", "judge-rules"})
+    needed |= dict.fromkeys(["wal_dump", "bolt_copy", "snapshot_copy", "many_calls"], set(GROUPS) - {"judge", "judge-rules", "nightly"})
     needed = [name for name, groups in needed.items() if set(groups) & set(options.only)]
     for name in ["server", *needed]:
         # The tools are links to the server, which acts by their names. So links stay.
         path = getattr(options, name).absolute()
         if not path.is_file():
-            sys.exit(f"{path} is missing: build it with `make server sim-binary server-with-bugs`, or give another path with --{name.replace('_', '-')}")
+            sys.exit(f"{path} is missing: build it with `make server server-with-bugs`, or give another path with --{name.replace('_', '-')}")
         setattr(options, name, path)
     if APART not in os.environ:
         warn_of_little_room()

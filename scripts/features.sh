@@ -13,7 +13,7 @@ crates=$(cargo tree --locked -p quorate-embed --no-default-features --edges norm
 echo "without features, quorate-embed needs $crates crates; at most 260 are allowed"
 [ "$crates" -le 260 ]
 
-CLIPPY_IN_BUILD=1 RUSTC_WRAPPER=$PWD/scripts/rustc.sh cargo build --profile quick --locked -p quorate -p quorate-embed --no-default-features
+RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/clippy.sh cargo build --profile quick --locked -p quorate -p quorate-embed --no-default-features
 cd "$work"
 refuses() {
     if timeout 10 "$CARGO_TARGET_DIR/quick/quorate" "$2" 2>said || ! grep -F "needs the Cargo feature \`$1\`" said; then

@@ -4,24 +4,6 @@
 # Most tests run for milliseconds, or spend their time in libraries, which stay optimised. Optimising their own code takes
 # longer than it saves. Cargo's profiles cannot tell a package's tests from its library.
 
-# clippy reads the dependencies that were built for this compiler. Cargo must not be told of clippy's output files.
-if [ -n "${CLIPPY_IN_BUILD:-}" ] && [ -n "${CARGO_PRIMARY_PACKAGE:-}" ]; then
-    words=() scratch=$(mktemp -d) previous=
-    for word; do
-        [ "$previous" != --out-dir ] || word=$scratch
-        previous=$word
-        case $word in
-        --emit=*) words+=(--emit=metadata) ;;
-        --json=*) ;;
-        *) words+=("$word") ;;
-        esac
-    done
-    clippy-driver "${words[@]}" -D warnings
-    status=$?
-    rm -rf "$scratch"
-    [ $status = 0 ] || exit $status
-fi
-
 # A wrapper of the user, such as sccache, still runs.
 [ -z "${OUTER_RUSTC_WRAPPER:-}" ] || set -- "$OUTER_RUSTC_WRAPPER" "$@"
 case " $* " in
