@@ -23,6 +23,7 @@ pub(crate) mod quota;
 mod ranges;
 mod refusals;
 mod register;
+pub(crate) mod secret;
 pub mod tap;
 pub(crate) mod tenants;
 pub(crate) mod tools;

@@ -7,7 +7,7 @@ use quorate_sim_world::clock;
 
 use crate::faults::Stage;
 use crate::thresholds;
-use crate::workloads::tools::reclaim::Secret;
+use crate::workloads::secret::Secret;
 
 /// The manual's hour is so many times the threshold `erase-round`.
 const ROUNDS: u32 = 3;

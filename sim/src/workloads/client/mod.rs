@@ -32,7 +32,7 @@ use crate::workloads::calling::link::{self, MemberLink};
 use crate::workloads::calling::manners::Manners;
 use crate::workloads::calling::users::UserLogin;
 use crate::workloads::calling::{gateway, packed, values};
-use crate::workloads::tools::reclaim::Secret;
+use crate::workloads::secret::Secret;
 use crate::workloads::v2;
 use crate::workloads::watch::OpenStream;
 

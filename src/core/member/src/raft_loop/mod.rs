@@ -46,7 +46,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_proto::raftpb;
-use quorate_raft::node::{Node, NodeStatus};
+use quorate_raft::node::{Committed, Node, NodeStatus};
 use quorate_raft::read_index::{Contexts, ReadQueue};
 use quorate_runtime::clock::{MonoTime, WallTime};
 use quorate_runtime::sync::mpsc;
@@ -59,7 +59,6 @@ use self::leaving::OwnRemoval;
 pub use self::limits::RaftLimits;
 use self::own_health::HealthRecord;
 use self::queues::EntryQueues;
-use self::ready::DelayedCommit;
 use self::slow_disk::SlowDisk;
 use crate::data::lineage::OwnLineage;
 use crate::metrics::Metrics;
@@ -111,6 +110,15 @@ pub struct RecoveredRaft {
     pub snapshot_index: LogIndex,
     /// The last applied entry.
     pub applied: (LogIndex, Term),
+}
+
+/// Messages and entries that wait until a commit index is durable on this member, because it commits a membership
+/// change. See `ReadyWork::commits_change`.
+struct DelayedCommit {
+    /// The commit index is durable once the `ReadyWork` with this number is durable.
+    number: u64,
+    messages: Vec<raftpb::Message>,
+    committed: Vec<Committed>,
 }
 
 /// The state of the raft loop.

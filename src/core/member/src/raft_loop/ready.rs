@@ -10,19 +10,10 @@ use quorate_runtime::spawn::WorkerGone;
 use quorate_runtime::{bug, invariant, invariant_in_tests};
 use quorate_types::{LogIndex, Term};
 
-use super::RaftLoop;
 use super::log_writer::FinishedWrite;
+use super::{DelayedCommit, RaftLoop};
 use crate::shared::messages::RaftToApply;
 use crate::stopping::StopReason;
-
-/// Messages and entries that wait until a commit index is durable on this member, because it commits a membership
-/// change. See `ReadyWork::commits_change`.
-pub(super) struct DelayedCommit {
-    /// The commit index is durable once the `ReadyWork` with this number is durable.
-    number: u64,
-    messages: Vec<raftpb::Message>,
-    committed: Vec<Committed>,
-}
 
 impl RaftLoop {
     pub(super) fn take(&mut self, work: ReadyWork) {
