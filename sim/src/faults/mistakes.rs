@@ -97,10 +97,13 @@ impl Fault for Mistakes {
             // On a foreign volume the flag would not be used up, and a clone may be forced.
             able.retain(|of| !of.has_had_force_flag());
             let spare = cluster.machines.iter().find(|of| of.is_spare() && !of.has_had_force_flag());
+            // A member on a free port has no address by which it could know its own volume (docs/data-safety.md).
+            let may_move = !machine.limits.settings.has_free_peer_port;
             let may_forget = !cluster.machines.iter().any(|of| of.has_had_force_flag()) && !cluster.was_forced();
             stage.strike(NAME);
             match (rng.percent(50), spare) {
                 _ if may_forget && rng.percent(60) => forget_flag(stage, &machine).await,
+                _ if !may_move => {}
                 (true, Some(spare)) => clone(stage, &machine, spare, lasts, &mut rng).await,
                 _ if able.is_empty() || machine.has_had_force_flag() => {}
                 _ => swap(stage, [&machine, rng.pick(&able)], lasts).await,
