@@ -46,7 +46,7 @@ SHORT := mixed utl http watch compare packages maintenance tls lease etcdctl con
 
 .PHONY: help demo quick run cluster doc release program sim-program install packages dist deb rpm image sim-image reference test \
     clippy check unit slow-tests scenarios bugs fuzz-smoke fuzz lint deny advisories server debug-server sim-binary server-with-bugs \
-    interop-tools interop interop-full-judge measured growth instructions bench sim-optimised soak soak-plain soak-membership nightly nightly-plan
+    interop-tools interop interop-full-judge measured growth instructions bench sim-optimised soak soak-plain soak-membership reach nightly nightly-plan
 
 help:
 	@grep -E '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed 's/:.*## /\t/' | expand -t 12
@@ -247,6 +247,10 @@ soak: soak-plain soak-membership ## simulate 10,000 new seeds, then as many with
 
 soak-plain soak-membership: sim-optimised
 	$(TARGET)/optimised/quorate-sim soak --first $(or $(FIRST),$(shell date +%s)0000) --seeds $(or $(SEEDS),10000) $(if $(filter %-membership,$@),--membership)
+
+reach: ## list the lines of the core, the API and the backup that a soak of 16 CPU minutes never executes (MINUTES=n, FIRST=n)
+	env RUSTC_WORKSPACE_WRAPPER=$(abspath scripts/counted.sh) LLVM_PROFILE_FILE=/dev/null $(BUILD) --bin quorate-sim
+	scripts/reach.py $(SIMULATOR) $(or $(MINUTES),16) $(or $(FIRST),$(shell date +%s)0000)
 
 nightly: ## today's share of the tests that take too long for the gate (DAY=mon, PARTS="fuzz slow-tests"); nightly-plan prints the week
 	@scripts/nightly.sh $(TARGET) $(PARTS)
