@@ -98,7 +98,7 @@ impl Fault for Mistakes {
             able.retain(|of| !of.has_had_force_flag());
             let spare = cluster.machines.iter().find(|of| of.is_spare() && !of.has_had_force_flag());
             // A member on a free port has no address by which it could know its own volume (docs/data-safety.md).
-            let may_move = !machine.limits.settings.has_free_peer_port;
+            let may_move = !cluster.settings(&machine, &[]).has_free_peer_port;
             let may_forget = !cluster.machines.iter().any(|of| of.has_had_force_flag()) && !cluster.was_forced();
             stage.strike(NAME);
             match (rng.percent(50), spare) {
