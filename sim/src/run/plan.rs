@@ -177,8 +177,9 @@ impl Plan {
         let prefix_rules = workloads::tenants::Rules::of(names.iter().copied());
         let has_lasting_keys = prefix_rules.is_some() || names.contains(&workloads::v2::NAME);
         let mut thresholds = thresholds::draw(&mut Rng::new(options.seed, "thresholds"));
-        // A run cannot wait for an hour until its secrets are gone.
-        if names.contains(&workloads::tools::NAMES[2]) && thresholds.iter().all(|tuned| tuned.name != "erase-round") {
+        // A run cannot wait for an hour until its secrets are gone. But only a log that keeps them can pass them to a new member.
+        let erases_soon = names.contains(&workloads::tools::NAMES[2]) && Rng::new(options.seed, "erasure").percent(50);
+        if erases_soon && thresholds.iter().all(|tuned| tuned.name != "erase-round") {
             thresholds.extend(ThresholdOverride::new("erase-round", "3000000/5000000/8000000"));
         }
         let clients = named_clients(options.seed, names.into_iter().map(Some));
