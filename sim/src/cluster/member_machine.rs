@@ -33,12 +33,18 @@ impl MemberMachine {
     /// Records that the member is ready to serve requests.
     pub(super) fn on_ready(&self, member: &Member) {
         let (mut state, view) = (lock(&self.state), member.view());
+        state.ready_at.push(clock::now());
         if matches!(state.forced, ForcedStart::Asked | ForcedStart::Restored) {
             state.forced = ForcedStart::Done(match quorate_runtime::witness::take_raise(member.id().0) {
                 Some((revision, to)) => DeclaredLoss { at: clock::now(), revision, raised_to: Some(to) },
                 None => DeclaredLoss::unraised(clock::now(), view.revision().0),
             });
         }
+    }
+
+    /// The first time from `since` on at which a member became ready here.
+    pub(crate) fn first_ready(&self, since: clock::SimTime) -> Option<clock::SimTime> {
+        lock(&self.state).ready_at.iter().copied().find(|at| *at >= since)
     }
 
     /// The time at which the member became ready after its last start with `--force-new-cluster`, and its revision

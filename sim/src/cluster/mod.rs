@@ -207,6 +207,8 @@ struct MachineState {
     starts: u64,
     /// The member ID of each successful start here, in order.
     started_as: Vec<MemberId>,
+    /// When each of those became ready, if it did.
+    ready_at: Vec<SimTime>,
     /// Why the last process ended, if it ended by itself.
     last_words: Option<String>,
     /// True if the last process ended because its member was removed.

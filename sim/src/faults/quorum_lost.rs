@@ -91,8 +91,12 @@ impl QuorumLost {
         }
         // By now the calls under way wait for a quorum.
         stage.strike(NAME);
+        let began = clock::now();
         let Some(kept) = force(stage, survivor).await else { return };
-        stage.recorder.declare_lost(kept);
+        // A member that has joined the survivor may serve before it.
+        let joiners = cluster.machines.iter().filter(|other| other.machine != survivor.machine);
+        let at = joiners.filter_map(|other| other.first_ready(began)).fold(kept.at, Ord::min);
+        stage.recorder.declare_lost(DeclaredLoss { at, ..kept });
         let has_returned = |id: &MemberId| others_return && !old_ids.contains(id);
         let others = member_ids(survivor).iter().filter(|id| !has_returned(id)).count().saturating_sub(1);
         // If the forced start died early, a sole voter serves without it. Its learners then replace their old selves.
