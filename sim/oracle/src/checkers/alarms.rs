@@ -45,6 +45,12 @@ pub fn check(case: &Case) -> Result<(), String> {
     }
     changes.retain(|_, changes| !changes.raised.is_empty());
     add_members_own(case.evidence, &mut changes);
+    // A recovery takes back the NOSPACE alarms of members that are gone.
+    for (_, calls) in changes.iter_mut().filter(|(name, _)| name.1 == AlarmType::Nospace as i32) {
+        let losses = case.evidence.losses.iter().map(|loss| loss.at);
+        let later = losses.filter(|at| calls.raised.iter().any(|call| call.start < *at));
+        calls.disarmed_from = later.chain(calls.disarmed_from).min();
+    }
     for call in &case.evidence.alarms {
         let (Some(response), AlarmAction::Get) = (call.response(), call.request.action()) else { continue };
         let is_asked_for = |name: &AlarmKey| [AlarmType::None as i32, name.1].contains(&call.request.alarm);

@@ -554,7 +554,18 @@ impl Recorder {
     /// All calls about v2 keys, in the order in which they began. The outcome of one that meets a loss is unknown.
     pub fn v2(&self) -> Vec<v2::V2Call> {
         let state = lock(&self.state);
-        state.uncertain(&state.v2)
+        let calls = state.uncertain(&state.v2);
+        let is_kept_write = |call: &v2::V2Call| {
+            let is_change =
+                |told: &v2::V2Told| matches!(told, v2::V2Told::Event(event) if event.node.modified_index > 0);
+            state.losses.iter().all(|loss| call.start < loss.at)
+                && call.response().is_some_and(|it| is_change(&it.told))
+        };
+        // Until the first write the index counts the changes of members, and a restore begins that count anew.
+        match calls.iter().any(is_kept_write) {
+            true => calls,
+            false => RecordedHistory { losses: state.losses.clone(), ..RecordedHistory::default() }.uncertain(&calls),
+        }
     }
 
     /// The watches, in the order in which they began. A watch that is still open ends now, and one that began before a
