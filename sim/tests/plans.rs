@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorate_sim::cluster::Depth;
 use quorate_sim::run::coverage::{missing, of_plans};
-use quorate_sim::run::demands::{RUNS_FOR_ALL, RUNS_FOR_CRASHES, unmet};
+use quorate_sim::run::demands::{RUNS_FOR_CALLS, RUNS_FOR_CRASHES, unmet};
 use quorate_sim::run::soak::Tally;
 use quorate_sim::run::{Options, Plan};
 
@@ -52,7 +52,7 @@ fn pairs_that_never_met_are_listed_as_missing() {
 
 #[test]
 fn a_sweep_in_which_little_happens_has_unmet_demands() {
-    let mut tally = Tally { runs: RUNS_FOR_ALL, ..Tally::default() };
+    let mut tally = Tally { runs: RUNS_FOR_CALLS, ..Tally::default() };
     let all = unmet(&tally);
     assert!(all.iter().any(|what| what.contains("mark snapshot_installed")));
     assert!(all.iter().any(|what| what.contains("partition never met compaction")));

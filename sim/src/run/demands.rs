@@ -19,8 +19,11 @@ pub const RUNS_FOR_CRASHES: u64 = 20;
 const RUNS_FOR_KINDS: u64 = 100;
 
 /// A sweep of at least this many runs must have responded to every call of the API, applied every kind of entry, varied
-/// every setting, and completed a downgrade.
-const RUNS_FOR_CALLS: u64 = 1500;
+/// every setting, and completed a downgrade. The soak of each night is larger.
+pub const RUNS_FOR_CALLS: u64 = 500;
+
+/// Such a sweep must also have this percentage of the marks, of the conditions, and of the pairs of a fault and a workload.
+const MOST_PERCENT: usize = 85;
 
 /// A sweep of at least this many runs must have reached every mark, and combined every fault with every workload.
 pub const RUNS_FOR_ALL: u64 = 10_000;
@@ -155,12 +158,18 @@ pub fn unmet(tally: &Tally) -> Vec<String> {
         let missing = downgrades.into_iter().filter(|strike| !tally.strikes.contains_key(strike));
         unmet.extend(missing.map(|strike| format!("there was no {strike}")));
     }
-    if tally.runs >= RUNS_FOR_ALL {
-        unmet.extend(tally.missing_pairs().map(|(fault, workload)| format!("{fault} never met {workload}")));
-        let unseen = CONDITIONS.iter().filter(|what| !tally.shares().contains_key(*what));
-        unmet.extend(unseen.map(|what| format!("there was no case for {what}")));
-        let marks = mark::declared().into_iter().filter(|mark| !tally.marks.contains_key(mark));
-        unmet.extend(marks.map(|mark| format!("the mark {mark} was never reached")));
+    let pairs = tally.missing_pairs().map(|(fault, workload)| format!("{fault} never met {workload}"));
+    let unseen = CONDITIONS.iter().filter(|what| !tally.shares().contains_key(*what));
+    let marks = mark::declared().into_iter().filter(|mark| !tally.marks.contains_key(mark));
+    for (missing, all) in [
+        (Vec::from_iter(pairs), tally.pairs.len() + tally.missing_pairs().count()),
+        (unseen.map(|what| format!("there was no case for {what}")).collect(), CONDITIONS.len()),
+        (marks.map(|mark| format!("the mark {mark} was never reached")).collect(), mark::declared().len()),
+    ] {
+        let lacks_many = tally.runs >= RUNS_FOR_CALLS && 100 * (all - missing.len()) < MOST_PERCENT * all;
+        if lacks_many || tally.runs >= RUNS_FOR_ALL {
+            unmet.extend(missing);
+        }
     }
     unmet
 }

@@ -120,6 +120,7 @@ pub(super) fn draw_rare(settings: &mut MemberConfig, has_users: bool, may_move_l
     settings.bootstrap_defrag_threshold_bytes = rng.percent(10).then(|| rng.magnitude(1, 1 << 20));
     settings.bcrypt_cost += u32::from(rng.percent(5));
     settings.has_free_peer_port = rng.percent(5);
+    settings.bump_revision = rng.percent(20).then_some(1_000_000);
     settings.initial_cluster_token.push_str(if rng.percent(50) { "-2" } else { "" });
     for limit in [&mut settings.peer_limits.read, &mut settings.peer_limits.write] {
         *limit *= *rng.pick(&[1, 1, 1, 2]);
