@@ -115,10 +115,10 @@ impl Fault for Restore {
         let mut saved = None;
         while stage.pause(pause).await && !stage.cluster.was_forced() {
             pause = TRIES_EVERY;
-            if saved.is_none() {
-                saved = save(stage, &mut rng).inspect(|_| pause = age);
-            } else if let Some(_turn) = stage.budget.take_turn() {
-                return strike(stage, saved.expect("it was saved"), &mut rng).await;
+            match (saved.take(), stage.budget.take_turn()) {
+                (None, _) => saved = save(stage, &mut rng).inspect(|_| pause = age),
+                (Some(snapshot), Some(_turn)) => return strike(stage, snapshot, &mut rng).await,
+                (kept, None) => saved = kept,
             }
         }
     }
