@@ -103,6 +103,7 @@ impl ChoreUnderWay {
             Some(before) => before.clone(),
             None if !has_data(rt, config)? => return Ok(false),
             None if matches!(self.chore, Chore::Convert(..)) && is_later(rt, config)? => return Ok(false),
+            None if matches!(self.chore, Chore::Convert(..)) && is_nameless(rt, config)? => return Ok(false),
             None => self.before.insert(holdings::read(rt, config)?).clone(),
         };
         let new = MemberConfig::single("", Path::new(NEW_DIR), "", "");
@@ -158,6 +159,11 @@ fn is_later(rt: &Rt, config: &MemberConfig) -> Outcome<bool> {
     let view = member.store.reader().view();
     let newest = view.cluster_version().and_then(Minor::of).max(Minor::of(config.server_version));
     Ok(newest > Minor::of(quorate_member::SERVER_VERSION))
+}
+
+/// True if only its record of the bootstrap ties the member to its cluster. etcd's files lack it, so its peers would refuse it.
+fn is_nameless(rt: &Rt, config: &MemberConfig) -> Outcome<bool> {
+    Ok(config.auto_join && holdings::look(rt, config)?.store.applied().1.0 <= 1)
 }
 
 fn take(rt: &Rt, step: Step, config: &MemberConfig) -> Outcome {

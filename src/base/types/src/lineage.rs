@@ -184,26 +184,8 @@ impl Lineage {
 
     /// True if the two have certainly begun with different bootstraps or restores.
     pub fn is_unrelated_to(&self, other: &Self) -> bool {
-        let may_fit = self.lacks_volumes_of(other) || other.lacks_volumes_of(self);
-        let bases_differ = differ(self.base, other.base) && !may_fit;
-        (differ(self.origin, other.origin) || bases_differ || differ(self.content, other.content))
+        (differ(self.origin, other.origin) || differ(self.base, other.base) || differ(self.content, other.content))
             && !self.shares_a_request_with(other)
-    }
-
-    /// True if both began empty, this log has no request yet, and only `other` knows its first volumes. A conversion loses them.
-    fn lacks_volumes_of(&self, other: &Self) -> bool {
-        let is_blank = self.base == 1 && self.origin == 0 && self.draws_at > self.end().0;
-        is_blank && other.base != UPGRADED && other.base >> 63 == 1
-    }
-
-    /// Takes over the first volumes of an accepted peer, if this log lacks them. True if it did. After a snapshot it could not
-    /// show that it had no request.
-    pub fn learn_volumes(&mut self, peer: &Self) -> bool {
-        let lacks = self.lacks_volumes_of(peer);
-        if lacks {
-            self.base = peer.base;
-        }
-        lacks
     }
 
     /// An origin is the id of a request too, and all that a member knows of its log when it has just joined.
@@ -386,20 +368,6 @@ mod tests {
         with_first_volumes.note_first_volumes(&[7]);
         let [remembers, has_forgotten] = [with_first_volumes, newborn(1)].map(|log| with_term(&log, 2, 100, 5));
         assert_eq!(remembers.conflict(&has_forgotten.up_to(0)), None);
-    }
-
-    #[test]
-    fn a_member_that_has_lost_its_first_volumes_before_any_request_stays_in_its_cluster() {
-        let mut peer = newborn(1);
-        peer.note_first_volumes(&[7]);
-        let (peer, mut converted) = (with_term(&peer, 2, 100, 5), newborn(1));
-        assert_eq!((peer.conflict(&converted), converted.conflict(&peer)), (None, None));
-        assert_conflict(&peer, &newborn(40));
-        assert_conflict(&peer, &with_term(&converted, 2, 900, 1));
-        assert!(converted.learn_volumes(&peer));
-        // A snapshot skips the first request.
-        converted.note(9, 2, 0);
-        assert_eq!(peer.conflict(&converted), None);
     }
 
     #[test]

@@ -70,9 +70,6 @@ impl OwnLineage {
 
     /// Notes the lineage of a peer, which may be ahead of this one.
     pub(crate) fn note_accepted(&self, theirs: Lineage) {
-        if self.lock().learn_volumes(&theirs) {
-            self.changed.notify_one();
-        }
         let mut foreseen = self.foreseen.lock().unwrap_or_else(PoisonError::into_inner);
         if theirs.end() > foreseen.end() {
             *foreseen = theirs;
