@@ -45,8 +45,8 @@ pub struct Claimant {
     pub learner_urls: Vec<String>,
     /// True if no other member votes.
     pub is_only_voter: bool,
-    /// True if a restore or a forced start has raised the revision.
-    pub was_raised: bool,
+    /// True if this process has forced a new cluster, and left other members behind.
+    pub was_forced: bool,
 }
 
 impl Claimant {
@@ -135,8 +135,8 @@ impl Owner {
     pub(crate) fn yields_to(&self, member: &Claimant) -> bool {
         // Every machine has the default address.
         let is_owners_place = |url: &String| self.lists(url) && !address(url).starts_with("localhost:");
-        // A survivor that was forced before its first request has no parent, and only its raise tells it from a bootstrap.
-        let is_recovered = member.lineage.id() != 0 && (member.was_raised || !member.began_empty());
+        // A survivor that was forced before its first request has no parent, like a bootstrap.
+        let is_recovered = member.lineage.id() != 0 && (member.was_forced || !member.began_empty());
         match self.identity {
             None => self.is_offered_to(&member.advertised),
             Some(_) => {
@@ -242,7 +242,7 @@ mod tests {
         let voter_urls = Vec::from_iter(hosts.iter().map(|host| format!("http://{host}:2380")));
         let (advertised, is_only_voter) = (voter_urls[..1].to_vec(), hosts.len() == 1);
         let (cluster, learner_urls) = (ClusterId(1), Vec::new());
-        Claimant { cluster, lineage, advertised, voter_urls, learner_urls, is_only_voter, was_raised: false }
+        Claimant { cluster, lineage, advertised, voter_urls, learner_urls, is_only_voter, was_forced: false }
     }
 
     fn standing(owner: &Owner, member: &Claimant) -> &'static str {
@@ -262,7 +262,7 @@ mod tests {
             ("a member that has not learned the id", member(&["d", "b"], 0, 0, 0), "owns"),
             ("the forced survivor", member(&["b"], 1, 7, 8), "takes"),
             ("the same before its first request", member(&["b"], 1, 7, 0), "stays out"),
-            ("a survivor that had no request", Claimant { was_raised: true, ..member(&["b"], 1, 0, 8) }, "takes"),
+            ("a survivor that had no request", Claimant { was_forced: true, ..member(&["b"], 1, 0, 8) }, "takes"),
             ("a forced clone", member(&["x"], 1, 7, 8), "stays out"),
             ("a restore", member(&["a", "y", "z"], 50, 0, 8), "takes"),
             ("a drill", member(&["x", "y", "z"], 50, 7, 8), "stays out"),

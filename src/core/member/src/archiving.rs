@@ -182,6 +182,7 @@ pub fn spawn(
         needs_takeover: register(registry, IntGauge::with_opts(takeover)),
         last_index: register(registry, IntGauge::new("quorate_archive_last_index", last_index)),
         core: parts.core.clone(),
+        was_forced,
         linearizer: Arc::clone(&parts.linearizer),
         lag_secs: register(registry, Gauge::new("quorate_archive_lag_seconds", lag)),
         is_writing: register(
@@ -222,6 +223,7 @@ pub fn spawn(
 struct ArchivedMember {
     core: Core,
     linearizer: Arc<Linearizer>,
+    was_forced: bool,
     lag_secs: Gauge,
     is_writing: IntGauge,
     needs_takeover: IntGauge,
@@ -253,7 +255,7 @@ impl Source for ArchivedMember {
             voter_urls: urls(false),
             learner_urls: urls(true),
             is_only_voter: members(false).map(|voter| voter.id).eq([*own]),
-            was_raised: view.raised_to().is_some(),
+            was_forced: self.was_forced,
         }
     }
 
