@@ -44,6 +44,7 @@ const HEADLINES: &[(&str, &str)] = &[
     ("revisions", "A revision or a term went back, or was used twice."),
     ("rights", "A user could do too much or too little."),
     ("secrets", "A password or a token was not kept secret."),
+    ("tools", "A tool wrote what was not wanted, or reported what was not true."),
     ("turns", "One connection kept a member from serving the others."),
     ("v2", "The v2 API gave a wrong response."),
     ("versions", "The cluster had a wrong version."),

@@ -75,6 +75,8 @@ pub struct TimelineCaller {
     /// For each lock that this caller has got, its key in the queue.
     locks: BTreeMap<String, Bytes>,
     helpers: std::ops::Range<u64>,
+    /// The member that gets all requests of a retry. `None` in a call's first try.
+    turn: Option<MachineId>,
 }
 
 impl TimelineCaller {
@@ -83,7 +85,7 @@ impl TimelineCaller {
     pub fn new(stage: &Arc<Stage>, rt: Rt, client: SimClient, outsider: SimClient) -> Self {
         let processes = Arc::new(Simulated { stage: Arc::clone(stage), log: LogCollector::default() });
         let (stage, users, locks) = (Arc::clone(stage), BTreeMap::new(), BTreeMap::new());
-        Self { stage, processes, rt, client, outsider, users, last_backup: None, locks, helpers: HELPERS }
+        Self { stage, processes, rt, client, outsider, users, last_backup: None, locks, helpers: HELPERS, turn: None }
     }
 
     /// Makes a caller on a new machine, which can call while this one does.
@@ -170,6 +172,8 @@ impl TimelineCaller {
                 Err(why) if (must_work || needs_new_token(&why)) && clock::now() < deadline => {
                     self.client.hear(&why);
                     self.client.call_in_turn();
+                    let members = Vec::from_iter(self.stage.cluster.members().iter().map(|of| of.machine));
+                    self.turn = members.iter().find(|next| Some(**next) > self.turn).or(members.first()).copied();
                     clock::sleep(RETRY_AFTER).await;
                     // A member that removes itself may leave before it responds. Then only the others can tell.
                     if let (TimelineCall::Remove(_), Some(asked)) = (call, at)
@@ -179,7 +183,10 @@ impl TimelineCaller {
                         at = None;
                     }
                 }
-                result => return result,
+                result => {
+                    self.turn = None;
+                    return result;
+                }
             }
         }
     }
@@ -361,9 +368,9 @@ impl TimelineCaller {
 
     /// A connection to the member `at`, or to a random one.
     async fn connect(&mut self, at: Option<MachineId>) -> Result<Connection, String> {
-        let machine = match at {
+        let machine = match at.or(self.turn) {
             Some(machine) => Arc::clone(self.stage.cluster.machine(machine)),
-            None => self.client.draw_member(),
+            None => Arc::clone(self.client.rng.pick(&self.stage.cluster.members())),
         };
         if !self.client.has_logged_in().await {
             return Err(self.client.last_error.clone());

@@ -196,7 +196,7 @@ impl SimClient {
     }
 
     /// The member for a new connection.
-    pub(crate) fn draw_member(&mut self) -> Arc<MemberMachine> {
+    fn draw_member(&mut self) -> Arc<MemberMachine> {
         let members = self.stage.cluster.members();
         let Some(last) = &mut self.turn else { return Arc::clone(self.rng.pick(&members)) };
         let next = members.iter().find(|of| of.machine > *last).unwrap_or(&members[0]);
